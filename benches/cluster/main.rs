@@ -60,6 +60,7 @@ const LATEST: &str = "linearizable get by the leader, 64 callers";
 const LEASED: &str = "the same with leases, 64 callers";
 const LOCAL: &str = "local get, 1 caller";
 const CLOSES: &str = "a leader closes: until the next write";
+const CATCHES_UP: &str = "a member restarts, and catches up 200,000 entries";
 
 fn write_row(callers: usize) -> String {
     format!("durable set by the leader, {callers} callers; a bare replication loop")
@@ -136,7 +137,10 @@ fn parse(arguments: &[String]) -> Result<Options> {
 fn measure(options: &Options) -> Result<()> {
     let scratch = machine::scratch(&options.directory)?;
     let mut table = Table::default();
-    let names = CALLERS.map(write_row).into_iter().chain([LATEST, LEASED, LOCAL, CLOSES].map(str::to_owned));
+    let names = CALLERS
+        .map(write_row)
+        .into_iter()
+        .chain([LATEST, LEASED, LOCAL, CLOSES, CATCHES_UP].map(str::to_owned));
     if names.into_iter().any(|name| options.wants(&name)) {
         in_this_process(options, scratch.path(), &mut table)?;
     }
@@ -164,6 +168,13 @@ fn in_this_process(options: &Options, scratch: &Path, table: &mut Table) -> Resu
     drop(bare);
     if options.wants(CLOSES) {
         table.add(members.failovers(CLOSES, options.ends)?);
+    }
+    if options.wants(CATCHES_UP) {
+        let [measured] = in_turns(options.rounds, [Box::new(|| members.catch_up())])?;
+        for (what, spinney) in [CATCHES_UP, "the longest set in this time"].into_iter().zip(measured) {
+            let what = what.to_owned();
+            table.add(Row { what, unit: Unit::Milliseconds, spinney, limit: None, reach: Reach::ToCompare });
+        }
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use spinney::Store;
@@ -16,6 +17,9 @@ pub(crate) const VALUE: [u8; 64] = [b'x'; 64];
 
 /// Maximum time for each operation.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Number of entries that a member misses. The leader has them in its log, but most of them not in memory.
+const MISSED_ENTRIES: usize = 200_000;
 
 /// The members, with their addresses and directories.
 pub(crate) struct Members {
@@ -91,6 +95,34 @@ impl Members {
     pub(crate) fn leader(&self) -> Result<Store> {
         let leader = self.leading()?;
         self.stores.borrow()[leader].clone().ok_or_else(|| "it was closed".into())
+    }
+
+    /// Closes a follower, writes without it, and opens it again. Returns the time until it has caught up, and that of
+    /// the longest write in this time, both in milliseconds.
+    pub(crate) fn catch_up(&self) -> Result<[f64; 2]> {
+        let (leader, follower, keys) = (self.leader()?, (self.leading()? + 1) % 3, keys());
+        self.stores.borrow_mut()[follower] = None;
+        for _ in 0..MISSED_ENTRIES / keys.len() {
+            let writes: Vec<_> = keys.iter().map(|key| leader.put(key).value(VALUE).submit()).collect();
+            writes.into_iter().try_for_each(|write| write.wait().map(drop))?;
+        }
+        let has_caught_up = AtomicBool::new(false);
+        let write = || -> Result<Duration> {
+            let mut longest = Duration::ZERO;
+            while !has_caught_up.load(Ordering::Relaxed) {
+                let began = Instant::now();
+                set(&leader, &keys[0])?;
+                longest = longest.max(began.elapsed());
+            }
+            Ok(longest)
+        };
+        std::thread::scope(|scope| {
+            let (writer, began) = (scope.spawn(write), Instant::now());
+            let took = self.open(follower).map(|()| began.elapsed());
+            has_caught_up.store(true, Ordering::Relaxed);
+            let longest = writer.join().map_err(|_| "the writer has panicked")?;
+            Ok([took?, longest?].map(|time| time.as_secs_f64() * 1e3))
+        })
     }
 
     /// Measures the time from closing a leader until another member has written. A closing leader transfers
