@@ -241,8 +241,10 @@ impl AppliedState {
     /// Replaces the whole state by that of a snapshot.
     pub(super) fn replace(&mut self, state: &StateMachine, with: Self, tree: Tree, history: History) {
         state.set_tree_bytes(tree.bytes());
-        *state.tree.write() = tree;
+        let replaced = std::mem::replace(&mut *state.tree.write(), tree);
         let _ = state.hub.replace_history(history);
         *self = with;
+        // Freeing a large tree takes long, so readers have the lock again by now.
+        drop(replaced);
     }
 }
