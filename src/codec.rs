@@ -5,6 +5,7 @@
 //! segment, record or snapshot part. Tests with golden bytes pin the layouts.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::enc::write::SizeWriter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,14 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     encode_into(value, &mut bytes);
     bytes
+}
+
+/// Returns the length of the encoding of `value` in bytes.
+pub(crate) fn encoded_len(value: &impl Serialize) -> usize {
+    let mut size = SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut size, bincode::config::standard())
+        .expect("the crate's own types can be encoded");
+    size.bytes_written
 }
 
 /// Decodes a value from all of `bytes`.

@@ -1,10 +1,12 @@
 //! Types of the replicated log, shared by Raft, the log on disk and the peer protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{self, DecodeError};
 use crate::types::{BootId, LogIndex, MemberId, Term, Timestamp};
 
 /// Term and position of an entry. Two entries with the same id are the same entry.
@@ -134,6 +136,20 @@ pub struct LogAppend {
     /// Commit index when this record was written, or 0. A hint that never causes a sync: after a restart, a
     /// member applies the log up to here before it hears from a leader.
     pub committed: LogIndex,
+}
+
+impl LogAppend {
+    /// Returns the log indexes of the entries in an encoded append. Decodes only its start: the fields before
+    /// `entries`, their number, and the id of the first entry.
+    pub(crate) fn decode_indexes(bytes: &[u8]) -> Result<Range<LogIndex>, DecodeError> {
+        let ((_, _, count), read) =
+            codec::decode_prefix::<(Option<HardState>, Option<LogIndex>, u64)>(bytes)?;
+        if count == 0 {
+            return Ok(Range::default());
+        }
+        let (EntryId { index, .. }, _) = codec::decode_prefix(&bytes[read..])?;
+        Ok(index..LogIndex::new(index.get().saturating_add(count)))
+    }
 }
 
 impl Membership {

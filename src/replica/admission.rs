@@ -147,7 +147,7 @@ impl Replica {
                 self.has_room_to_follow(estimate)
                     // The estimate is too high for many small entries, and a message may be as large as a
                     // record.
-                    || self.has_room_to_follow(codec::encode(entries).len() + ENTRY_BYTES)
+                    || self.has_room_to_follow(codec::encoded_len(entries) + ENTRY_BYTES)
             }
             Message::Forward { commands, .. } => {
                 let bytes = commands.iter().map(|command| command.0.len() + ENTRY_BYTES).sum();
@@ -285,7 +285,7 @@ fn halve<T>(all: &mut Vec<T>) -> usize {
 fn size_of(entry: &Entry) -> usize {
     match &entry.payload {
         Payload::Command(bytes) => bytes.len() + ENTRY_BYTES,
-        Payload::Membership(membership) => codec::encode(membership).len() + ENTRY_BYTES,
+        Payload::Membership(membership) => codec::encoded_len(membership) + ENTRY_BYTES,
         Payload::Noop => ENTRY_BYTES,
     }
 }

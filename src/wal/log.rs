@@ -320,8 +320,7 @@ impl Wal {
     /// Returns the active segment up to its end, read through its memory map.
     pub(super) fn active_segment(&self) -> Result<Segment<'_>, WalError> {
         let Active { header, region, end, .. } = &self.active;
-        let bytes = region.read(*end as usize);
-        Ok(Segment::new(*header, bytes.map_err(self.files.io_error("read", &name_of(header.sequence)))?))
+        Segment::mapped(&self.files, *header, &**region, *end as usize)
     }
 
     /// Disk that has the log.

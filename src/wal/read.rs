@@ -3,7 +3,7 @@
 use super::error::WalError;
 use super::log::Wal;
 use super::segment::{Header, RECORDS_START, name_of};
-use super::segment_content::{Segment, SegmentMemory};
+use super::segment_content::Segment;
 use crate::codec;
 use crate::entry::Entry;
 use crate::types::LogIndex;
@@ -26,14 +26,15 @@ impl Wal {
         if first < self.first_index() || reader.is_done() {
             return Ok(Vec::new());
         }
-        let mut memory = SegmentMemory::default();
         let mut damage = None;
         for (sequence, end) in self.segments_from(first) {
+            let region;
             let segment = match end {
                 Some(_) => self.active_segment()?,
                 None => {
                     let (header, _) = Header::read(self.files(), &name_of(sequence))?;
-                    Segment::load(self.files(), header, header.bytes, memory)?
+                    region = self.files().map(&name_of(sequence))?;
+                    Segment::mapped(self.files(), header, &*region, region.len())?
                 }
             };
             let stopped = self.read_segment(&segment, end, &mut reader)?;
@@ -42,7 +43,6 @@ impl Wal {
             }
             let what = "the next entry is missing";
             damage.get_or_insert_with(|| segment.damaged(self.files(), stopped, what));
-            memory = segment.into_memory();
         }
         match damage {
             // Only later entries were found. So the first segment ended too early: it is damaged.
@@ -73,6 +73,11 @@ impl Wal {
                     }
                 };
             };
+            // A member that is behind gets a segment in many messages, and each of them is read from the start.
+            if !segment.entry_indexes(self.files(), record)?.contains(&reader.next) {
+                offset = record.end;
+                continue;
+            }
             for entry in segment.decode_append(self.files(), record)?.entries {
                 // An entry that was overwritten later has another term than the log has at this position.
                 if entry.id.index == reader.next && self.term_at(entry.id.index) == Some(entry.id.term) {
@@ -103,7 +108,7 @@ impl EntryReader {
     }
 
     fn take(&mut self, entry: Entry) {
-        self.bytes_left = self.bytes_left.saturating_sub(codec::encode(&entry).len() as u64);
+        self.bytes_left = self.bytes_left.saturating_sub(codec::encoded_len(&entry) as u64);
         self.next = self.next.next();
         self.found.push(entry);
     }

@@ -1,8 +1,9 @@
 //! Content of a segment in memory, with its records.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
-use super::disk::Files;
+use super::disk::{Files, Region};
 use super::error::WalError;
 use super::opening::Opening;
 use super::record::{Record, RecordFormat};
@@ -10,6 +11,7 @@ use super::segment::{Header, Position, RECORDS_START, name_of};
 use super::segment_pool::ZEROS;
 use crate::codec;
 use crate::entry::LogAppend;
+use crate::types::LogIndex;
 
 /// Size of one read. It fits the processor's cache.
 const READ_BYTES: usize = 64 << 10;
@@ -33,8 +35,19 @@ pub(super) struct Segment<'a> {
 
 impl<'a> Segment<'a> {
     /// Wraps the first bytes of a segment.
-    pub(super) fn new(header: Header, bytes: Cow<'a, [u8]>) -> Self {
+    fn new(header: Header, bytes: Cow<'a, [u8]>) -> Self {
         Self { header, format: RecordFormat::new(header.salt), used: bytes.len(), bytes }
+    }
+
+    /// Reads the first `end` bytes of a segment through its memory map.
+    pub(super) fn mapped(
+        files: &Files,
+        header: Header,
+        region: &'a dyn Region,
+        end: usize,
+    ) -> Result<Self, WalError> {
+        let bytes = region.read(end).map_err(files.io_error("read", &name_of(header.sequence)))?;
+        Ok(Self::new(header, bytes))
     }
 
     /// Reads the first `end` bytes of a segment into `memory`. The others are zeros there.
@@ -112,6 +125,16 @@ impl<'a> Segment<'a> {
     /// Decodes the content of a valid record.
     pub(super) fn decode_append(&self, files: &Files, record: Record<'_>) -> Result<LogAppend, WalError> {
         codec::decode(record.payload)
+            .map_err(|_| self.damaged(files, record.offset, "the record cannot be decoded"))
+    }
+
+    /// Returns the log indexes of the entries in a valid record.
+    pub(super) fn entry_indexes(
+        &self,
+        files: &Files,
+        record: Record<'_>,
+    ) -> Result<Range<LogIndex>, WalError> {
+        LogAppend::decode_indexes(record.payload)
             .map_err(|_| self.damaged(files, record.offset, "the record cannot be decoded"))
     }
 

@@ -6,6 +6,7 @@ mod full_disk;
 mod golden;
 mod lifecycle;
 mod power_loss;
+mod read;
 mod replace_log;
 mod snapshots;
 
