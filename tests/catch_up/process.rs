@@ -33,8 +33,11 @@ const UNDER_WAY: usize = 2048;
 
 const VALUE_BYTES: usize = 100;
 
-/// How long an answer may take: a million writes, on a machine that is busy with other things.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// Maximum time for an answer: a million writes on a busy machine.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Maximum time for one write: the transfer of a snapshot and of the log after it, on a busy machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How a member is doing.
 #[derive(Debug)]
@@ -116,7 +119,7 @@ impl Trio {
 
     fn answer(&self, member: usize, what: &str) -> String {
         let answers = &self.running[member].as_ref().unwrap().answers;
-        let answer = answers.recv_timeout(PATIENCE);
+        let answer = answers.recv_timeout(ANSWER_TIMEOUT);
         answer.unwrap_or_else(|error| panic!("member {member} does not answer to {what:?}: {error}"))
     }
 
@@ -183,6 +186,8 @@ fn a_member() {
         .segment_bytes(segment_bytes(number.parse::<usize>().unwrap() - 1))
         .log_bytes(log_bytes.parse().unwrap());
     let builder = builder.value_bytes(64 << 10).transaction_bytes(128 << 10);
+    // A write waits for the member that catches up, if the quorum needs that member.
+    let builder = builder.request_timeout(REQUEST_TIMEOUT);
     let store = patiently(|| builder.clone().open()).unwrap();
 
     eprintln!("{MARK}open");
