@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use spinney::{Durability, Store};
 use support::run::Run as _;
-use support::{SEGMENT, directory, small};
+use support::{SEGMENT, directory_on_disk, small};
 
 /// Put before the C library: writes down each call that succeeded, once it has.
 const WITNESS: &str = r#"
@@ -224,7 +224,7 @@ fn lines(log: &Path, base: &Path) -> Vec<Line> {
 
 /// Runs the child under the eyes of the witness.
 fn witnessed(task: &str) -> Vec<Line> {
-    let directory = directory();
+    let directory = directory_on_disk();
     let base = directory.path().canonicalize().unwrap();
     let [source, witness, log] = ["witness.c", "witness.so", "log"].map(|name| base.join(name));
     fs::write(&source, WITNESS).unwrap();

@@ -194,7 +194,7 @@ fn a_panic_in_a_callback_is_contained() {
 
 #[test]
 fn a_callback_can_drop_the_last_handle() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path()).unwrap();
     let (sender, receiver) = crossbeam_channel::bounded::<()>(0);
     let last = std::sync::Mutex::new(Some(store.clone()));
@@ -289,7 +289,7 @@ fn buffers_and_comparisons_have_limits() {
 /// record.
 #[test]
 fn a_key_to_delete_must_fit_a_record() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let settings = Store::builder().segment_bytes(64 << 10).value_bytes(4096).transaction_bytes(4096);
     let store = settings.dir(directory.path()).open().unwrap();
     let long = |bytes: usize| format!("/{}", "x".repeat(bytes));

@@ -141,7 +141,7 @@ fn an_export_with_ttl_has_only_keys_and_values() {
 
 #[test]
 fn variables_of_serve_are_accepted() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut command = spinney();
     for flag in ETCD_FLAGS.split(' ').chain(MORE_SERVE_FLAGS.split(' ')) {
         let (name, value) = flag.trim_start_matches("--").split_once('=').unwrap();

@@ -71,7 +71,7 @@ fn backup_copies_a_data_directory() {
 
 #[test]
 fn data_directories_of_etcd_are_rejected() {
-    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
     fs::create_dir_all(scratch.path().join("etcd/member/snap")).unwrap();
     let (etcd, copy) = (scratch.path().join("etcd"), scratch.path().join("copy"));
     let (etcd, copy) = (etcd.to_str().unwrap(), copy.to_str().unwrap());
@@ -187,7 +187,7 @@ fn a_duration_without_a_unit_is_reported_with_one() {
 
 #[test]
 fn bash_completes_files_directories_and_flags_where_they_belong() {
-    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
     fs::write(scratch.path().join("app.json"), "{}").unwrap();
     let (_, script, _) = run(spinney(), &["completions", "bash"], "");
     // Outside of a completion, `compopt` fails. Here it prints its arguments.
@@ -198,7 +198,7 @@ fn bash_completes_files_directories_and_flags_where_they_belong() {
         "$function" spinney "${COMP_WORDS[COMP_CWORD]}" "${COMP_WORDS[COMP_CWORD - 1]}"
         echo "${COMPREPLY[*]}"
     "#;
-    let file = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, script + complete).unwrap();
     let offered = |words: &[&str]| {
         let mut bash = Command::new("bash");

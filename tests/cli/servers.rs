@@ -56,7 +56,7 @@ fn clear_settings(command: &mut Command) {
 impl Server {
     /// Starts `spinney serve` with a new data directory and with `flags`.
     pub(crate) fn spinney(flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
         Self::spinney_in(directory, flags)
     }
 
@@ -89,7 +89,7 @@ impl Server {
     }
 
     fn try_etcd(program: &Path) -> Option<Self> {
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (url, peer) = (free_url(), free_url());
         let mut command = Command::new(program);
         clear_settings(&mut command);

@@ -8,7 +8,7 @@ use crate::support::run::Run as _;
 
 /// Runs `serve` with `flags`, which must fail at the start, and returns its log.
 fn refused(flags: &[&str]) -> String {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut command = spinney();
     command.arg("serve").arg("--data-dir").arg(directory.path().join("data")).args(flags);
     let Output { status, stderr, .. } = command.run();
@@ -195,7 +195,7 @@ fn all_flags_of_etcd_are_accepted_with_their_defaults() {
 
 #[test]
 fn environment_variables_follow_the_rules_of_etcd() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut command = spinney();
     command.args(["serve", "--listen-client-urls", "http://localhost:0", "--cors", "nonsense", "--data-dir"]);
     command.arg(directory.path().join("data")).env("ETCD_ENABLE_V2", "1").env("ETCD_PRE_VOTE", "F");
@@ -217,7 +217,7 @@ fn environment_variables_follow_the_rules_of_etcd() {
 
 #[test]
 fn environment_variables_set_flags() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut command = spinney();
     command.arg("serve").env("ETCD_DATA_DIR", directory.path().join("data"));
     command.env("ETCD_INITIAL_CLUSTER", "b=http://h:1,c=http://h:2").env("ETCD_NAME", "a");
@@ -238,7 +238,7 @@ fn directories_and_ports_in_use_and_directories_of_etcd_are_rejected() {
     let said = second(&server.data());
     assert!(said.contains("is a server running on it?"), "{said}");
 
-    let foreign = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let foreign = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(foreign.path().join("member/snap")).unwrap();
     let said = second(foreign.path());
     assert!(said.contains("is a data directory of etcd, which Spinney cannot read"), "{said}");

@@ -3,12 +3,12 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::support::{directory, patiently};
+use crate::support::{directory_on_disk, patiently};
 use spinney::Store;
 
 #[test]
 fn a_restore_keeps_the_remaining_ttls() {
-    let (directory, store) = (directory(), Store::in_memory());
+    let (directory, store) = (directory_on_disk(), Store::in_memory());
     store.put("/lock").value("me").ttl(Duration::from_secs(60)).send().unwrap();
     store.put("/session").dir().ttl(Duration::from_secs(90)).send().unwrap();
     let last = store.set("/session/user", "alice").unwrap();

@@ -8,7 +8,7 @@ use std::process::Command;
 use spinney::{Durability, Error, Store};
 
 use crate::support::run::Run as _;
-use crate::support::{directory, small, wait_until};
+use crate::support::{directory_on_disk, small, wait_until};
 
 /// Environment variable with the directory for the test's child process.
 const PATH: &str = "DATA_DIRECTORY_PATH";
@@ -32,7 +32,7 @@ fn child() {
 
 #[test]
 fn a_store_stays_in_the_directory_that_was_opened() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let path = directory.path();
     fs::create_dir(path.join("first")).unwrap();
     fs::create_dir_all(path.join("second/data")).unwrap();
@@ -49,7 +49,7 @@ fn a_store_stays_in_the_directory_that_was_opened() {
 #[cfg(unix)]
 fn a_store_reports_that_its_directory_was_removed() {
     for durability in [Durability::Disk, Durability::Process] {
-        let directory = directory();
+        let directory = directory_on_disk();
         let path = directory.path().join("data");
         let store = small().dir(&path).durability(durability).open().unwrap();
         store.set("/a", 1).unwrap();
@@ -68,7 +68,7 @@ fn files_that_root_creates_belong_to_the_owner_of_the_directory_above() {
     use std::os::unix::fs::{MetadataExt as _, chown};
 
     const SERVICE: u32 = 4_321;
-    let directory = directory();
+    let directory = directory_on_disk();
     let path = directory.path().join("new/data");
     if chown(directory.path(), Some(SERVICE), Some(SERVICE)).is_err() {
         println!("skipped: this test is not run by root");
@@ -91,7 +91,7 @@ fn files_that_root_creates_belong_to_the_owner_of_the_directory_above() {
 
 #[test]
 fn read_only_access_does_not_change_the_directory() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let path = directory.path().join("data");
     assert!(matches!(Store::open_read_only(&path), Err(Error::Log(_))));
     let store = small().dir(&path).open().unwrap();

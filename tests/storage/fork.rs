@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use spinney::{Error, Store};
 
 use crate::support::run::Run as _;
-use crate::support::{directory, small, wait_until};
+use crate::support::{directory_on_disk, small, wait_until};
 
 /// Preloaded library that makes `getppid` fork, so that a program without `unsafe` code can fork.
 const FORKING: &str = "#include <unistd.h>\npid_t getppid(void) { return fork(); }\n";
@@ -72,7 +72,7 @@ fn child() {
 
 #[test]
 fn a_fork_cannot_write_and_does_not_harm_its_parent() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let [source, library] = ["fork.c", "fork.so"].map(|name| directory.path().join(name));
     fs::write(&source, FORKING).unwrap();
     let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::support::mounted::Mounted;
 use crate::support::{
-    SEGMENT, bytes_of, directory, patiently, quick_and_long, side_by_side, small, wait_until,
+    SEGMENT, bytes_of, directory_on_disk, patiently, quick_and_long, side_by_side, small, wait_until,
 };
 use spinney::internals::open_on;
 use spinney::internals::wal::{Disk, Region, SimulatedDisk, Sink, Source};
@@ -241,7 +241,7 @@ fn bytes_on(disk: &SimulatedDisk) -> u64 {
 #[test]
 #[ignore = "long"]
 fn the_log_stays_within_its_limit_and_shrinks() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let log_bytes = 4 * SEGMENT_BYTES;
     let store = small().history(HISTORY).dir(directory.path()).log_bytes(log_bytes).open().unwrap();
     let mut most = 0;
@@ -269,7 +269,7 @@ fn the_log_stays_within_its_limit_and_shrinks() {
 
 #[test]
 fn one_snapshot_frees_the_log_without_further_writes() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = small().history(HISTORY).dir(directory.path()).log_bytes(32 * SEGMENT_BYTES).open().unwrap();
     for n in 0..1000 {
         store.set(format!("/{}", n % 10), [b'x'; 1500]).unwrap();
@@ -281,7 +281,7 @@ fn one_snapshot_frees_the_log_without_further_writes() {
 
 #[test]
 fn snapshots_shrink_with_the_tree() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = small().history(HISTORY).dir(directory.path()).log_bytes(16 * SEGMENT_BYTES).open().unwrap();
     for n in 0..500 {
         store.set(format!("/n/{n}"), [b'x'; 1500]).unwrap();
@@ -399,7 +399,7 @@ fn the_error_says_why_a_segment_cannot_be_created() {
 
 #[test]
 fn a_full_file_system_refuses_writes_and_recovers() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let Some(mounted) = Mounted::with(12 * SEGMENT_BYTES + REMAINING_SPACE, directory.path()) else {
         println!("skipped: mounting is not permitted here");
         return;

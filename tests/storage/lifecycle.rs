@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    NEW_INDEX, Random, SEGMENT, bytes_of, directory, is_alone, now, patiently, quick_and_long, small,
+    NEW_INDEX, Random, SEGMENT, bytes_of, directory_on_disk, is_alone, now, patiently, quick_and_long, small,
     threads, wait_until,
 };
 use spinney::{BackupInfo, Error, Event, RESTORE_INDEX_JUMP, Store, WalError};
@@ -78,7 +78,7 @@ fn name(file: &Path) -> &str {
 
 #[test]
 fn a_directory_has_one_handle() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = open(directory.path()).unwrap();
     let second = small().dir(directory.path()).open().map(drop).unwrap_err();
     assert!(matches!(&second, Error::Log(WalError::InUse { .. })) && second.is_retryable(), "{second:?}");
@@ -101,7 +101,7 @@ fn repeated_opening_leaks_nothing(count: u64) {
     if !is_alone(&format!("lifecycle::repeated_opening_leaks_nothing::{size}")) {
         return;
     }
-    let directory = directory();
+    let directory = directory_on_disk();
     for n in 0..count {
         let store = open(directory.path()).unwrap();
         assert_eq!(store.get("/n").ok().and_then(|node| node.parse()), (n > 0).then(|| n - 1));
@@ -120,7 +120,7 @@ quick_and_long!(repeated_opening_leaks_nothing, super::OPENINGS, 1_000);
 
 #[test]
 fn dropping_ends_a_thousand_watches_quickly() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = open(directory.path()).unwrap();
     let watches: Vec<_> =
         (0..900).map(|n| store.watch(format!("/{}", n % 50)).buffer(1).start().unwrap()).collect();
@@ -148,7 +148,7 @@ fn dropping_ends_a_thousand_watches_quickly() {
 
 #[test]
 fn a_directory_with_other_files_is_refused() {
-    let directory = directory();
+    let directory = directory_on_disk();
     fs::write(directory.path().join("notes.txt"), "text").unwrap();
     assert_refused(directory.path(), "notes.txt", |error| matches!(error, WalError::NotOurs { .. }));
     assert!(!directory.path().join("lock").exists());
@@ -161,7 +161,7 @@ fn a_directory_with_other_files_is_refused() {
 
 #[test]
 fn a_newer_format_is_refused() {
-    let directory = directory();
+    let directory = directory_on_disk();
     drop(fill(directory.path()));
     let pristine = content(directory.path());
     for (extension, places) in [("wal", &[8, 2048 + 8][..]), ("snap", &[8])] {
@@ -186,7 +186,7 @@ fn a_newer_format_is_refused() {
 
 #[test]
 fn truncated_and_missing_files_are_refused() {
-    let directory = directory();
+    let directory = directory_on_disk();
     drop(fill(directory.path()));
     let pristine = content(directory.path());
     for (file, bytes) in &pristine {
@@ -218,7 +218,7 @@ fn truncated_and_missing_files_are_refused() {
 }
 
 fn a_flipped_bit_is_detected_or_harmless(flips: usize) {
-    let directory = directory();
+    let directory = directory_on_disk();
     let before = {
         let store = fill(directory.path());
         store.view()
@@ -264,7 +264,7 @@ quick_and_long!(a_flipped_bit_is_detected_or_harmless, 6, 60);
 /// Closing a store adds an end marker. So damage to the last write is not mistaken for a torn write.
 #[test]
 fn damage_to_the_last_write_before_closing_is_detected() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = open(directory.path()).unwrap();
     store.set("/first", "1").unwrap();
     store.set("/last", "the very last one").unwrap();
@@ -305,7 +305,7 @@ impl Drop for ReadOnly {
 
 #[test]
 fn a_read_only_directory_can_be_verified_but_not_opened() {
-    let directory = directory();
+    let directory = directory_on_disk();
     drop(fill(directory.path()));
     let Some(mounted) = ReadOnly::mounted(directory.path()) else {
         println!("skipped: mounting is not permitted here");
@@ -323,7 +323,7 @@ fn a_read_only_directory_can_be_verified_but_not_opened() {
 
 #[test]
 fn verifying_changes_nothing() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = fill(directory.path());
     let index = store.index();
     drop(store);
@@ -344,7 +344,7 @@ fn backup_of(store: &Store) -> Vec<u8> {
 }
 
 fn a_backup_is_consistent_during_writes(backups: usize) {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = open(&directory.path().join("data")).unwrap();
     store.txn().set("/from", 1000).set("/to", 0).commit().unwrap();
     let done = AtomicBool::new(false);
@@ -401,7 +401,7 @@ fn truncated_and_damaged_backups_are_refused() {
         let error = Store::verify_backup(&backup[..length]).unwrap_err();
         assert!(matches!(error, Error::Log(_) | Error::Backup { .. }), "{error:?}");
     }
-    let directory = directory();
+    let directory = directory_on_disk();
     let path = directory.path().join("restored");
     for at in 0..backup.len() {
         let mut flipped = backup.clone();
@@ -440,7 +440,7 @@ fn a_failing_writer_fails_only_the_backup() {
 
 #[test]
 fn a_watch_that_resumes_after_a_restore_gets_a_resync() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = Store::in_memory();
     for n in 0..50 {
         store.set("/a", n).unwrap();
@@ -470,7 +470,7 @@ fn a_watch_that_resumes_after_a_restore_gets_a_resync() {
 
 #[test]
 fn restoring_needs_an_empty_directory() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let backup = backup_of(&Store::in_memory());
     let used = directory.path().join("used");
     drop(fill(&used));
@@ -492,7 +492,7 @@ fn restoring_needs_an_empty_directory() {
 /// A restore creates the log last. Without it, the directory is not mistaken for an empty store.
 #[test]
 fn an_interrupted_restore_is_refused_until_it_is_repeated() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = Store::in_memory();
     store.set("/a", 1).unwrap();
     let backup = backup_of(&store);
@@ -508,7 +508,7 @@ fn an_interrupted_restore_is_refused_until_it_is_repeated() {
 }
 
 fn settings_can_change_between_openings(rounds: usize) {
-    let directory = directory();
+    let directory = directory_on_disk();
     let mut expected = BTreeMap::new();
     let mut random = Random(5);
     for round in 0..rounds {
@@ -535,7 +535,7 @@ quick_and_long!(settings_can_change_between_openings, 12, 60);
 /// durable when they return.
 fn the_last_handle_can_be_dropped_while_writes_wait(rounds: usize) {
     for _ in 0..rounds {
-        let directory = directory();
+        let directory = directory_on_disk();
         let store = open(directory.path()).unwrap();
         let (sender, receiver) = crossbeam_channel::bounded::<()>(0);
         let last = store.clone();
@@ -556,7 +556,7 @@ quick_and_long!(the_last_handle_can_be_dropped_while_writes_wait, 3, 20);
 
 #[test]
 fn a_subscription_can_hold_the_last_handle() {
-    let directory = directory();
+    let directory = directory_on_disk();
     let store = Arc::new(open(directory.path()).unwrap());
     let inner = (*store).clone();
     let subscription = store.watch("/a").start().unwrap().on_event(move |_| drop(inner.set("/b", 1)));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::quick_and_long;
+use crate::support::{directory_on_disk, quick_and_long};
 use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
@@ -16,10 +16,6 @@ use spinney::internals::wal::{
 use spinney::{
     Builder, ClusterId, Error, Event, Identity, Key, LogIndex, MemberId, Store, Term, Timestamp, WalError,
 };
-
-fn scratch() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
-}
 
 fn small(path: &Path) -> Builder {
     Store::builder()
@@ -37,7 +33,7 @@ fn snapshot_of(path: &Path) -> PathBuf {
 
 #[test]
 fn a_larger_log_can_be_opened_with_smaller_settings() {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let store = Store::open(directory.path()).unwrap();
     (0..100).for_each(|n| drop(store.set(format!("/{n}"), "x".repeat(10_000)).unwrap()));
     drop(store);
@@ -49,7 +45,7 @@ fn a_larger_log_can_be_opened_with_smaller_settings() {
 }
 
 fn submitted_writes_are_completed_with_a_small_log(writes: usize) {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let store = small(directory.path()).open().unwrap();
     let submitted: Vec<_> =
         (0..writes).map(|n| store.put(format!("/{n}")).value("x".repeat(4000)).submit()).collect();
@@ -74,7 +70,7 @@ fn history_from(store: &Store) -> u64 {
 
 #[test]
 fn history_is_bounded_in_bytes_and_the_same_after_a_restart() {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let open = |bytes: usize| small(directory.path()).history_bytes(bytes).open().unwrap();
     let store = open(50_000);
     // Each change counts with its key and value, and with the previous value from the second round on.
@@ -112,7 +108,7 @@ fn history_is_bounded_in_bytes_and_the_same_after_a_restart() {
 
 #[test]
 fn a_raised_index_survives_a_restart() {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let store = Store::open(directory.path()).unwrap();
     store.txn().set("/a", "1").advance_index(700).commit().unwrap();
     drop(store);
@@ -136,7 +132,7 @@ fn large_values_shorten_the_history() {
 
 #[test]
 fn a_snapshot_of_another_log_is_refused() {
-    let (mine, other) = (scratch(), scratch());
+    let (mine, other) = (directory_on_disk(), directory_on_disk());
     for path in [mine.path(), other.path()] {
         let store = Store::open(path).unwrap();
         store.set("/a", path.to_str().unwrap()).unwrap();
@@ -155,7 +151,7 @@ fn a_snapshot_of_another_log_is_refused() {
 
 #[test]
 fn a_snapshot_ahead_of_the_log_is_refused() {
-    let (directory, older) = (scratch(), scratch());
+    let (directory, older) = (directory_on_disk(), directory_on_disk());
     let store = Store::open(directory.path()).unwrap();
     store.set("/a", "1").unwrap();
     drop(store);
@@ -174,7 +170,7 @@ fn a_snapshot_ahead_of_the_log_is_refused() {
 
 #[test]
 fn an_older_snapshot_under_the_name_of_a_newer_is_refused() {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let store = Store::open(directory.path()).unwrap();
     store.set("/a", "1").unwrap();
     store.snapshot().unwrap();
@@ -214,7 +210,7 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
 /// The log of a former cluster member: its proposals have ids, and some of them occur twice.
 #[test]
 fn repeated_proposals_are_applied_once() {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let boot = BootId::new(3);
     let create = Command::CreateInOrder(CreateInOrder {
         directory: Key::parse("/queue").unwrap(),
@@ -258,7 +254,7 @@ fn impossible_log_entries_are_refused() {
     let garbage = entry(1, 2, None, Payload::Command([0xff; 9][..].into()));
     let after = |before: EntryId| entry(1, before.index.get() + 1, None, config());
     let opens = |after: Option<EntryId>, set: LogAppend, is_member: bool| {
-        let directory = scratch();
+        let directory = directory_on_disk();
         write_log(directory.path(), after, set);
         let files = || fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
         let read = || files().map(|file| fs::read(file).unwrap()).collect::<Vec<_>>();
@@ -294,7 +290,7 @@ fn impossible_log_entries_are_refused() {
 
 #[test]
 fn a_backup_is_restored_only_to_an_empty_directory() {
-    let directory = scratch();
+    let directory = directory_on_disk();
     let store = Store::open(directory.path()).unwrap();
     store.set("/a", "1").unwrap();
     store.snapshot().unwrap();

@@ -103,7 +103,13 @@ pub(crate) fn side_by_side(seeds: Range<u64>, test: impl Fn(u64) + Sync) {
     });
 }
 
+/// Creates a directory in `TMPDIR`, which may be in memory.
 pub(crate) fn directory() -> TempDir {
+    tempfile::tempdir().unwrap()
+}
+
+/// Creates a directory on the disk of the build, for tests that need a real file system and the time of its syncs.
+pub(crate) fn directory_on_disk() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 

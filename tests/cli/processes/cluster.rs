@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::support::http_client::{Client, Reply};
 use crate::support::links::Links;
 use crate::support::places::{free_address, own_host};
-use crate::support::{comes, directory, wait_until};
+use crate::support::{comes, directory, directory_on_disk, wait_until};
 
 /// Timeout of a request. It is longer than the timeout of the members.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,6 +78,8 @@ impl Cluster {
     /// Starts a new cluster of `count` members, whose connections can be disturbed.
     pub(crate) fn linked(count: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::prepared(count, flags);
+        // Faults should also happen during syncs.
+        cluster.directory = directory_on_disk();
         let addresses: Vec<_> = cluster.members.iter().map(|member| member.peers).collect();
         let links = Links::between(&addresses);
         for (number, member) in cluster.members.iter_mut().enumerate() {
