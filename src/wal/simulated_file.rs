@@ -32,10 +32,7 @@ impl FileState {
 
     pub(super) fn write(&mut self, write: u64, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
-        if self.present.len() < end {
-            self.present.resize(end, 0);
-        }
-        self.present[offset..end].copy_from_slice(bytes);
+        write_at(&mut self.present, offset, bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
             let content = sector_of(&self.present, sector).to_vec();
             self.unsynced.entry(sector).or_default().push(Version { write, content });
@@ -49,11 +46,7 @@ impl FileState {
         self.unsynced.retain(|sector, held| {
             let covered = held.iter().take_while(|version| version.write <= upto).count();
             if let Some(version) = held.drain(..covered).next_back() {
-                let end = sector * SECTOR_BYTES + version.content.len();
-                if durable.len() < end {
-                    durable.resize(end, 0);
-                }
-                durable[sector * SECTOR_BYTES..end].copy_from_slice(&version.content);
+                write_at(durable, sector * SECTOR_BYTES, &version.content);
             }
             !held.is_empty()
         });
@@ -105,4 +98,12 @@ impl Random {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         (mix(self.0) % bound as u64) as usize
     }
+}
+
+/// Writes `bytes` at `offset`, and extends `content` as needed. A gap has zeros.
+fn write_at(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+    content.resize(content.len().max(offset), 0);
+    let (within, beyond) = bytes.split_at(bytes.len().min(content.len() - offset));
+    content[offset..][..within.len()].copy_from_slice(within);
+    content.extend_from_slice(beyond);
 }
