@@ -45,13 +45,15 @@ fn a_minority_rejects_writes_and_reports_it() {
     wait_until("the remaining member has the key", || cluster.value(survivor, "/a").is_some());
     others.iter().for_each(|&member| cluster.kill(member));
 
-    for (method, target, form) in
-        [("PUT", "/v2/keys/a", Some("value=2")), ("GET", "/v2/keys/a?quorum=true", None)]
-    {
+    let check_timeout = |method, target, form| {
         let reply = cluster.ask(survivor, method, target, form).unwrap();
         assert_eq!(reply.head.status, 500, "{}", reply.text());
         assert_eq!(json(&reply)["errorCode"], 300, "{}", reply.text());
-    }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| check_timeout("PUT", "/v2/keys/a", Some("value=2")));
+        check_timeout("GET", "/v2/keys/a?quorum=true", None);
+    });
     assert_eq!(cluster.value(survivor, "/a").as_deref(), Some("1"), "plain reads work");
     let health = cluster.ask(survivor, "GET", "/health", None).unwrap();
     let reason = json(&health)["reason"].as_str().unwrap().to_owned();
