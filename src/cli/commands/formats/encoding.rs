@@ -2,13 +2,25 @@
 
 use crate::cli::args::TextFormat;
 
+/// First bytes of compressed files, each with the name of the format and the command that unpacks it.
+const COMPRESSED: [(&[u8], &str, &str); 5] = [
+    (b"\x1f\x8b", "gzip", "gunzip"),
+    (b"\x28\xb5\x2f\xfd", "zstd", "unzstd"),
+    (b"\xfd7zXZ\0", "xz", "unxz"),
+    (b"BZh91AY&SY", "bzip2", "bunzip2"),
+    (b"PK\x03\x04", "zip", "unzip"),
+];
+
 /// Returns the text of a file, without a byte order mark. Lines end with `\n` only. Otherwise a value of several lines
 /// would have carriage returns if the file was saved on Windows.
 ///
 /// # Errors
 ///
-/// The file is neither UTF-8 nor UTF-16. A guess at another encoding could change letters.
+/// The file is compressed, or neither UTF-8 nor UTF-16. A guess at another encoding could change letters.
 pub(crate) fn decode(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
+    if let Some((_, name, command)) = COMPRESSED.iter().find(|(start, ..)| bytes.starts_with(start)) {
+        return Err(format!("the file is compressed with {name}; unpack it first, such as with `{command}`"));
+    }
     let text = match utf16_is_little_endian(&bytes) {
         Some(is_little) => utf16(&bytes, is_little)?,
         None => utf8(bytes, format)?,
@@ -104,6 +116,15 @@ mod tests {
         let units = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(decode(units, TextFormat::Env).as_deref(), Ok("A=\"one\ntwo\"\nB=\"\r\"\n"));
         assert_eq!(decode(b"# c\ra=1\r".to_vec(), TextFormat::Env).as_deref(), Ok("# c\na=1\n"));
+    }
+
+    #[test]
+    fn errors_for_compressed_files_name_the_command_that_unpacks_them() {
+        let error = decode(b"\x1f\x8b\x08\0".to_vec(), TextFormat::Json).unwrap_err();
+        assert_eq!(error, "the file is compressed with gzip; unpack it first, such as with `gunzip`");
+        // These bytes are also valid in Latin-1.
+        let error = decode(b"\x28\xb5\x2f\xfd\x04\x58a=1".to_vec(), TextFormat::Properties).unwrap_err();
+        assert!(error.contains("`unzstd`"), "{error}");
     }
 
     #[test]
