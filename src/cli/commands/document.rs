@@ -48,6 +48,21 @@ impl Document {
     }
 }
 
+/// Returns the children for the fields of an object, in any order.
+///
+/// # Errors
+///
+/// Those of [`add`].
+pub(super) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, FormatError> {
+    // A path continues in an existing directory. A plain name after it would seem to occur twice.
+    let (paths, names): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| name.contains('/'));
+    let mut children = Children::new();
+    for (name, child) in names.into_iter().chain(paths) {
+        add(&mut children, name, child)?;
+    }
+    Ok(children)
+}
+
 /// Adds a child. A name with slashes is a path: `a/b` is `b` in the directory `a`.
 ///
 /// # Errors
@@ -79,7 +94,7 @@ fn add_at(children: &mut Children, path: &str, child: Document) -> Result<(), Fo
         Document::Directory(new) if children.contains_key(path) => {
             let present = directory(children, path)?;
             let mut new = new.into_iter();
-            new.try_for_each(|(name, child)| add(present, name, child)).map_err(|error| error.below(path))
+            new.try_for_each(|(name, child)| add_at(present, &name, child)).map_err(|error| error.below(path))
         }
         child => add(children, path.to_owned(), child),
     }

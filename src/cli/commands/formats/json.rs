@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::metadata::{self, Metadata};
 use super::text_of;
-use crate::cli::commands::document::{Children, Document, FormatError, add, check_level};
+use crate::cli::commands::document::{Children, Document, FormatError, check_level, children_of};
 
 /// Parses a file. A comment of the user is ignored.
 pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatError> {
@@ -73,12 +73,12 @@ fn node(raw: &RawValue) -> Result<Document, FormatError> {
 }
 
 fn directory(fields: Vec<(String, &RawValue)>) -> Result<Document, FormatError> {
-    let mut children = Children::new();
+    let mut children = Vec::new();
     for (name, field) in fields {
         let child = node(field).map_err(|error| error.below(&name))?;
-        add(&mut children, name, child)?;
+        children.push((name, child));
     }
-    Ok(Document::Directory(children))
+    children_of(children).map(Document::Directory)
 }
 
 fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, FormatError> {

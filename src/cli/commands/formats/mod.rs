@@ -153,6 +153,23 @@ mod tests {
     }
 
     #[test]
+    fn paths_and_objects_share_a_directory_in_any_order() {
+        let expected = parse(r#"{"a": {"b": {"c": 1, "d": 2}}}"#, TextFormat::Json).unwrap();
+        for (text, format) in [
+            (r#"{"a/b/c": 1, "a": {"b": {"d": 2}}}"#, TextFormat::Json),
+            (r#"{"a": {"b": {"d": 2}}, "a/b/c": 1}"#, TextFormat::Json),
+            (r#"{"/a/b/c": 1, "/a": {"b": {"d": 2}}}"#, TextFormat::Json),
+            ("a/b/c: 1\na: {b: {d: 2}}", TextFormat::Yaml),
+            ("'/a/b/c' = 1\n[a.b]\nd = 2", TextFormat::Toml),
+        ] {
+            assert_eq!(parse(text, format).unwrap(), expected, "{text}");
+        }
+        for twice in [r#"{"a/b": 1, "a": {"b": 2}}"#, r#"{"a": {"b": 1}, "a": {"c": 2}}"#] {
+            assert!(parse(twice, TextFormat::Json).is_err(), "{twice}");
+        }
+    }
+
+    #[test]
     fn all_formats_are_equivalent() {
         let json =
             r#"{"port": 8080, "on": true, "db": {"host": "h", "empty": {}, "list": [1.10, {"a": "b"}]}}"#;

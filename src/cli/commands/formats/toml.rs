@@ -5,7 +5,7 @@ use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
 use super::text_of;
-use crate::cli::commands::document::{Children, Document, FormatError, add, check_level};
+use crate::cli::commands::document::{Document, FormatError, check_level, children_of};
 use crate::key::KEY_PARTS_MAX;
 
 pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
@@ -31,13 +31,13 @@ fn check_nesting(text: &str) -> Result<(), FormatError> {
 
 fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Document, FormatError> {
     check_level(level)?;
-    let mut children = Children::new();
+    let mut children = Vec::new();
     for (name, field) in table {
         let name = name.into_inner().into_owned();
         let child = node(text, field, level + 1).map_err(|error| error.below(&name))?;
-        add(&mut children, name, child)?;
+        children.push((name, child));
     }
-    Ok(Document::Directory(children))
+    children_of(children).map(Document::Directory)
 }
 
 fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<Document, FormatError> {

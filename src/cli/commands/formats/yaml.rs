@@ -8,7 +8,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use crate::cli::commands::document::{Children, Document, FormatError, add, check_level};
+use crate::cli::commands::document::{Children, Document, FormatError, check_level, children_of};
 
 /// Maximum number of keys from aliases. Without a limit, a few lines of nested aliases could fill the memory.
 const ALIASED_KEYS_MAX: usize = 1_000_000;
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
     }
 
     fn directory(&mut self, level: usize) -> Result<Document, FormatError> {
-        let (mut children, mut merged) = (Children::new(), Vec::new());
+        let (mut fields, mut merged) = (Vec::new(), Vec::new());
         loop {
             let (name, is_merge) = match self.next()? {
                 Event::MappingEnd => break,
@@ -164,9 +164,10 @@ impl<'a> Reader<'a> {
             if is_merge {
                 merged.push(child);
             } else {
-                add(&mut children, name.into_owned(), child)?;
+                fields.push((name.into_owned(), child));
             }
         }
+        let mut children = children_of(fields)?;
         for defaults in merged {
             merge(&mut children, defaults)?;
         }
