@@ -5,7 +5,6 @@ use std::hash::{BuildHasher, RandomState};
 use crate::simulation::plan::Faults;
 use crate::simulation::report::Report;
 use crate::simulation::sweep::Sweep;
-use crate::support::quick_and_long;
 
 /// Seeds that have found a bug, with its description. Each bug has a script or a test of its own, too,
 /// because a seed leads to another run as soon as the simulator changes.
@@ -48,6 +47,14 @@ fn sweep(first: u64, seeds: u64, twice: bool) -> Report {
     swept.report
 }
 
+/// Runs seeds that lose, duplicate and damage messages in a short time. A random seed can take thirty times as long.
+#[test]
+fn a_few_short_seeds_pass() {
+    for seed in [8, 9, 13] {
+        sweep(seed, 1, false);
+    }
+}
+
 /// Runs the same seeds each time, and each of them twice to check that a run depends on its seed only. Many
 /// seeds must also meet all rare events, or they prove little.
 #[test]
@@ -67,8 +74,8 @@ fn seeds_that_have_found_bugs_pass() {
 }
 
 /// Runs new seeds each time. A failure prints the command that repeats it.
-fn new_seeds_pass(seeds: u64) {
-    sweep(RandomState::new().hash_one(0u8) >> 20, seeds, false);
+#[test]
+#[ignore = "long"]
+fn new_seeds_pass() {
+    sweep(RandomState::new().hash_one(0u8) >> 20, 100, false);
 }
-
-quick_and_long!(new_seeds_pass, 1, 100);
