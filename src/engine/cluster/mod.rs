@@ -11,7 +11,8 @@
 //! The [`driver`] steps the replica with the events and executes its outputs. It has no thread of its own:
 //! the thread that pushes an event also runs the driver, unless another thread does so already
 //! ([`combiner`]). So a lone write reaches disk and peers without waking a thread. The driver never waits for
-//! a disk or a socket, so a slow disk does not delay heartbeats.
+//! a sync or a socket, so a slow sync does not delay heartbeats. The driver does write to the page cache, and reads
+//! entries and snapshots for members that are behind.
 //!
 //! | thread | runs |
 //! | --- | --- |
