@@ -17,6 +17,9 @@ const PAGE: &str = "docs/migrating-from-etcd.md";
 /// Maximum time during which writes may fail. The page has the time for an idle machine.
 const LOCKED_MAX: Duration = Duration::from_secs(10);
 
+/// Shell function that gives commands more time. On a busy machine, etcd takes seconds to check a password.
+const LONG_TIMEOUTS: &str = r#"spinney() { command spinney --timeout 1m --total-timeout 1m "$@"; }"#;
+
 /// A process that ends with the test.
 struct Running(Child);
 
@@ -68,7 +71,7 @@ impl Migration {
         }
         shell.env("PATH", std::env::join_paths(path).unwrap()).current_dir(self.new.scratch());
         shell.env("OLD", &self.old.url).env("NEW", &self.new.url).env("ETCD_DATA_DIR", self.old.data());
-        shell.args(["-c", command]);
+        shell.args(["-c", &format!("{LONG_TIMEOUTS}; {command}")]);
         shell
     }
 
