@@ -363,4 +363,12 @@ fn the_common_name_of_a_certificate_is_the_user() {
             assert_eq!(is_done, is_allowed, "{words} with {files:?}: {said}");
         }
     }
+
+    // With another certificate than that of root, a proxy can name only its own user.
+    let strict = [&reader[..], &[("--trusted-ca-file", "ca.crt")]].concat();
+    let proxy = Proxy::start(&authority, &server.url, &strict);
+    for (user, is_allowed) in [("reader", true), ("root", false)] {
+        let (is_done, said) = run_as(&authority, user, &proxy.url, "get /app/a");
+        assert_eq!(is_done, is_allowed, "{user} through the proxy of reader: {said}");
+    }
 }
