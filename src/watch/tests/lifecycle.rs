@@ -183,9 +183,7 @@ fn dropping_a_subscription_waits_for_the_running_callback() {
             calls.fetch_add(1, Ordering::SeqCst);
         })
     };
-    for index in 1..=5 {
-        let _ = publish(&hub, "/a", index);
-    }
+    let _ = publish(&hub, "/a", 1);
     in_callback.recv_timeout(TIMEOUT).unwrap();
     drop(subscription.unwrap());
     assert_eq!(calls.load(Ordering::SeqCst), 1);
@@ -201,9 +199,13 @@ fn a_callback_may_drop_its_own_subscription() {
         drop(in_callback.lock().take());
         sender.send(event.index().get()).unwrap();
     });
-    *own.lock() = Some(subscription.unwrap());
-    let _ = publish(&hub, "/a", 1);
-    let _ = publish(&hub, "/a", 2);
+    // The first call waits for the lock, so the other events are queued when it drops the subscription.
+    let mut locked = own.lock();
+    *locked = Some(subscription.unwrap());
+    for index in 1..=5 {
+        let _ = publish(&hub, "/a", index);
+    }
+    drop(locked);
     assert_eq!(seen.recv_timeout(TIMEOUT), Ok(1));
     assert!(
         seen.recv_timeout(TIMEOUT).is_err_and(|error| error.is_disconnected()),
