@@ -13,8 +13,8 @@ use std::time::Duration;
 use spinney::{Error, Store};
 use tempfile::TempDir;
 
+use crate::support::addresses::free_addresses;
 use crate::support::links::Links;
-use crate::support::places::free_addresses;
 use crate::support::{directory, patiently, wait_until};
 
 /// How large a segment of a member's log is: what one sends together may be more than another writes together.

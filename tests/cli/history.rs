@@ -9,9 +9,9 @@ use spinney::http::{Running, Server as HttpServer};
 
 use crate::own::{good, run};
 use crate::servers::{Server, spinney};
+use crate::support::addresses::{free_address, own_host};
 use crate::support::manual::transcript;
 use crate::support::members::Members;
-use crate::support::places::{free_address, own_host};
 use crate::support::wait_until;
 
 /// Replaces each number, because indexes and times differ from run to run.

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::servers::{Server, spinney};
+use crate::support::addresses::own_host;
 use crate::support::manual::{Step, play, transcript};
-use crate::support::places::own_host;
 use crate::support::run::{Run as _, ended};
 use crate::support::{comes, directory, wait_until};
 

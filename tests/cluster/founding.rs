@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::addresses::founders;
 use crate::support::members::Members;
-use crate::support::places::founders;
 use crate::support::proxy::Proxy;
 use crate::support::{directory, wait_until, with_small_sizes};
 use spinney::internals::entry::{HardState, LogAppend};
@@ -263,7 +263,7 @@ fn bootstrap_asks_a_member_at_its_new_address() {
     let (first, second) = (members.open(0), members.open(1));
     wait_until("two of three start the cluster", || first.set("/a", "1").is_ok());
     drop(second);
-    let elsewhere = crate::support::places::founders(1).remove(0).1;
+    let elsewhere = crate::support::addresses::founders(1).remove(0).1;
     let second = members.builder(1).listen(&elsewhere).advertise(&elsewhere).open().unwrap();
     let knows = |store: &Store| {
         let members = store.cluster().unwrap().members();

@@ -4,9 +4,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use crate::start_three;
+use crate::support::addresses::free_addresses;
 use crate::support::links::Links;
 use crate::support::members::Members;
-use crate::support::places::free_addresses;
 use crate::support::{directory, wait_until};
 use spinney::{Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;

@@ -7,7 +7,7 @@ use spinney::testing::Cluster;
 use spinney::{Builder, Event, Store};
 
 use crate::start_three;
-use crate::support::places::free_addresses;
+use crate::support::addresses::free_addresses;
 use crate::support::{directory, now, wait_until};
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);

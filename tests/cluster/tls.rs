@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::members::Members;
-use crate::support::places::free_addresses;
 use crate::support::{directory, wait_until};
 use spinney::{Builder, Error, PeerTls, Refusal, Rejection, Store};
 use tempfile::TempDir;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::support::addresses::free_addresses;
 use crate::support::members::Members;
-use crate::support::places::free_addresses;
 use crate::support::{wait_until, with_small_sizes};
 
 #[test]

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 
+use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::Client;
-use crate::support::places::{free_address, own_host};
 
 /// An etcd process, which ends when this is dropped.
 pub(crate) struct Etcd {

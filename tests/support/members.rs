@@ -7,7 +7,7 @@ use std::path::Path;
 use spinney::{Builder, Cluster, Store};
 use tempfile::TempDir;
 
-use super::places::free_addresses;
+use super::addresses::free_addresses;
 use super::{directory, wait_until};
 
 /// Initial members of a cluster, numbered from 0, and the stores of those that run.

@@ -1,6 +1,7 @@
 //! Helpers that the test programs share.
 #![allow(dead_code, reason = "each test program uses some of it")]
 
+pub(crate) mod addresses;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;
 pub(crate) mod http_client;
@@ -12,7 +13,6 @@ pub(crate) mod manual;
 #[cfg(feature = "cluster")]
 pub(crate) mod members;
 pub(crate) mod mounted;
-pub(crate) mod places;
 pub(crate) mod proxy;
 pub(crate) mod recorded;
 pub(crate) mod run;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::{Client, Reply};
 use crate::support::links::Links;
-use crate::support::places::{free_address, own_host};
 use crate::support::{comes, directory, directory_on_disk, wait_until};
 
 /// Timeout of a request. It is longer than the timeout of the members.

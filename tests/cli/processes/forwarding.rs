@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::{Pending, Store};
 
 use super::cluster::Cluster;
-use crate::support::places::{free_address, own_host};
+use crate::support::addresses::{free_address, own_host};
 use crate::support::{directory, wait_until};
 
 const WRITERS: usize = 4;

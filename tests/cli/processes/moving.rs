@@ -1,7 +1,7 @@
 //! Members that change their address.
 
 use super::cluster::{Cluster, json, spinney, url};
-use crate::support::places::free_address;
+use crate::support::addresses::free_address;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 

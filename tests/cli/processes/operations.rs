@@ -15,8 +15,8 @@ use super::load::Load;
 use super::watchers::{self, WatchedChange};
 use super::{moving, storm};
 use crate::servers::Server;
+use crate::support::addresses::free_address;
 use crate::support::mounted::Mounted;
-use crate::support::places::free_address;
 use crate::support::run::Run as _;
 use crate::support::{bytes_of, directory, wait_until};
 

@@ -12,8 +12,8 @@ use std::thread::JoinHandle;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, call, json, spinney, url};
+use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::{Client, Reply};
-use crate::support::places::{free_address, own_host};
 use crate::support::run::{Run as _, ended};
 use crate::support::{directory, wait_until};
 

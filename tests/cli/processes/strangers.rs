@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, spinney, url};
-use crate::support::places::{free_address, own_host};
+use crate::support::addresses::{free_address, own_host};
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
