@@ -1,35 +1,31 @@
-//! Members that are processes of their own, without a front: this test program runs itself again, and tells each what to
-//! do, line by line.
+//! Members in child processes. Each reads commands from its standard input, and answers on its standard error.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufRead, BufReader, Write};
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use spinney::{Error, Store};
-use tempfile::TempDir;
 
-use crate::support::addresses::free_addresses;
 use crate::support::links::Links;
-use crate::support::{directory, patiently, wait_until};
+use crate::support::members::{Members, member_of_child};
+use crate::support::{patiently, wait_until};
 
-/// How large a segment of a member's log is: what one sends together may be more than another writes together.
+/// Size of the log that triggers a snapshot.
+pub(crate) const LOG_BYTES: u64 = 16 << 20;
+
+/// Returns the segment size of a member. The sizes differ, so a message may be larger than a segment of its receiver.
 pub(crate) fn segment_bytes(member: usize) -> u32 {
     256 << 10 << (2 * member)
 }
 
-/// Tells the program that it is a member: name, directory, where it listens, log bytes, founders.
-const VARIABLE: &str = "SPINNEY_CATCH_UP_MEMBER";
-
-/// What answers begin with, among whatever else is said.
+/// Prefix that distinguishes answers from other output.
 const MARK: &str = "@ ";
 
-/// How many writes are under way at a time.
-const UNDER_WAY: usize = 2048;
+/// Maximum number of pending writes.
+const IN_FLIGHT_MAX: usize = 2048;
 
 const VALUE_BYTES: usize = 100;
 
@@ -39,23 +35,21 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum time for one write: the transfer of a snapshot and of the log after it, on a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How a member is doing.
+/// Status of a member.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) is_leader: bool,
     pub(crate) applied: u64,
-    /// What the newest snapshot covers.
+    /// Log index of the newest snapshot.
     pub(crate) saved: u64,
     pub(crate) log_bytes: u64,
     pub(crate) files: usize,
 }
 
-/// Three members, linked.
-pub(crate) struct Trio {
+/// Processes of three members, and the links between them.
+pub(crate) struct Processes {
     pub(crate) links: Links,
-    listening: Vec<SocketAddr>,
-    directory: TempDir,
-    log_bytes: u64,
+    members: Members,
     running: Vec<Option<Running>>,
 }
 
@@ -65,18 +59,13 @@ struct Running {
     answers: mpsc::Receiver<String>,
 }
 
-impl Trio {
-    pub(crate) fn start(log_bytes: u64) -> Self {
-        let listening = free_addresses(3);
-        let links = Links::between(&listening);
+impl Processes {
+    pub(crate) fn start() -> Self {
+        let mut members = Members::prepare(3, |builder| builder);
         let running = (0..3).map(|_| None).collect();
-        let mut trio = Self { links, listening, directory: directory(), log_bytes, running };
-        (0..3).for_each(|member| trio.start_member(member));
-        trio
-    }
-
-    fn data(&self, member: usize) -> PathBuf {
-        self.directory.path().join(format!("n{}", member + 1))
+        let mut processes = Self { links: members.link(), members, running };
+        (0..3).for_each(|member| processes.start_member(member));
+        processes
     }
 
     pub(crate) fn start_member(&mut self, member: usize) {
@@ -90,14 +79,7 @@ impl Trio {
 
     /// Starts a member whose store may take a while to open.
     pub(crate) fn begin_start(&mut self, member: usize) {
-        let founders = (0..3).map(|member| self.links.address(member).to_string());
-        let founders = founders.collect::<Vec<_>>().join(" ");
-        let (listening, data, log_bytes) = (self.listening[member], self.data(member), self.log_bytes);
-        let told = format!("{} {listening} {log_bytes} {} {founders}", member + 1, data.display());
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "process::a_member", "--ignored", "--nocapture"]).env(VARIABLE, told);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = self.members.spawn(member, "process::a_member");
         let (words, said) = (child.stdin.take().unwrap(), child.stderr.take().unwrap());
         let (sender, answers) = mpsc::channel();
         std::thread::spawn(move || {
@@ -111,7 +93,7 @@ impl Trio {
         self.running[member] = Some(Running { child, words, answers });
     }
 
-    /// Has a member do something, and waits for its answer.
+    /// Sends a command to a member, and waits for its answer.
     pub(crate) fn ask(&mut self, member: usize, what: &str) -> String {
         writeln!(self.running[member].as_mut().unwrap().words, "{what}").unwrap();
         self.answer(member, what)
@@ -130,7 +112,7 @@ impl Trio {
         Facts { is_leader: is_leader == 1, applied, saved, log_bytes, files: files as usize }
     }
 
-    /// Which of these members leads.
+    /// Waits until one of `members` leads, and returns it.
     pub(crate) fn leader(&mut self, members: &[usize]) -> usize {
         let mut leader = None;
         wait_until("a leader", || {
@@ -140,31 +122,31 @@ impl Trio {
         leader.unwrap()
     }
 
-    /// kill -9.
+    /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, member: usize) {
         let mut running = self.running[member].take().unwrap();
         running.child.kill().unwrap();
         running.child.wait().unwrap();
     }
 
-    /// How large the newest snapshot of a member is.
+    /// Returns the size of the newest snapshot of a member.
     pub(crate) fn snapshot_bytes(&self, member: usize) -> u64 {
         self.file_bytes(member, ".snap")
     }
 
-    /// How much a member has of a snapshot that is on its way.
+    /// Returns the size of the partial snapshot that a member is receiving.
     pub(crate) fn received_bytes(&self, member: usize) -> u64 {
         self.file_bytes(member, ".snap.received.tmp")
     }
 
     fn file_bytes(&self, member: usize, ending: &str) -> u64 {
-        let files = self.data(member).read_dir().unwrap().filter_map(Result::ok);
+        let files = self.members.path(member).read_dir().unwrap().filter_map(Result::ok);
         let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(ending));
         files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).max().unwrap_or(0)
     }
 }
 
-impl Drop for Trio {
+impl Drop for Processes {
     fn drop(&mut self) {
         for running in self.running.iter_mut().flatten() {
             let _ = running.child.kill();
@@ -173,18 +155,12 @@ impl Drop for Trio {
     }
 }
 
-/// Not a test, but the member.
+/// Runs the member of a child process.
 #[test]
 #[ignore = "the member that the tests here start"]
 fn a_member() {
-    let Ok(told) = std::env::var(VARIABLE) else { return };
-    let told: Vec<&str> = told.split(' ').collect();
-    let [number, listening, log_bytes, data, ref founders @ ..] = told[..] else { panic!("{told:?}") };
-    let founders = (1..).zip(founders).map(|(n, address)| (format!("n{n}"), (*address).to_owned()));
-    let builder = Store::builder().dir(data).member(format!("n{number}")).listen(listening).peers(founders);
-    let builder = builder
-        .segment_bytes(segment_bytes(number.parse::<usize>().unwrap() - 1))
-        .log_bytes(log_bytes.parse().unwrap());
+    let Some((member, builder)) = member_of_child() else { return };
+    let builder = builder.segment_bytes(segment_bytes(member)).log_bytes(LOG_BYTES);
     let builder = builder.value_bytes(64 << 10).transaction_bytes(128 << 10);
     // A write waits for the member that catches up, if the quorum needs that member.
     let builder = builder.request_timeout(REQUEST_TIMEOUT);
@@ -211,16 +187,16 @@ fn a_member() {
     }
 }
 
-/// Sets so many keys, one after the other and again from the first, with many writes under way.
+/// Makes `writes` pipelined writes, to `keys` keys in turn.
 fn write(store: &Store, below: &str, writes: usize, keys: usize) {
-    let mut under_way = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     for n in 0..writes {
         let key = format!("/{below}/{:03}/{:06}", n % keys % 1000, n % keys);
         let value = format!("{n:0VALUE_BYTES$}");
-        under_way.push_back((n, key.clone(), store.put(key).value(value).submit()));
-        let left = if n + 1 == writes { 0 } else { UNDER_WAY };
-        while under_way.len() > left {
-            let (n, key, pending) = under_way.pop_front().unwrap();
+        in_flight.push_back((n, key.clone(), store.put(key).value(value).submit()));
+        let left = if n + 1 == writes { 0 } else { IN_FLIGHT_MAX };
+        while in_flight.len() > left {
+            let (n, key, pending) = in_flight.pop_front().unwrap();
             pending
                 .wait()
                 .unwrap_or_else(|error| panic!("write {n} of {key}: {error:?}, {:?}", store.status()));
@@ -228,7 +204,7 @@ fn write(store: &Store, below: &str, writes: usize, keys: usize) {
     }
 }
 
-/// All that is there, when it was made and changed, as one number; what was written before the question is in it.
+/// Returns a hash of all nodes with their indexes, after a linearizable read.
 fn digest(store: &Store) -> String {
     let latest = |store: &Store| store.get_latest("/");
     while let Err(Error::Unavailable { .. } | Error::NoLeader) = latest(store) {}

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::pin::Pin;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, Key, Lock, Loss, Store};
+use spinney::{Builder, Error, Key, Lock, Loss, Store};
 
 use crate::start_three;
-use crate::support::members::Members;
+use crate::support::members::{Members, member_of_child};
 use crate::support::{now, patiently, quick_and_long, transfer_to, wait_until};
 
 /// Timeout of waits that must end earlier.
@@ -173,9 +173,6 @@ fn frozen_and_killed_holders_are_replaced_and_fenced() {
     assert!(killed_at.elapsed() > TTL / 2, "the lock was released");
 }
 
-/// Environment variable for a contender: its name, directory and address, and the initial members.
-const CONTENDER: &str = "SPINNEY_CONTENDER";
-
 /// Lock and election that each contender wants to hold.
 const CONTESTED: [&str; 2] = ["/lock", "/leader"];
 
@@ -188,14 +185,7 @@ struct Contender(Child);
 impl Contender {
     /// Starts member `n`. It sends each loss of a lock to `losses`.
     fn start(members: &Members, n: usize, losses: &Sender<String>) -> Self {
-        let (name, directory) = (&members.peers[n].0, members.path(n).display());
-        let mut told = format!("{name}\n{directory}\n{}", members.listening[n]);
-        members.peers.iter().for_each(|(name, address)| told += &format!("\n{name}={address}"));
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        let name = "locks::frozen_and_killed_processes_are_replaced_and_fenced";
-        command.args(["--exact", name, "--ignored", "--nocapture"]).env(CONTENDER, told);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut process = command.spawn().unwrap();
+        let mut process = members.spawn(n, "locks::frozen_and_killed_processes_are_replaced_and_fenced");
         let lines = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
         let losses = losses.clone();
         thread::spawn(move || {
@@ -222,11 +212,7 @@ impl Drop for Contender {
 }
 
 /// Runs a contender until the test ends.
-fn contend(told: &str) {
-    let told: Vec<&str> = told.lines().collect();
-    let [name, directory, address, peers @ ..] = &told[..] else { panic!("{told:?}") };
-    let peers = peers.iter().filter_map(|peer| peer.split_once('='));
-    let builder = Store::builder().dir(directory).member(*name).listen(*address).peers(peers);
+fn contend(name: &str, builder: &Builder) {
     let store = patiently(|| builder.clone().open()).unwrap();
     let cluster = store.cluster().unwrap();
     wait_until("all members have a vote", || cluster.bootstrap_waiting_for().is_empty());
@@ -271,8 +257,8 @@ fn hold(store: &Store, key: &str, name: &str) {
 #[test]
 #[ignore = "long"]
 fn frozen_and_killed_processes_are_replaced_and_fenced() {
-    if let Ok(told) = std::env::var(CONTENDER) {
-        return contend(&told);
+    if let Some((n, builder)) = member_of_child() {
+        return contend(&format!("n{}", n + 1), &builder);
     }
     let mut members = Members::prepare(3, |builder| builder);
     let (sender, losses) = channel();

@@ -230,8 +230,7 @@ fn linked(request_timeout: Duration) -> (Links, Members) {
         let builder = builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3));
         builder.request_timeout(request_timeout)
     });
-    let links = Links::between(&members.listening);
-    (0..3).for_each(|n| members.peers[n].1 = links.address(n).to_string());
+    let links = members.link();
     members.start_all();
     (links, members)
 }

@@ -1,14 +1,19 @@
-//! Initial members of a cluster that a test opens one by one, with any settings. Each is a store of this process with a
-//! directory and a loopback address. For a cluster that just runs, use `spinney::testing::Cluster`.
+//! Initial members of a cluster that a test opens one by one, with any settings. Each has a directory and a loopback
+//! address, and runs in this process or in a child. For a cluster that just runs, use `spinney::testing::Cluster`.
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use spinney::{Builder, Cluster, Store};
 use tempfile::TempDir;
 
 use super::addresses::free_addresses;
+use super::links::Links;
 use super::{directory, wait_until};
+
+/// Variable with the settings of a child process: number, directory, address and peers, each on a line.
+const CHILD_VARIABLE: &str = "SPINNEY_TEST_MEMBER";
 
 /// Initial members of a cluster, numbered from 0, and the stores of those that run.
 pub(crate) struct Members {
@@ -33,6 +38,15 @@ impl Members {
             directories: (0..count).map(|_| directory()).collect(),
             configure: Box::new(configure),
         }
+    }
+
+    /// Routes the connections between the members through links that the test controls. Call it before they start.
+    pub(crate) fn link(&mut self) -> Links {
+        let links = Links::between(&self.listening);
+        for (n, (_, address)) in self.peers.iter_mut().enumerate() {
+            *address = links.address(n).to_string();
+        }
+        links
     }
 
     /// Starts all members.
@@ -71,6 +85,16 @@ impl Members {
         (self.configure)(builder.listen(self.listening[n].to_string()).peers(self.peers.clone()))
     }
 
+    /// Runs the ignored test `name` of this program in a child process, with pipes as its standard input and error.
+    /// That test opens member `n` with [`member_of_child`], and adds its own settings.
+    pub(crate) fn spawn(&self, n: usize, name: &str) -> Child {
+        let mut settings = format!("{n}\n{}\n{}", self.path(n).display(), self.listening[n]);
+        self.peers.iter().for_each(|(name, address)| settings += &format!("\n{name}={address}"));
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["--exact", name, "--ignored", "--nocapture"]).env(CHILD_VARIABLE, settings);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+    }
+
     pub(crate) fn path(&self, n: usize) -> &Path {
         self.directories[n].path()
     }
@@ -103,4 +127,14 @@ impl Members {
         });
         leader.unwrap()
     }
+}
+
+/// Returns the number and the settings of the member, if [`Members::spawn`] has started this process.
+pub(crate) fn member_of_child() -> Option<(usize, Builder)> {
+    let settings = std::env::var(CHILD_VARIABLE).ok()?;
+    let lines: Vec<&str> = settings.lines().collect();
+    let [n, directory, address, ref peers @ ..] = lines[..] else { panic!("{settings}") };
+    let peers: Vec<_> = peers.iter().filter_map(|peer| peer.split_once('=')).collect();
+    let n: usize = n.parse().unwrap();
+    Some((n, Store::builder().dir(directory).member(peers[n].0).listen(address).peers(peers)))
 }
