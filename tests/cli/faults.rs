@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 
 use crate::own;
-use crate::servers::{etcdctl, spinney};
+use crate::servers::{clients, spinney};
 use crate::support::run::Run as _;
 
 /// Starts a server that responds to each request with `status` and `hello`. With status 0, it never responds.
@@ -164,7 +164,7 @@ fn errors_are_reported_as_by_etcdctl() {
             ""
         };
         let expected = (Some(*code), health.to_owned(), said.clone());
-        for client in [Some(spinney()), etcdctl()].into_iter().flatten() {
+        for client in clients() {
             let program = client.get_program().to_owned();
             assert_eq!(outcome(client, url, words), expected, "{program:?} {words:?}, status {status}");
         }

@@ -146,7 +146,7 @@ fn a_large_import_takes_several_transactions() {
 
 /// Imports a value of `bytes` after many other changes. The server accepts less.
 fn a_value_that_is_too_large_is_found_before_the_first_change(bytes: usize) {
-    let server = Server::spinney(&["--value-bytes", "1M"]);
+    let server = Server::with_default_sizes(&["--value-bytes", "1M"]);
     let text = format!(r#"{{"a": "{}", "b": "{}"}}"#, "x".repeat(1 << 20), "x".repeat(bytes));
     let words = ["--endpoints", &server.url, "--total-timeout", "1m", "import", "--yes", "/big", "-"];
     let (code, _, err) = run(spinney(), &words, &text);

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::support::{QUICK_SEGMENT, is_long_run};
+
 /// Peer URL that the servers advertise. No program listens there.
 pub(crate) const PEER_URL: &str = "http://127.0.0.1:9";
 
@@ -43,6 +45,16 @@ pub(crate) fn etcdctl() -> Option<Command> {
     Some(command)
 }
 
+/// Returns `spinney`. The long run also has etcdctl if it is installed, to check the expectations of a test.
+pub(crate) fn clients() -> impl Iterator<Item = Command> {
+    [Some(spinney()), etcdctl().filter(|_| is_long_run())].into_iter().flatten()
+}
+
+/// Starts `spinney serve`. The long run also starts etcd if it is installed.
+pub(crate) fn servers() -> impl Iterator<Item = Server> {
+    [Some(Server::spinney(&[])), is_long_run().then(Server::etcd).flatten()].into_iter().flatten()
+}
+
 /// Removes environment variables that would change the behaviour of `command`.
 fn clear_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
@@ -50,6 +62,15 @@ fn clear_settings(command: &mut Command) {
         if text.starts_with("etcd") || text.ends_with("_proxy") || text == "no_color" {
             command.env_remove(&name);
         }
+    }
+}
+
+/// Gives `spinney serve` the sizes of [`QUICK_SEGMENT`] in the quick run. The long run keeps the defaults.
+pub(crate) fn set_sizes_of_run(command: &mut Command) {
+    if !is_long_run() {
+        let half = (QUICK_SEGMENT / 2).to_string();
+        command.env("ETCD_SEGMENT_BYTES", QUICK_SEGMENT.to_string());
+        command.env("ETCD_VALUE_BYTES", &half).env("ETCD_TRANSACTION_BYTES", &half);
     }
 }
 
@@ -63,6 +84,16 @@ impl Server {
     /// Starts `spinney serve` with the data directory `data` in `directory`.
     pub(crate) fn spinney_in(directory: TempDir, flags: &[&str]) -> Self {
         let mut command = spinney();
+        set_sizes_of_run(&mut command);
+        Self::serve(command, directory, flags)
+    }
+
+    /// As [`Server::spinney`], with the default sizes in the quick run too.
+    pub(crate) fn with_default_sizes(flags: &[&str]) -> Self {
+        Self::serve(spinney(), tempfile::tempdir().unwrap(), flags)
+    }
+
+    fn serve(mut command: Command, directory: TempDir, flags: &[&str]) -> Self {
         command.args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
         command
             .arg(directory.path().join("data"))

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
-use crate::servers::{Server, etcdctl, spinney};
+use crate::servers::{Server, clients, spinney};
 use crate::support::certificates::Authority;
 use crate::support::run::Run as _;
 
@@ -31,10 +31,6 @@ impl Authority {
         let text = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8(text).unwrap())
     }
-}
-
-fn clients() -> impl Iterator<Item = Command> {
-    [Some(spinney()), etcdctl()].into_iter().flatten()
 }
 
 const KNOWN: [(&str, &str); 3] =

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use crate::servers::{Server, etcdctl, signal_process, spinney};
+use crate::servers::{Server, clients, servers, signal_process, spinney};
 use crate::support::run::Run as _;
 
 /// A running `watch` or `exec-watch`. It is killed when it is dropped.
@@ -38,23 +38,13 @@ impl Drop for Watching {
     }
 }
 
-/// Returns `spinney`, and etcdctl if it is installed.
-fn clients() -> Vec<fn() -> Command> {
-    let installed = etcdctl().map(|_| (|| etcdctl().unwrap()) as fn() -> Command);
-    [Some(spinney as fn() -> Command), installed].into_iter().flatten().collect()
-}
-
-fn servers() -> Vec<Server> {
-    [Some(Server::spinney(&[])), Server::etcd()].into_iter().flatten().collect()
-}
-
 #[test]
 fn watch_forever_prints_each_change_until_interrupted() {
     for server in servers() {
         for client in clients() {
             let index = server.index().to_string();
             let mut watching =
-                Watching::start(client(), &server, &["watch", "-f", "-r", "--after-index", &index, "/w"]);
+                Watching::start(client, &server, &["watch", "-f", "-r", "--after-index", &index, "/w"]);
             server.request("PUT", "/v2/keys/w/a", "value=1");
             server.request("PUT", "/v2/keys/elsewhere", "value=1");
             assert_eq!(watching.lines(2), "[set] /w/a\n1\n");

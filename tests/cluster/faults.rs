@@ -6,13 +6,14 @@ use std::time::Duration;
 use spinney::Error;
 use spinney::testing::Cluster;
 
+use crate::start_cluster;
 use crate::support::{is_alone, now, threads, wait_until};
 
 /// Timeout of requests, for tests in which some must fail.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 fn start() -> Cluster {
-    Cluster::start_with(3, |builder| builder.request_timeout(TIMEOUT)).unwrap()
+    start_cluster(3, |builder| builder.request_timeout(TIMEOUT))
 }
 
 #[test]
@@ -41,7 +42,7 @@ fn a_killed_member_writes_nothing_more_and_returns_with_its_data() {
 
 #[test]
 fn a_wiped_member_joins_again_and_votes() {
-    let cluster = Cluster::start(3).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
     cluster.store(0).set("/a", "1").unwrap();
     for wiped in [1, 2, 1] {
         let store = cluster.restart(wiped, true).unwrap();
@@ -57,7 +58,7 @@ fn a_wiped_member_joins_again_and_votes() {
 #[test]
 #[ignore = "long"]
 fn isolated_members_reach_only_each_other() {
-    let cluster = Cluster::start_with(5, |builder| builder.request_timeout(TIMEOUT)).unwrap();
+    let cluster = start_cluster(5, |builder| builder.request_timeout(TIMEOUT));
     cluster.isolate(&[0, 1]);
     wait_until("the majority has a leader", || cluster.store(2).set("/a", "1").is_ok());
     assert!(cluster.store(0).set("/a", "2").is_err() && cluster.store(1).get_latest("/a").is_err());
@@ -75,7 +76,7 @@ fn isolated_members_reach_only_each_other() {
 #[test]
 fn syncs_of_a_slow_disk_take_longer_also_after_a_restart() {
     const DELAY: Duration = Duration::from_millis(100);
-    let cluster = Cluster::start(1).unwrap();
+    let cluster = start_cluster(1, |builder| builder);
     let write = || {
         let started = now();
         cluster.store(0).set("/a", "1").unwrap();

@@ -26,12 +26,17 @@ mod support;
 mod tls;
 mod wrong_address;
 
-use spinney::Store;
 use spinney::testing::Cluster;
+use spinney::{Builder, Store};
+
+/// Starts `members` members with the settings that `configure` adds.
+fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
+    Cluster::start_with(members, move |builder| configure(support::with_sizes_of_run(builder))).unwrap()
+}
 
 /// Three members and their stores.
 fn start_three() -> (Cluster, [Store; 3]) {
-    let cluster = Cluster::start(3).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
     let stores = [0, 1, 2].map(|member| cluster.store(member));
     (cluster, stores)
 }

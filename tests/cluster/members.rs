@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::start_three;
 use crate::support::members::Members;
 use crate::support::quick_and_long;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
-use crate::support::{directory, is_alone, now, threads, wait_until};
+use crate::support::{directory, is_alone, now, threads, wait_until, with_sizes_of_run};
+use crate::{start_cluster, start_three};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
-use spinney::testing::Cluster;
 use spinney::{Builder, Error, Event, MemberId, Rejection, Store};
 use tempfile::TempDir;
 
@@ -99,7 +98,7 @@ fn keys_expire_on_all_members() {
 
 #[test]
 fn without_a_majority_writes_and_linearizable_reads_fail() {
-    let cluster = Cluster::start_with(3, |builder| builder.request_timeout(Duration::from_secs(1))).unwrap();
+    let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(1)));
     wait_until("a write succeeds", || cluster.store(0).set("/a", "1").is_ok());
     let survivor = (cluster.leader().unwrap() + 1) % 3;
     let store = cluster.store(survivor);
@@ -113,7 +112,7 @@ fn without_a_majority_writes_and_linearizable_reads_fail() {
 
 /// Settings of a new member `name`, which joins by way of the member at `address`.
 fn joiner(directory: &TempDir, name: &str, address: &str) -> Builder {
-    Store::builder().dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
+    with_sizes_of_run(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
 }
 
 /// Waits until there are `count` members, all of them voters, and no change is in progress.
@@ -145,8 +144,12 @@ fn a_cluster_grows_from_one_to_five_members_during_writes() {
         let store = Store::open(directories[0].path()).unwrap();
         store.set("/alone", "1").unwrap();
     }
-    let first =
-        Store::builder().dir(directories[0].path()).member("n1").listen("127.0.0.1:0").open().unwrap();
+    let first = with_sizes_of_run(Store::builder())
+        .dir(directories[0].path())
+        .member("n1")
+        .listen("127.0.0.1:0")
+        .open()
+        .unwrap();
     assert_eq!(first.get("/alone").unwrap().text(), Some("1"), "the old data is there at once");
     let is_over = AtomicBool::new(false);
     let address = first.cluster().unwrap().address().to_string();
@@ -204,7 +207,8 @@ impl Drop for SetOnDrop<'_> {
 fn a_leader_that_closes_during_a_membership_change_leaves_a_working_cluster(rounds: usize) {
     for round in 0..rounds {
         let directories: Vec<_> = (0..3).map(|_| directory()).collect();
-        let founder = Store::builder().dir(directories[0].path()).member("n1").listen("127.0.0.1:0");
+        let founder =
+            with_sizes_of_run(Store::builder()).dir(directories[0].path()).member("n1").listen("127.0.0.1:0");
         let first = founder.open().unwrap();
         let address = first.cluster().unwrap().address().to_string();
         let second = joiner(&directories[1], "n2", &address).open().unwrap();
@@ -233,7 +237,7 @@ quick_and_long!(a_leader_that_closes_during_a_membership_change_leaves_a_working
 #[test]
 #[ignore = "long"]
 fn a_lease_ends_when_the_members_that_granted_it_are_gone() {
-    let cluster = Cluster::start_with(3, Builder::leases).unwrap();
+    let cluster = start_cluster(3, Builder::leases);
     let leader = cluster.leader().unwrap();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     cluster.store(leader).set("/a", "1").unwrap();
@@ -264,7 +268,9 @@ fn a_restored_backup_can_be_the_first_member_of_a_cluster() {
     let directories = [directory(), directory()];
     let paths = directories.each_ref().map(|directory| directory.path().join("data"));
     let restored = Store::restore(&backup[..], &paths[0]).unwrap();
-    let listen = |n: usize| Store::builder().dir(&paths[n]).member(format!("n{n}")).listen("127.0.0.1:0");
+    let listen = |n: usize| {
+        with_sizes_of_run(Store::builder()).dir(&paths[n]).member(format!("n{n}")).listen("127.0.0.1:0")
+    };
     let first = listen(0).open().unwrap();
     let second = listen(1).join(first.cluster().unwrap().address().to_string()).open().unwrap();
     assert_eq!(second.get_latest("/kept").unwrap().text(), Some("1"));

@@ -7,7 +7,7 @@ use crate::start_three;
 use crate::support::addresses::free_addresses;
 use crate::support::links::Links;
 use crate::support::members::Members;
-use crate::support::{directory, wait_until};
+use crate::support::{directory, wait_until, with_sizes_of_run};
 use spinney::{Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;
 
@@ -21,7 +21,8 @@ impl Member {
     /// Creates a cluster, or joins the cluster of another member as a learner.
     fn open(name: &str, join: Option<&Member>) -> Self {
         let directory = directory();
-        let builder = Store::builder().dir(directory.path()).member(name).listen("127.0.0.1:0");
+        let builder =
+            with_sizes_of_run(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0");
         let builder = builder.request_timeout(Duration::from_secs(1));
         let builder = match join {
             None => builder,
@@ -156,8 +157,10 @@ fn a_server_that_may_not_listen_is_not_added() {
     let directory = directory();
     let is_free = |place: &SocketAddr| TcpListener::bind(("0.0.0.0", place.port())).is_ok();
     let place = std::iter::repeat_with(|| free_addresses(1)[0]).find(is_free).unwrap();
-    let builder =
-        Store::builder().dir(directory.path()).member("n2").listen(format!("0.0.0.0:{}", place.port()));
+    let builder = with_sizes_of_run(Store::builder())
+        .dir(directory.path())
+        .member("n2")
+        .listen(format!("0.0.0.0:{}", place.port()));
     let builder = builder.advertise(place.to_string()).join(first.address());
     assert!(matches!(builder.clone().open(), Err(Error::Net(NetError::Insecure { .. }))));
     assert_eq!(first.cluster().members().len(), 1, "no join request was sent");
@@ -185,7 +188,10 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
     enable_auth(&first.store);
     let (directory, address) = (directory(), free_addresses(1)[0].to_string());
     let joining = |name: &str, folder: &str, asked: &Member| {
-        let builder = Store::builder().dir(directory.path().join(folder)).member(name).listen(&address);
+        let builder = with_sizes_of_run(Store::builder())
+            .dir(directory.path().join(folder))
+            .member(name)
+            .listen(&address);
         builder.join(asked.address()).learner().open()
     };
     for asked in [&second, &first] {
@@ -214,7 +220,7 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
 fn a_cluster_with_authentication_takes_members_that_know_the_secret() {
     let directories = [directory(), directory()];
     let builder = |n: usize| {
-        let builder = Store::builder().dir(directories[n].path()).member(format!("n{n}"));
+        let builder = with_sizes_of_run(Store::builder()).dir(directories[n].path()).member(format!("n{n}"));
         builder.listen("127.0.0.1:0").secret("a secret of many words")
     };
     let first = builder(0).open().unwrap();

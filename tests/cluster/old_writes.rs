@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use spinney::Error;
-use spinney::testing::Cluster;
+
+use crate::start_cluster;
 
 /// Time in which a wrong retry would be applied.
 const WATCHED: Duration = Duration::from_secs(2);
@@ -11,7 +12,7 @@ const WATCHED: Duration = Duration::from_secs(2);
 /// Closes two of three members, while the one that `asked` chooses by the leader gets a write of "old". Returns
 /// the value when all members run again.
 fn value_after(asked: impl Fn(usize) -> usize, is_overwritten: bool) -> String {
-    let trio = Cluster::start_with(3, |builder| builder.request_timeout(Duration::from_secs(2))).unwrap();
+    let trio = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(2)));
     trio.store(0).set("/x", "first").unwrap();
     let asked = asked(trio.leader().unwrap());
     let others = [(asked + 1) % 3, (asked + 2) % 3];

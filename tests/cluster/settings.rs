@@ -3,9 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use spinney::testing::Cluster;
 use spinney::{Error, Live, Node, Store};
 
+use crate::start_cluster;
 use crate::support::members::Members;
 use crate::support::{Random, quick_and_long, wait_until};
 
@@ -64,7 +64,7 @@ fn workers(store: &Store) -> Result<Live<u32>, Error> {
 /// A member without data of its own continues with the values of the others.
 #[test]
 fn a_bad_value_changes_no_member_even_if_all_restart_and_one_is_wiped() {
-    let cluster = &Cluster::start(3).unwrap();
+    let cluster = &start_cluster(3, |builder| builder);
     let index = cluster.store(0).set("/workers", 4).unwrap().index();
     let live: Vec<_> = (0..3).map(|member| workers(&cluster.store(member)).unwrap()).collect();
     live[0].applied(index).wait().unwrap();
@@ -99,7 +99,7 @@ fn a_bad_value_changes_no_member_even_if_all_restart_and_one_is_wiped() {
 /// Its record stays for the next start, but is no state of the settings.
 #[test]
 fn a_member_that_has_dropped_its_settings_is_not_awaited() {
-    let cluster = Cluster::start(3).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
     let live = workers(&cluster.store(0)).unwrap_err();
     assert!(matches!(live, Error::Unreadable { .. }), "{live}");
     cluster.store(0).set("/workers", 4).unwrap();
@@ -116,7 +116,7 @@ fn a_member_that_has_dropped_its_settings_is_not_awaited() {
 #[test]
 #[ignore = "long"]
 fn a_member_whose_new_version_has_no_such_settings_is_awaited_for_a_limited_time() {
-    let cluster = Cluster::start(3).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
     cluster.store(0).set("/workers", 4).unwrap();
     let [live, _other, killed] = [0, 1, 2].map(|member| workers(&cluster.store(member)).unwrap());
     wait_until("all members are known", || live.members().unwrap().len() == 3);
@@ -139,7 +139,7 @@ fn a_member_whose_new_version_has_no_such_settings_is_awaited_for_a_limited_time
 #[ignore = "long"]
 fn a_member_without_a_majority_reads_its_own_data_and_reports_later() {
     let timeout = Duration::from_secs(1);
-    let cluster = Cluster::start_with(3, move |builder| builder.request_timeout(timeout)).unwrap();
+    let cluster = start_cluster(3, move |builder| builder.request_timeout(timeout));
     let index = cluster.store(0).set("/workers", 4).unwrap().index();
     let other = workers(&cluster.store(1)).unwrap();
     wait_until("the member has the value", || cluster.store(0).index() >= index);

@@ -3,18 +3,17 @@
 use std::thread;
 use std::time::Duration;
 
-use spinney::testing::Cluster;
 use spinney::{Builder, Event, Store};
 
-use crate::start_three;
 use crate::support::addresses::free_addresses;
-use crate::support::{directory, now, wait_until};
+use crate::support::{directory, now, wait_until, with_sizes_of_run};
+use crate::{start_cluster, start_three};
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a member that listens on any free port.
 fn listening(directory: &tempfile::TempDir, name: &str) -> Builder {
-    Store::builder().dir(directory.path()).member(name).listen("127.0.0.1:0")
+    with_sizes_of_run(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0")
 }
 
 #[test]
@@ -50,7 +49,7 @@ fn a_member_opens_with_current_data_even_if_the_leader_is_lost_meanwhile() {
 #[test]
 fn without_a_majority_a_member_opens_after_a_timeout_and_reports_that_its_data_may_be_old() {
     const TIMEOUT: Duration = Duration::from_millis(700);
-    let cluster = Cluster::start_with(3, |builder| builder.request_timeout(TIMEOUT)).unwrap();
+    let cluster = start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
     cluster.store(0).set("/a", "old").unwrap();
     wait_until("all members have the key", || (0..3).all(|n| cluster.store(n).get("/a").is_ok()));
     (0..3).for_each(|n| cluster.stop(n));

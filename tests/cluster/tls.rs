@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::members::Members;
-use crate::support::{directory, wait_until};
+use crate::support::{directory, wait_until, with_sizes_of_run};
 use spinney::{Builder, Error, PeerTls, Refusal, Rejection, Store};
 use tempfile::TempDir;
 
@@ -43,7 +43,7 @@ impl Place {
     }
 
     fn builder(&self, name: &str) -> Builder {
-        let builder = Store::builder().dir(self.directory.path()).member(name);
+        let builder = with_sizes_of_run(Store::builder()).dir(self.directory.path()).member(name);
         builder.listen(self.address.to_string()).request_timeout(TIMEOUT)
     }
 
@@ -79,8 +79,9 @@ fn members_with_certificates_replicate_and_elect_leaders() {
     let authority = Authority::new("members");
     let settings = Arc::new(OnceLock::new());
     let shared = Arc::clone(&settings);
-    let mut trio =
-        Members::prepare(3, move |builder| builder.peer_tls(PeerTls::clone(shared.get().unwrap())));
+    let mut trio = Members::prepare(3, move |builder| {
+        builder.segment_bytes(8 << 20).value_bytes(1 << 20).peer_tls(PeerTls::clone(shared.get().unwrap()))
+    });
     authority.sign_for("member", &trio.listening[0].ip().to_string());
     settings.set(tls(&authority, "member")).unwrap();
     trio.start_all();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{directory_on_disk, quick_and_long};
+use crate::support::{SEGMENT, directory_on_disk, quick_and_long};
 use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
@@ -202,7 +202,9 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
         let header = SnapshotHeader { kind, identity, last, config, meta };
         save_snapshot(&disk, &header, |_| Ok(())).unwrap();
     }
-    let mut wal = Wal::create(disk, WalSettings::default(), identity, after).unwrap();
+    let mut wal =
+        Wal::create(disk, WalSettings { segment_bytes: SEGMENT, ..WalSettings::default() }, identity, after)
+            .unwrap();
     wal.append(&set).unwrap();
     wal.close().unwrap();
 }
@@ -259,7 +261,7 @@ fn impossible_log_entries_are_refused() {
         let files = || fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
         let read = || files().map(|file| fs::read(file).unwrap()).collect::<Vec<_>>();
         let before = read();
-        let builder = Store::builder().dir(directory.path());
+        let builder = small(directory.path());
         #[cfg(feature = "cluster")]
         let builder = if is_member { builder.member("n1").listen("127.0.0.1:0") } else { builder };
         #[cfg(not(feature = "cluster"))]

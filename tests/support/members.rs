@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::addresses::free_addresses;
 use super::links::Links;
-use super::{directory, wait_until};
+use super::{directory, wait_until, with_sizes_of_run};
 
 /// Variable with the settings of a child process: number, directory, address and peers, each on a line.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_MEMBER";
@@ -81,7 +81,7 @@ impl Members {
     }
 
     pub(crate) fn builder(&self, n: usize) -> Builder {
-        let builder = Store::builder().dir(self.path(n)).member(&self.peers[n].0);
+        let builder = with_sizes_of_run(Store::builder()).dir(self.path(n)).member(&self.peers[n].0);
         (self.configure)(builder.listen(self.listening[n].to_string()).peers(self.peers.clone()))
     }
 

@@ -80,6 +80,25 @@ pub(crate) fn with_small_sizes(builder: Builder) -> Builder {
     sizes.key_bytes(256).value_bytes(32 << 10).transaction_bytes(40 << 10)
 }
 
+/// Whether this run includes the long tests.
+pub(crate) fn is_long_run() -> bool {
+    std::env::args().any(|argument| argument == "--include-ignored" || argument == "--ignored")
+}
+
+/// Size of a segment in the quick run. Values and transactions may have half of it.
+///
+/// A new store fills two segments with zeros. With the default size, that is a quarter of the work of most tests.
+pub(crate) const QUICK_SEGMENT: u32 = 512 << 10;
+
+/// Sets the sizes of [`QUICK_SEGMENT`] in the quick run. The long run keeps the defaults.
+pub(crate) fn with_sizes_of_run(builder: Builder) -> Builder {
+    if is_long_run() {
+        return builder;
+    }
+    let half = QUICK_SEGMENT as usize / 2;
+    builder.segment_bytes(QUICK_SEGMENT).value_bytes(half).transaction_bytes(half)
+}
+
 /// Opens a directory. Retries for a while if it is in use: a child process that another test starts holds a copy of
 /// the lock until it runs its own program.
 pub(crate) fn patiently<T>(open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::servers::set_sizes_of_run;
 use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::{Client, Reply};
 use crate::support::links::Links;
@@ -156,6 +157,7 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(self.log(member)).unwrap();
         let program = self.members[member].program.as_ref();
         let mut command = program.map_or_else(spinney, |program| without_settings(Command::new(program)));
+        set_sizes_of_run(&mut command);
         command.args(["serve", "--initial-cluster-state", state, "--data-dir"]).arg(self.data(member));
         command.args(["--initial-cluster", &self.initial_cluster()]).args(&self.flags).args(flags);
         let peer_url = self.peer_url(self.members[member].peers);

@@ -7,9 +7,9 @@ mod trio;
 
 use std::time::Duration;
 
+use crate::start_cluster;
 use crate::support::slow_disk::Syncs;
 use crate::support::{transfer_to, wait_until};
-use spinney::testing::Cluster;
 use spinney::{Error, Pending};
 use trio::{ELECTION, Trio, for_three_elections};
 
@@ -86,7 +86,7 @@ fn without_a_quorum_a_member_reports_the_unreachable_ones() {
 
 #[test]
 fn a_key_outlives_a_leader_whose_clock_is_an_hour_ahead() {
-    let cluster = Cluster::start(3).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
     cluster.set_clock_ahead(2, Duration::from_secs(3_600));
     transfer_to(&cluster.store(0));
     cluster.store(0).put("/lock").value("me").ttl(Duration::from_secs(600)).send().unwrap();
@@ -97,7 +97,7 @@ fn a_key_outlives_a_leader_whose_clock_is_an_hour_ahead() {
 
 #[test]
 fn a_clock_that_differs_from_the_leaders_is_reported() {
-    let cluster = Cluster::start(3).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
     cluster.set_clock_ahead(2, Duration::from_secs(100));
     // For example: "this member's clock is 99.9 s ahead of the leader's".
     let reported = |n: usize| {
