@@ -173,6 +173,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_sizes::quick_and_long;
     use crate::tree::{Put, PutMode, Value};
 
     fn put() -> Command {
@@ -180,10 +181,9 @@ mod tests {
         Command::Put(Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false })
     }
 
-    #[test]
-    fn a_direct_write_does_not_overtake_waiting_writes() {
+    fn a_direct_write_does_not_overtake_waiting_writes(rounds: usize) {
         let store = Store::in_memory();
-        for _ in 0..1_000 {
+        for _ in 0..rounds {
             let before = (0..20).map(|_| store.submit::<Arc<Change>>(put())).collect::<Vec<_>>();
             let last = store.write_or_submit(put()).wait().unwrap().index();
             for write in before {
@@ -191,6 +191,8 @@ mod tests {
             }
         }
     }
+
+    quick_and_long!(a_direct_write_does_not_overtake_waiting_writes, 200, 1_000);
 
     #[test]
     fn a_single_write_is_complete_when_it_returns() {

@@ -230,6 +230,7 @@ fn sleeps() -> BTreeMap<u32, u64> {
 
 /// Runs in a process of its own, because the stores of other tests have busy threads.
 #[test]
+#[ignore = "long"]
 fn an_idle_store_does_not_wake_up() {
     if !is_alone("expiry::an_idle_store_does_not_wake_up") {
         return;

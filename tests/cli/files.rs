@@ -158,6 +158,7 @@ quick_and_long!(a_value_that_is_too_large_is_found_before_the_first_change, 2 <<
 
 /// A server accepts larger values than a store does by default.
 #[test]
+#[ignore = "long"]
 fn a_large_value_can_be_imported_to_a_directory() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
@@ -383,6 +384,7 @@ fn edit_without_a_terminal_needs_an_editor() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_interrupted_import_says_how_far_it_came() {
     let server = Server::spinney(&[]);
     let file = server.scratch().join("many.env");

@@ -84,6 +84,7 @@ fn the_service_manager_is_notified_of_start_and_stop() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lack_of_file_descriptors_is_logged() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::support::members::Members;
 use crate::support::quick_and_long;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
-use crate::support::{directory, is_alone, now, threads, wait_until, with_sizes_of_run};
+use crate::support::{directory, is_alone, is_long_run, now, threads, wait_until, with_sizes_of_run};
 use crate::{start_cluster, start_three};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
@@ -191,8 +191,11 @@ fn a_cluster_grows_from_one_to_five_members_during_writes() {
     others.pop();
     others[1].set("/after", "1").unwrap();
     assert_eq!(others[0].get_latest("/after").unwrap().text(), Some("1"));
-    others.pop();
-    assert!(matches!(others[1].set("/minority", "1"), Err(Error::Unavailable { .. })));
+    // This write waits for its timeout.
+    if is_long_run() {
+        others.pop();
+        assert!(matches!(others[1].set("/minority", "1"), Err(Error::Unavailable { .. })));
+    }
 }
 
 /// Sets the flag when it is dropped, even if the test fails.

@@ -124,6 +124,7 @@ fn impossible_changes_are_refused_with_the_reason() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_change_that_would_lose_the_quorum_is_refused() {
     let first = Member::open("n1", None);
     let (second, third) = (Member::open("n2", Some(&first)), Member::open("n3", Some(&first)));
@@ -270,6 +271,7 @@ fn a_change_without_a_response_from_the_leader_may_have_been_made() {
 
 /// The leader cannot replicate the change, and another leader is elected.
 #[test]
+#[ignore = "long"]
 fn an_uncommitted_change_is_not_reported_as_made() {
     let (links, trio) = linked(Duration::from_secs(10));
     let leader = trio.leader();

@@ -33,6 +33,7 @@ fn a_failed_write_at_a_follower_is_not_applied_later() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_failed_write_at_a_leader_is_not_applied_later() {
     assert_eq!(value_after(|leader| leader, false), "first");
 }

@@ -134,6 +134,7 @@ fn one_listener_can_serve_clients_with_and_without_tls() {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_connections_use_renewed_files_once_these_are_valid() {
     let (old, new) = (Authority::new(), Authority::new());
     let [certificate, key, _] = old.files();

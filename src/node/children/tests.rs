@@ -441,7 +441,7 @@ fn children_behave_like_a_sorted_map_with_stable_clones(cases: u32) {
     });
 }
 
-quick_and_long!(children_behave_like_a_sorted_map_with_stable_clones, 20, 150);
+quick_and_long!(children_behave_like_a_sorted_map_with_stable_clones, 10, 150);
 
 #[test]
 #[ignore = "long"]

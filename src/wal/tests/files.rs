@@ -5,6 +5,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
+use crate::test_sizes::quick_and_long;
 
 fn open(directory: &TempDir) -> Result<Arc<dyn Disk>, WalError> {
     FileDisk::open(directory.path(), false).map(|disk| Arc::new(disk) as Arc<dyn Disk>)
@@ -67,19 +68,20 @@ fn a_region_reads_back_its_content() {
     assert!(found.starts_with(&expected));
 }
 
-#[test]
-fn repeated_opening_does_not_grow_the_log() {
+fn repeated_opening_does_not_grow_the_log(openings: usize) {
     let directory = TempDir::new().unwrap();
     Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap().close().unwrap();
     let before = names(&directory);
     let content = fs::read(directory.path().join("0000000000000001.wal")).unwrap();
-    for _ in 0..1_000 {
+    for _ in 0..openings {
         let wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(SETTINGS).unwrap();
         wal.close().unwrap();
     }
     assert_eq!(names(&directory), before);
     assert_eq!(fs::read(directory.path().join("0000000000000001.wal")).unwrap(), content);
 }
+
+quick_and_long!(repeated_opening_does_not_grow_the_log, 50, 1_000);
 
 #[test]
 fn a_directory_cannot_be_opened_twice() {

@@ -37,6 +37,7 @@ use cluster::{Cluster, json, spinney, url};
 use load::{Ending, Load};
 
 #[test]
+#[ignore = "long"]
 fn a_minority_rejects_writes_and_reports_it() {
     let mut cluster = Cluster::of_three(&[]);
     assert!(cluster.set(0, "/a", "1"));

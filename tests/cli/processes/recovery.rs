@@ -4,7 +4,7 @@ use std::process::Output;
 
 use super::cluster::{Cluster, spinney};
 use crate::support::run::Run as _;
-use crate::support::wait_until;
+use crate::support::{is_long_run, wait_until};
 
 /// Runs `spinney recover …` on the directory of a member. Returns exit code, stdout and stderr.
 fn recover(cluster: &Cluster, member: usize, flags: &[&str]) -> (Option<i32>, String, String) {
@@ -21,7 +21,10 @@ fn without_majority() -> Cluster {
     wait_until("the remaining member has the key", || cluster.value(2, "/a").is_some());
     cluster.kill(0);
     cluster.kill(1);
-    assert!(!cluster.set(2, "/a", "2"));
+    // The write waits for its timeout.
+    if is_long_run() {
+        assert!(!cluster.set(2, "/a", "2"));
+    }
     cluster
 }
 

@@ -22,6 +22,7 @@ fn id(cluster: &Cluster, at: usize, member: usize) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_change_without_a_reachable_majority_is_rejected_at_once() {
     let mut cluster = Cluster::of_three(&[]);
     let leader = cluster.leader(&[0, 1, 2]);

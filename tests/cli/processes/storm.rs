@@ -84,7 +84,7 @@ fn three_members_with_a_secret_lose_no_write_under_faults(faults: usize) {
     storm(3, &["--peer-secret-file", secret.to_str().unwrap()], faults);
 }
 
-quick_and_long!(three_members_with_a_secret_lose_no_write_under_faults, 2, usize::MAX);
+quick_and_long!(three_members_with_a_secret_lose_no_write_under_faults, 1, usize::MAX);
 
 #[test]
 #[ignore = "long"]

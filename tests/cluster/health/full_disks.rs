@@ -33,6 +33,7 @@ fn no_space(error: &Error) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_with_a_full_disk_transfers_leadership_and_no_write_fails() {
     let trio = Trio::with_small_logs();
     let (leader, name) = (trio.leader(), trio.leader() + 1);

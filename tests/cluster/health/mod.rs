@@ -14,6 +14,7 @@ use spinney::{Error, Pending};
 use trio::{ELECTION, Trio, for_three_elections};
 
 #[test]
+#[ignore = "long"]
 fn a_slow_or_stalled_disk_is_reported_by_its_member_only() {
     let trio = Trio::new();
     let follower = (trio.leader() + 1) % 3;
@@ -71,6 +72,7 @@ fn the_leader_reports_a_lagging_member_until_it_has_caught_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn without_a_quorum_a_member_reports_the_unreachable_ones() {
     let mut trio = Trio::new();
     let leader = trio.leader();

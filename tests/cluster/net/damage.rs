@@ -74,6 +74,7 @@ fn a_damaged_connection_is_closed_and_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_silent_link_is_detected() {
     let brief = Settings {
         ping_interval: Duration::from_millis(50),
