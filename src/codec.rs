@@ -4,6 +4,8 @@
 //! length of its input justifies, and rejects trailing bytes. The format version is in the container:
 //! segment, record or snapshot part. Tests with golden bytes pin the layouts.
 
+use std::sync::Arc;
+
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::enc::write::SizeWriter;
 use serde::de::DeserializeOwned;
@@ -45,6 +47,15 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     encode_into(value, &mut bytes);
     bytes
+}
+
+/// Returns the encoding of `value` for several owners. A small value needs a single allocation.
+pub(crate) fn encode_shared(value: &impl Serialize) -> Arc<[u8]> {
+    let mut buffer = [0; 512];
+    match bincode::serde::encode_into_slice(value, &mut buffer, bincode::config::standard()) {
+        Ok(length) => buffer[..length].into(),
+        Err(_too_long) => encode(value).into(),
+    }
 }
 
 /// Returns the length of the encoding of `value` in bytes.

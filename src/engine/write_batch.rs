@@ -6,7 +6,6 @@
 //! ```
 //! All of this runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
 
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,15 +66,7 @@ pub(super) struct QueuedWrite {
 
 impl QueuedWrite {
     pub(super) fn new(command: Command) -> Self {
-        thread_local! {
-            /// Reused, so that each payload is a single allocation of its own size.
-            static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-        }
-        let payload = BUFFER.with_borrow_mut(|buffer| {
-            buffer.clear();
-            codec::encode_into(&command, buffer);
-            buffer.as_slice().into()
-        });
+        let payload = codec::encode_shared(&command);
         Self { command, payload, responder: None }
     }
 

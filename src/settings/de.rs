@@ -24,7 +24,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 
 use super::forward::{forward_scalars, forward_similar_types};
-use super::hints::{Hints, REFUSED, address, content};
+use super::hints::{Hints, Refused, address, content};
 use super::read_error::{MISSING, ReadError};
 use super::scalar::Scalar;
 use super::{directory, names, secret};
@@ -73,11 +73,12 @@ pub(super) fn read_layers<'de, T: Deserialize<'de>>(
         hints.unknown.take();
         hints.plain.take();
         secret::take_unlocated();
-        let outer = REFUSED.take();
-        let result = T::deserialize(NodeDeserializer { source, hints: &hints, depth: 0 })
-            .map(|value| Reading { value, unknown: hints.unknown.take(), plain: hints.plain() });
+        let (result, refused) =
+            Refused::during(|| T::deserialize(NodeDeserializer { source, hints: &hints, depth: 0 }));
+        let result =
+            result.map(|value| Reading { value, unknown: hints.unknown.take(), plain: hints.plain() });
         let was_probing = hints.is_probing;
-        let has_new = hints.add(REFUSED.replace(outer));
+        let has_new = hints.add(refused);
         match result {
             _ if was_probing => {}
             Ok(value) if has_new => accepted = Some(value),
@@ -170,15 +171,13 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         let Hints { unknown, plain, .. } = self.hints;
         let counts = (unknown.borrow().len(), plain.borrow().len());
         loop {
-            let before = REFUSED.take();
-            let result = V::deserialize(self);
-            let refused = REFUSED.replace(before);
+            let (result, refused) = Refused::during(|| V::deserialize(self));
             if result.is_err() && self.hints.add_text(&refused) {
                 unknown.borrow_mut().truncate(counts.0);
                 plain.borrow_mut().truncate(counts.1);
                 continue;
             }
-            REFUSED.with_borrow_mut(|before| before.merge(refused));
+            Refused::with_current(|before| before.merge(refused));
             return result.map_err(|error| error.at(self.node().key()));
         }
     }

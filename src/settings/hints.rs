@@ -2,6 +2,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
+use std::mem::{self, ManuallyDrop};
 
 use serde::de::Expected;
 
@@ -12,7 +13,9 @@ use crate::node::Node;
 
 thread_local! {
     /// Values that types have refused in the present pass. serde creates these errors without any context.
-    pub(super) static REFUSED: RefCell<Refused> = RefCell::default();
+    ///
+    /// It is empty between passes. Without a destructor, it is still available to those of other thread-local values.
+    static REFUSED: RefCell<ManuallyDrop<Refused>> = RefCell::default();
 }
 
 /// Content that a type refused, because it needs another type.
@@ -25,6 +28,18 @@ pub(super) struct Refused {
 }
 
 impl Refused {
+    /// Runs `pass`, and returns its result with the content that was refused meanwhile.
+    pub(super) fn during<T>(pass: impl FnOnce() -> T) -> (T, Self) {
+        let outer = Self::with_current(mem::take);
+        let result = pass();
+        (result, Self::with_current(|refused| mem::replace(refused, outer)))
+    }
+
+    /// Calls `change` with the content that the present pass of this thread has refused.
+    pub(super) fn with_current<T>(change: impl FnOnce(&mut Self) -> T) -> T {
+        REFUSED.with_borrow_mut(|refused| change(refused))
+    }
+
     /// Adds the content that was refused after this.
     pub(super) fn merge(&mut self, later: Self) {
         self.text.extend(later.text);

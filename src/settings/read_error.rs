@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{Error as _, Expected, Unexpected};
 
-use super::hints::{Needed, REFUSED, address};
+use super::hints::{Needed, Refused, address};
 use crate::key::Key;
 
 /// Reason for a missing key.
@@ -70,11 +70,11 @@ impl serde::de::Error for ReadError {
         match found {
             Unexpected::Str(text) => {
                 let address = address(text);
-                REFUSED.with_borrow_mut(|refused| refused.text.push((address, Needed::new(expected))));
+                Refused::with_current(|refused| refused.text.push((address, Needed::new(expected))));
                 error.place = Some(Place::Address(address));
             }
-            Unexpected::Map => REFUSED.with_borrow_mut(|refused| refused.has_maps = true),
-            Unexpected::Seq => REFUSED.with_borrow_mut(|refused| refused.has_lists = true),
+            Unexpected::Map => Refused::with_current(|refused| refused.has_maps = true),
+            Unexpected::Seq => Refused::with_current(|refused| refused.has_lists = true),
             Unexpected::Unsigned(number) => error.place = Some(Place::Number(number.to_string())),
             Unexpected::Signed(number) => error.place = Some(Place::Number(number.to_string())),
             _ => {}

@@ -273,7 +273,7 @@ impl<'a> Transaction<'a> {
             None => Command::Transaction(transaction),
         };
         let limit = self.store.engine().settings().transaction_bytes;
-        self.store.limit("transaction", codec::encode(&command).len(), limit, "transaction_bytes")?;
+        self.store.limit("transaction", codec::encoded_len(&command), limit, "transaction_bytes")?;
         run(self.store, command)
     }
 }

@@ -1,5 +1,6 @@
 //! Concurrent use of a store: writers, readers, and fast, slow and callback watchers.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -278,4 +279,33 @@ fn ended_threads_free_their_memory() {
     // Each thread has a stack of 2 MiB.
     let grown = mapped().saturating_sub(before);
     assert!(grown < 300, "{grown} MiB more than before");
+}
+
+/// The thread-local values of a thread are dropped one by one. Access to a dropped one would abort the process.
+#[test]
+fn a_thread_local_value_can_use_the_store_when_its_thread_ends() {
+    struct Counter(Store);
+
+    impl Counter {
+        fn count(&self) {
+            let count: u32 = self.0.get("/count").unwrap().deserialize().unwrap();
+            self.0.set("/count", count + 1).unwrap();
+        }
+    }
+
+    impl Drop for Counter {
+        fn drop(&mut self) {
+            self.count();
+        }
+    }
+
+    thread_local! {
+        static COUNTER: OnceCell<Counter> = const { OnceCell::new() };
+    }
+
+    let store = Store::in_memory();
+    store.set("/count", 0).unwrap();
+    let counter = Counter(store.clone());
+    thread::spawn(|| COUNTER.with(|cell| cell.get_or_init(|| counter).count())).join().unwrap();
+    assert_eq!(store.get("/count").unwrap().text(), Some("2"));
 }

@@ -154,7 +154,7 @@ impl ClusterEngine {
 
     fn queue_write(&self, command: &Command) -> Result<Arc<Oneshot<Answer>>, Error> {
         self.check_versions(command.protocol_version())?;
-        let command: Arc<[u8]> = codec::encode(command).into();
+        let command = codec::encode_shared(command);
         self.queued_bytes.fetch_add(command.len() + QUEUED_WRITE_BYTES, Ordering::Relaxed);
         let (responder, result) = Responder::new();
         self.send(HandleRequest::Submit(PendingRequest::Write { command, responder }))?;
