@@ -232,7 +232,7 @@ fn sleeps() -> BTreeMap<u32, u64> {
 #[test]
 #[ignore = "long"]
 fn an_idle_store_does_not_wake_up() {
-    if !is_alone("expiry::an_idle_store_does_not_wake_up") {
+    if !is_alone() {
         return;
     }
     let directory = directory();
@@ -258,6 +258,9 @@ fn an_idle_store_does_not_wake_up() {
 
 #[test]
 fn threads_are_named_after_the_store() {
+    if !is_alone() {
+        return;
+    }
     let directory = directory();
     let _store = small().dir(directory.path()).open().unwrap();
     let runs = |name| threads().into_iter().any(|(_, thread)| thread == name);

@@ -260,7 +260,7 @@ fn with_snapshots_but_without_syncs() {
 #[test]
 #[ignore = "long"]
 fn ended_threads_free_their_memory() {
-    if !is_alone("threads::ended_threads_free_their_memory") {
+    if !is_alone() {
         return;
     }
     let directory = directory();

@@ -113,7 +113,7 @@ fn a_frozen_member_does_nothing_and_may_miss_the_time() {
 /// Runs in a process of its own, because it counts threads.
 #[test]
 fn a_dropped_cluster_leaves_no_thread_and_no_open_file() {
-    if !is_alone("faults::a_dropped_cluster_leaves_no_thread_and_no_open_file") {
+    if !is_alone() {
         return;
     }
     let files = || Path::new("/proc/self/fd").read_dir().unwrap().count();

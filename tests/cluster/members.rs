@@ -319,7 +319,7 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
 #[test]
 #[ignore = "long"]
 fn closed_members_leave_no_thread_and_no_open_file() {
-    if !is_alone("members::closed_members_leave_no_thread_and_no_open_file") {
+    if !is_alone() {
         return;
     }
     let files = || Path::new("/proc/self/fd").read_dir().unwrap().count();

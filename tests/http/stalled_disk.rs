@@ -53,7 +53,7 @@ fn clients_can_connect_and_read_while_a_write_waits() {
 /// Runs in a process of its own, because it counts threads.
 #[test]
 fn monitoring_takes_a_limited_number_of_threads() {
-    if !is_alone("stalled_disk::monitoring_takes_a_limited_number_of_threads") {
+    if !is_alone() {
         return;
     }
     while_a_write_waits(|address| {

@@ -78,6 +78,9 @@ fn a_gap_in_the_history_is_an_error() {
 }
 
 fn waiting_clients_need_no_threads_and_get_only_events_of_their_key(clients_max: usize) {
+    if !crate::support::is_alone() {
+        return;
+    }
     let store = Store::in_memory();
     let (_running, address) = harness::serve(&store);
     let waiting = clients_max.min(descriptors_max().saturating_sub(200) / 2);

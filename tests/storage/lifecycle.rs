@@ -97,8 +97,7 @@ fn a_directory_has_one_handle() {
 
 /// Runs in a process of its own, so that it can count threads.
 fn repeated_opening_leaks_nothing(count: u64) {
-    let size = if count == OPENINGS { "quick" } else { "long" };
-    if !is_alone(&format!("lifecycle::repeated_opening_leaks_nothing::{size}")) {
+    if !is_alone() {
         return;
     }
     let directory = directory_on_disk();
@@ -115,8 +114,7 @@ fn repeated_opening_leaks_nothing(count: u64) {
     assert!(open_files < 50, "{open_files}");
 }
 
-const OPENINGS: u64 = 30;
-quick_and_long!(repeated_opening_leaks_nothing, super::OPENINGS, 1_000);
+quick_and_long!(repeated_opening_leaks_nothing, 30, 1_000);
 
 #[test]
 fn dropping_ends_a_thousand_watches_quickly() {

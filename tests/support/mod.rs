@@ -163,15 +163,20 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Runs the test `name` again in a process of its own, for tests that count threads or files. Returns true in that
+/// Variable that is set in a process which [`is_alone`] has started.
+const ALONE_VARIABLE: &str = "SPINNEY_ALONE";
+
+/// Runs the calling test again in a process of its own, for tests that count threads or files. Returns true in that
 /// process.
-pub(crate) fn is_alone(name: &str) -> bool {
-    const CHILD: &str = "SPINNEY_ALONE";
-    if std::env::var(CHILD).is_ok() {
+pub(crate) fn is_alone() -> bool {
+    if std::env::var_os(ALONE_VARIABLE).is_some() {
         return true;
     }
+    let thread = std::thread::current();
+    let name = thread.name().expect("the thread of a test has its name");
     let mut child = Command::new(std::env::current_exe().unwrap());
-    let output = child.args(["--exact", name, "--nocapture", "--include-ignored"]).env(CHILD, name).run();
+    child.args(["--exact", name, "--nocapture"]).args(is_long_run().then_some("--include-ignored"));
+    let output = child.env(ALONE_VARIABLE, name).run();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.contains("test result: ok. 1 passed"), "no test is called {name}: {printed}");
@@ -187,6 +192,10 @@ pub(crate) fn bytes_of(directory: &Path) -> u64 {
 
 /// Returns the ids and names of the threads that stores of this process have started.
 pub(crate) fn threads() -> Vec<(u32, String)> {
+    assert!(
+        std::env::var_os(ALONE_VARIABLE).is_some(),
+        "other tests have threads, too: call `is_alone` first"
+    );
     let tasks = Path::new("/proc/self/task").read_dir().unwrap().filter_map(Result::ok);
     let named = tasks.filter_map(|task| {
         let name = std::fs::read_to_string(task.path().join("comm")).ok()?;

@@ -11,7 +11,7 @@ use crate::support::{is_alone, now, threads, wait_until};
 /// Runs in a process of its own, because it counts threads.
 #[test]
 fn stopping_leaves_no_thread_and_waits_for_no_timeout() {
-    if !is_alone("net::ending::stopping_leaves_no_thread_and_waits_for_no_timeout") {
+    if !is_alone() {
         return;
     }
     // So long that a thread that waits for one of these timeouts would still run at the end.
