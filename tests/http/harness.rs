@@ -2,8 +2,11 @@
 
 use std::net::{SocketAddr, TcpListener};
 
+use serde_json::Value;
 use spinney::Store;
 use spinney::http::{Cors, Running, Server};
+
+use crate::support::http_client::Client;
 
 /// Starts a server for `store`. Like etcd, it allows pages of all origins.
 pub(crate) fn serve(store: &Store) -> (Running, SocketAddr) {
@@ -15,4 +18,20 @@ pub(crate) fn start(server: Server) -> (Running, SocketAddr) {
     let running = server.listen(listener).start().unwrap();
     let address = running.addresses()[0];
     (running, address)
+}
+
+/// Sends a request with `user` as its `Authorization` header. Returns the status and the body of the response.
+pub(crate) fn call_as(
+    address: SocketAddr,
+    user: &str,
+    method: &str,
+    target: &str,
+    body: Option<Value>,
+) -> (u16, Value) {
+    let mut client = Client::new(address).unwrap();
+    let headers = [("Authorization", user), ("Content-Type", "application/json")];
+    let body = body.map(|body| body.to_string().into_bytes());
+    client.send(method, target, &headers, body.as_deref()).unwrap();
+    let reply = client.reply(method).unwrap();
+    (reply.head.status, serde_json::from_slice(&reply.body).unwrap_or_default())
 }

@@ -5,24 +5,13 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 use spinney::{Index, Store};
 
-use crate::harness::serve;
-use crate::support::http_client::Client;
+use crate::harness::{call_as, serve};
 
 /// `Authorization` headers of users, whose passwords are their names.
 const ROOT: &str = "Basic cm9vdDpyb290";
 const AMY: &str = "Basic YW15OmFteQ==";
 const BOB: &str = "Basic Ym9iOmJvYg==";
 const CAT: &str = "Basic Y2F0OmNhdA==";
-
-/// Sends a request, and returns the status and the body of the response.
-fn call_as(address: SocketAddr, user: &str, method: &str, target: &str, body: Option<Value>) -> (u16, Value) {
-    let mut client = Client::new(address).unwrap();
-    let headers = [("Authorization", user), ("Content-Type", "application/json")];
-    let body = body.map(|body| body.to_string().into_bytes());
-    client.send(method, target, &headers, body.as_deref()).unwrap();
-    let reply = client.reply(method).unwrap();
-    (reply.head.status, serde_json::from_slice(&reply.body).unwrap_or_default())
-}
 
 fn call(address: SocketAddr, method: &str, target: &str) -> (u16, Value) {
     call_as(address, "", method, target, None)

@@ -15,6 +15,7 @@ mod guards;
 mod harness;
 mod history;
 mod manual;
+mod permissions;
 mod replay;
 mod server;
 mod snapshots;

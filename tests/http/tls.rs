@@ -231,6 +231,35 @@ fn pages_of_other_origins_do_not_get_the_rights_of_a_certificate() {
 }
 
 #[test]
+fn a_certificate_has_the_permissions_of_its_user_and_only_root_may_name_another() {
+    let authority = Authority::new();
+    let [certificate, key, ca] = authority.files();
+    let store = Store::in_memory();
+    store
+        .set("/_spinney/auth/roles/app", r#"{"role": "app", "permissions": {"kv": {"read": ["/app"]}}}"#)
+        .unwrap();
+    store.set("/_spinney/auth/users/amy", r#"{"user": "amy", "roles": ["app"]}"#).unwrap();
+    store.set("/_spinney/auth/users/root", r#"{"user": "root"}"#).unwrap();
+    store.txn().set("/_spinney/auth/enabled", "true").set("/app", 1).set("/other", 1).commit().unwrap();
+    let tls = Tls::with_client_auth(&certificate, &key, &ca).unwrap().users_by_common_name();
+    let running =
+        Server::new(store).listen_tls(TcpListener::bind("127.0.0.1:0").unwrap(), tls).start().unwrap();
+    for (user, named, key, status) in [
+        ("amy", None, "app", 200),
+        ("amy", None, "other", 401),
+        ("amy", Some("root"), "app", 401),
+        ("root", Some("amy"), "app", 200),
+        ("root", Some("amy"), "other", 401),
+    ] {
+        let header = named.map(|name| format!("X-Spinney-User: {name}\r\n")).unwrap_or_default();
+        let head = format!("GET /v2/keys/{key} HTTP/1.1\r\n{header}");
+        let certificate = Some(authority.certificate(user));
+        let answer = send_request(running.addresses()[0], &authority, certificate, &head).unwrap();
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{user}: {head}{answer}");
+    }
+}
+
+#[test]
 fn errors_name_the_invalid_file_and_the_cause() {
     let authority = Authority::new();
     let [certificate, key, ca] = authority.files();

@@ -1,0 +1,128 @@
+//! Authorization by password: the requests that each user may send, on all routes.
+
+use std::net::SocketAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use spinney::Store;
+use spinney::http::Running;
+
+use crate::harness::{call_as, serve};
+
+const UNAUTHORIZED: u16 = 401;
+
+/// Returns the `Authorization` header for `name:password`.
+fn basic(credentials: &str) -> String {
+    format!("Basic {}", STANDARD.encode(credentials))
+}
+
+/// Server with the users `root` and `amy`. Amy may read and write `/app/*` and the directory `/exact` itself, and
+/// read `/public/*`. Guests may read `/public/*`.
+struct Protected {
+    store: Store,
+    address: SocketAddr,
+    _running: Running,
+}
+
+impl Protected {
+    fn start() -> Self {
+        let store = Store::in_memory();
+        for key in ["/app/a", "/apple", "/exact/a", "/exactly", "/public/a"] {
+            store.set(key, 1).unwrap();
+        }
+        let (running, address) = serve(&store);
+        let server = Self { store, address, _running: running };
+        let app = json!({"read": ["/app/*", "/exact", "/public/*"], "write": ["/app/*", "/exact"]});
+        server.manage("roles/app", json!({"role": "app", "permissions": {"kv": app}}));
+        server
+            .manage("roles/guest", json!({"role": "guest", "permissions": {"kv": {"read": ["/public/*"]}}}));
+        server.manage("users/root", json!({"user": "root", "password": "root"}));
+        server.manage("users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
+        server.manage("enable", json!({}));
+        server
+    }
+
+    /// Changes a resource below `/v2/auth` as `root`.
+    fn manage(&self, resource: &str, body: Value) {
+        let target = format!("/v2/auth/{resource}");
+        let (status, answer) = call_as(self.address, &basic("root:root"), "PUT", &target, Some(body));
+        assert!(status < 300, "{resource}: {answer}");
+    }
+
+    /// Sends a request such as `GET /version`, and returns the status of the response.
+    fn status(&self, authorization: &str, request: &str) -> u16 {
+        let (method, target) = request.split_once(' ').unwrap();
+        call_as(self.address, authorization, method, target, None).0
+    }
+}
+
+#[test]
+fn requests_beyond_the_roles_of_a_user_are_refused_and_change_nothing() {
+    let server = Protected::start();
+    let (amy, index) = (basic("amy:amy"), server.store.index());
+    assert_eq!(server.status(&amy, "GET /v2/keys/exact"), 200);
+    for user in [amy.as_str(), ""] {
+        assert_eq!(server.status(user, "GET /v2/keys/public/a"), 200);
+        for request in [
+            // The permission to read is not that to write.
+            "PUT /v2/keys/public/a",
+            "POST /v2/keys/public/queue",
+            "DELETE /v2/keys/public/a",
+            // Similar names do not match a pattern.
+            "GET /v2/keys/apple",
+            "GET /v2/keys/exactly",
+            // The permission for a directory is not that for its content.
+            "GET /v2/keys/exact/a",
+            "GET /v2/keys/exact?recursive=true",
+            "DELETE /v2/keys/exact?recursive=true",
+            "GET /spinney/v1/settings/exact",
+            &format!("POST /spinney/v1/revert/exact?index={index}"),
+            // These need the role `root`.
+            "GET /v2/auth/users",
+            "GET /v2/auth/roles/app",
+            "PUT /v2/auth/users/amy",
+            "DELETE /v2/auth/enable",
+            "POST /v2/members",
+            "PUT /v2/members/1",
+            "DELETE /v2/members/1",
+            "PUT /spinney/v1/leader",
+            "GET /spinney/v1/snapshot",
+        ] {
+            assert_eq!(server.status(user, request), UNAUTHORIZED, "{user:?}: {request}");
+        }
+        for transaction in [
+            json!({"operations": [{"remove": "/exact", "recursive": true}]}),
+            json!({"operations": [{"set": "/public/a", "value": "2"}], "dry_run": true}),
+        ] {
+            let (status, _) =
+                call_as(server.address, user, "POST", "/spinney/v1/txn", Some(transaction.clone()));
+            assert_eq!(status, UNAUTHORIZED, "{user:?}: {transaction}");
+        }
+    }
+    assert_eq!(server.store.index(), index);
+}
+
+#[test]
+fn invalid_credentials_lack_even_the_permissions_of_guests() {
+    let server = Protected::start();
+    for invalid in ["Bearer root", "Basic !", &basic("root"), &basic("root:"), &basic("bob:root")] {
+        for request in ["GET /v2/keys/public/a", "GET /v2/auth/users"] {
+            assert_eq!(server.status(invalid, request), UNAUTHORIZED, "{invalid}: {request}");
+        }
+    }
+}
+
+#[test]
+fn a_revoked_permission_and_a_replaced_password_end_at_once() {
+    let server = Protected::start();
+    let amy = basic("amy:amy");
+    assert_eq!(server.status(&amy, "PUT /v2/keys/app/a"), 200);
+    server.manage("roles/app", json!({"role": "app", "revoke": {"kv": {"write": ["/app/*"]}}}));
+    assert_eq!(server.status(&amy, "PUT /v2/keys/app/a"), UNAUTHORIZED);
+
+    assert_eq!(server.status(&amy, "GET /v2/keys/app/a"), 200);
+    server.manage("users/amy", json!({"user": "amy", "password": "new"}));
+    assert_eq!(server.status(&amy, "GET /v2/keys/app/a"), UNAUTHORIZED);
+    assert_eq!(server.status(&basic("amy:new"), "GET /v2/keys/app/a"), 200);
+}
