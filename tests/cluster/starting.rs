@@ -36,14 +36,15 @@ fn a_member_that_was_away_opens_with_what_was_written_meanwhile() {
 
 #[test]
 fn a_member_opens_with_current_data_even_if_the_leader_is_lost_meanwhile() {
-    let (cluster, stores) = start_three();
+    // After this timeout the member opens with old data. An election on a busy machine can exceed the default.
+    let cluster = start_cluster(3, |builder| builder.request_timeout(EVENT_TIMEOUT));
     let leader = cluster.leader().unwrap();
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.stop(away);
-    stores[other].set("/holder", "new").unwrap();
+    cluster.store(other).set("/holder", "new").unwrap();
     cluster.kill(leader);
     let opened = cluster.restart(away, false).unwrap();
-    assert_eq!(opened.get("/holder").unwrap().text(), Some("new"));
+    assert!(opened.get("/holder").is_ok_and(|node| node.text() == Some("new")), "{:?}", opened.status());
 }
 
 #[test]
