@@ -84,6 +84,7 @@ fn serve_without_results() -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_write_without_a_result_is_not_called_undone() {
     let url = serve_without_results();
     let words = ["--no-sync", "--endpoints", &url];

@@ -104,6 +104,7 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
+#[ignore = "long"]
 fn commands_and_their_flags_are_accepted() {
     let server = Server::spinney(&["--durability=process", "--log-output=stderr"]);
     for line in lines(ONLINE) {

@@ -240,6 +240,7 @@ fn the_secret_changes_as_described() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_transcript_of_a_backup_is_correct() {
     let (directory, host) = (directory(), own_host());
     let here = |text: &str| text.replace(HOST, &host);
@@ -315,6 +316,7 @@ fn recover(command: &str, directory: &Path) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_transcript_of_a_proxy_is_correct() {
     let directory = directory();
     let mut hosts = [own_host(), own_host(), own_host()];

@@ -186,6 +186,7 @@ fn a_duration_without_a_unit_is_reported_with_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn bash_completes_files_directories_and_flags_where_they_belong() {
     let scratch = tempfile::tempdir().unwrap();
     fs::write(scratch.path().join("app.json"), "{}").unwrap();

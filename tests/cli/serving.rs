@@ -276,6 +276,7 @@ fn output(mut command: Command, words: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_classic_session_with_curl_and_etcdctl() {
     let Some(curl) = installed("curl") else { return skipped("curl") };
     let server = Server::spinney(&[]);

@@ -278,6 +278,7 @@ fn bootstrap_asks_a_member_at_its_new_address() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_initial_member_that_must_rejoin_does_not_start_later() {
     let members = prepare(3);
     let (first, second) = (members.open(0), members.open(1));

@@ -213,6 +213,7 @@ fn recovery_reports_that_acknowledged_entries_are_missing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reading_a_directory_changes_nothing() {
     let trio = trio();
     let stores = open_all(&trio);

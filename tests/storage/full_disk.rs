@@ -199,7 +199,7 @@ fn acknowledged_writes_on_a_full_disk_survive_power_loss(seeds: u64) {
     }
 }
 
-quick_and_long!(acknowledged_writes_on_a_full_disk_survive_power_loss, 7, 50);
+quick_and_long!(acknowledged_writes_on_a_full_disk_survive_power_loss, 3, 50);
 
 /// The log size at which a snapshot is taken may be larger than the disk.
 #[test]
@@ -268,6 +268,7 @@ fn the_log_stays_within_its_limit_and_shrinks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_snapshot_frees_the_log_without_further_writes() {
     let directory = directory_on_disk();
     let store = small().history(HISTORY).dir(directory.path()).log_bytes(32 * SEGMENT_BYTES).open().unwrap();

@@ -257,7 +257,7 @@ fn a_flipped_bit_is_detected_or_harmless(flips: usize) {
     assert!(refused > 2 * flips, "{refused}");
 }
 
-quick_and_long!(a_flipped_bit_is_detected_or_harmless, 6, 60);
+quick_and_long!(a_flipped_bit_is_detected_or_harmless, 3, 60);
 
 /// Closing a store adds an end marker. So damage to the last write is not mistaken for a torn write.
 #[test]

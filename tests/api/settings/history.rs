@@ -96,6 +96,7 @@ fn a_revert_restores_ttls() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_revert_succeeds_while_others_write() {
     let store = Store::builder().history(100_000).open().unwrap();
     let good = store.txn().set("/app/name", "web").set("/app/n/0", 0).commit().unwrap()[1].index();

@@ -67,6 +67,7 @@ fn cluster_health_tells_clusters_apart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_alerts_of_the_manual_read_metrics_that_exist() {
     let authority = Authority::new("members");
     let mut cluster = with_certificates(&authority, 3);

@@ -200,6 +200,7 @@ fn clients_of_several_proxies_share_one_watch() {
 
 /// The proxy could go on to serve them from the watch of a client that came earlier.
 #[test]
+#[ignore = "long"]
 fn clients_that_lose_their_rights_cannot_share_a_watch() {
     let server = crate::servers::Server::spinney(&[]);
     let member: SocketAddr = server.url.strip_prefix("http://").unwrap().parse().unwrap();

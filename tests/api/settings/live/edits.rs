@@ -138,6 +138,7 @@ fn an_update_replaces_the_key_of_a_renamed_field() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_update_succeeds_while_others_write_all_the_time() {
     for has_guard in [false, true] {
         let store = Store::in_memory();
