@@ -64,9 +64,10 @@ fn readers_see_many_keys_expire_in_order(many: u64) {
     // All nodes have the same deadline, so they expire in the order of their age.
     let transaction =
         (0..many).fold(store.txn(), |txn, n| txn.put(key(n), |put| put.value("v").ttl(millis(700))));
-    let set = transaction.commit().unwrap();
-    let base = set.last().unwrap().index().get();
-    let watch = store.watch("/many").recursive().buffer(many as usize).start().unwrap();
+    // The watch starts first: on a busy machine, the transaction may take longer than the TTL.
+    let base = store.index().get() + many;
+    let watch = store.watch("/many").recursive().since(base + 1).buffer(many as usize).start().unwrap();
+    transaction.commit().unwrap();
     let mut gone = 0;
     while gone < many {
         let view = store.view();
@@ -146,14 +147,17 @@ fn keys_that_were_due_while_closed_expire_once_after_opening() {
     let mut random = Random(3);
     let open = || patiently(|| small().dir(directory.path()).open()).unwrap();
     let store = open();
-    let mut expected = Vec::new();
-    for n in 0..100 {
-        let put = store.put(format!("/{n}")).value(n).ttl(millis(1500 + random.below(200)));
-        let change = put.send().unwrap();
-        expected.push((change.node.deadline().unwrap(), change.node.created(), change.key().to_string()));
-    }
     store.put("/later").value(1).ttl(LONG).send().unwrap();
-    let index = store.index();
+    // In one transaction, so that a slow disk lets no key expire before the last one is written.
+    let transaction = (0..100).fold(store.txn(), |txn, n| {
+        txn.put(format!("/{n}"), |put| put.value(n).ttl(millis(1500 + random.below(200))))
+    });
+    let changes = transaction.commit().unwrap();
+    let index = changes.last().unwrap().index();
+    let mut expected: Vec<_> = changes
+        .iter()
+        .map(|change| (change.node.deadline().unwrap(), change.node.created(), change.key().to_string()))
+        .collect();
     drop(store);
     thread::sleep(millis(1800));
 
@@ -202,12 +206,12 @@ fn refreshing_renews_the_ttl_without_an_event() {
 fn a_write_replaces_the_ttl() {
     let store = Store::in_memory();
     for key in ["/longer", "/never", "/gone", "/short"] {
-        store.put(key).value(1).ttl(millis(400)).send().unwrap();
+        store.put(key).value(1).ttl(millis(1000)).send().unwrap();
     }
     store.put("/longer").value(2).ttl(LONG).send().unwrap();
     store.set("/never", 2).unwrap();
     store.delete("/gone").unwrap();
-    store.put("/dir").dir().ttl(millis(400)).send().unwrap();
+    store.put("/dir").dir().ttl(millis(1000)).send().unwrap();
     store.set("/dir/below/file", 1).unwrap();
     let watch = store.watch("/").recursive().start().unwrap();
     assert_eq!(next_expiry(&watch).key(), "/short");
