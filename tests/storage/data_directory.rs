@@ -53,7 +53,8 @@ fn a_store_reports_that_its_directory_was_removed() {
         let path = directory.path().join("data");
         let store = small().dir(&path).durability(durability).open().unwrap();
         store.set("/a", 1).unwrap();
-        fs::remove_dir_all(&path).unwrap();
+        // The store may create a spare segment meanwhile.
+        wait_until("the directory is removed", || fs::remove_dir_all(&path).is_ok());
         wait_until("a failed write", || store.set("/a", 2).is_err());
         let problems = store.status().problems.join("\n");
         assert!(problems.contains("nothing can be written"), "{problems}");
