@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::members::Members;
-use crate::support::{directory, wait_until, with_sizes_of_run};
+use crate::support::{directory, quick_and_long, wait_until, with_sizes_of_run};
 use spinney::{Builder, Error, PeerTls, Refusal, Rejection, Store};
 use tempfile::TempDir;
 
@@ -74,8 +74,9 @@ fn rejected(store: &Store, refusal: Refusal) -> String {
     first.unwrap()
 }
 
-#[test]
-fn members_with_certificates_replicate_and_elect_leaders() {
+quick_and_long!(members_with_certificates_replicate_and_elect_leaders, 2, 5);
+
+fn members_with_certificates_replicate_and_elect_leaders(rounds: u32) {
     let authority = Authority::new("members");
     let settings = Arc::new(OnceLock::new());
     let shared = Arc::clone(&settings);
@@ -91,7 +92,7 @@ fn members_with_certificates_replicate_and_elect_leaders() {
         for n in 0..3 {
             let (trio, large) = (&trio, &large);
             scope.spawn(move || {
-                for round in 0..5 {
+                for round in 1..=rounds {
                     trio.store(n).set(format!("/large/{n}"), large.as_str()).unwrap();
                     trio.store(n).set(format!("/small/{n}"), round).unwrap();
                 }
@@ -100,7 +101,7 @@ fn members_with_certificates_replicate_and_elect_leaders() {
     });
     for store in trio.running() {
         for n in 0..3 {
-            assert_eq!(store.get_latest(format!("/small/{n}")).unwrap().parse(), Some(4));
+            assert_eq!(store.get_latest(format!("/small/{n}")).unwrap().parse(), Some(rounds));
             assert!(store.get(format!("/large/{n}")).unwrap().text() == Some(&large));
         }
     }

@@ -228,9 +228,10 @@ fn similar_names_have_different_prefixes() {
     }
 }
 
-#[test]
-fn a_write_after_a_clone_copies_one_page_per_level() {
-    let mut children = numbered(scattered(50_000));
+quick_and_long!(a_write_after_a_clone_copies_one_page_per_level, 15_000, 50_000);
+
+fn a_write_after_a_clone_copies_one_page_per_level(count: u32) {
+    let mut children = numbered(scattered(count));
     let before = children.clone();
     assert_eq!(pages_copied(&before, &children), 0);
     children.get_mut("00000000000000012345").unwrap().0 = Arc::new(("00000000000000012345".into(), 0));
@@ -242,7 +243,7 @@ fn a_write_after_a_clone_copies_one_page_per_level() {
     assert_eq!(differences.len(), 1);
     assert!(before.differences(&children).count() <= SLOTS_MAX);
     assert_eq!(children.differences(&children).count(), 0);
-    assert!(before != children && before == numbered(0..50_000));
+    assert!(before != children && before == numbered(0..count));
 }
 
 /// Shared pages are skipped even if a split has given the two maps different heights.

@@ -6,11 +6,12 @@ use std::time::Duration;
 use spinney::internals::net::{Priority, SendError, Settings};
 
 use super::member::{Member, identity, nowhere, pair_with, settings};
-use crate::support::{is_alone, now, threads, wait_until};
+use crate::support::{is_alone, now, quick_and_long, threads, wait_until};
+
+quick_and_long!(stopping_leaves_no_thread_and_waits_for_no_timeout, 2, 10);
 
 /// Runs in a process of its own, because it counts threads.
-#[test]
-fn stopping_leaves_no_thread_and_waits_for_no_timeout() {
+fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
     if !is_alone() {
         return;
     }
@@ -27,7 +28,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout() {
         join_timeout: hour,
         ..settings()
     };
-    for round in 0..10 {
+    for round in 0..rounds {
         let (one, two) = pair_with(None, &patient);
         // Everything that stopping has to end: bulk messages, unreachable peers, silent connections, an owner
         // that takes no events, and full queues.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use spinney::{Secret, Store};
 
 use super::{App, Mode, start};
+use crate::support::quick_and_long;
 
 #[test]
 fn an_update_writes_only_what_has_changed() {
@@ -87,21 +88,22 @@ fn an_update_that_does_not_pass_the_check_writes_nothing() {
     assert!(store.get("/app/limits").is_err());
 }
 
-#[test]
-fn updates_at_the_same_time_are_all_applied() {
+quick_and_long!(updates_at_the_same_time_are_all_applied, 3, 10);
+
+fn updates_at_the_same_time_are_all_applied(updates: u32) {
     let store = Store::in_memory();
     store.set("/n", 0).unwrap();
     let n = store.settings::<u32>("/n").start().wait().unwrap();
     thread::scope(|scope| {
         for _ in 0..32 {
             scope.spawn(|| {
-                for _ in 0..10 {
+                for _ in 0..updates {
                     n.update(|n| *n += 1).wait().unwrap();
                 }
             });
         }
     });
-    assert_eq!(store.get("/n").unwrap().text(), Some("320"));
+    assert_eq!(store.get("/n").unwrap().parse(), Some(32 * updates));
 }
 
 /// A new version of the program reads the old key by `alias`, until an update writes the new one.

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use spinney::{Error, RecvTimeoutError, Store};
 
-use crate::support::wait_until;
+use crate::support::{quick_and_long, wait_until};
 
-#[test]
-fn readers_never_see_a_part_of_a_transaction() {
+quick_and_long!(readers_never_see_a_part_of_a_transaction, 40, 1_000);
+
+fn readers_never_see_a_part_of_a_transaction(transactions: u32) {
     let store = Store::in_memory();
     let write =
         |value: u32| (0..100).fold(store.txn(), |txn, n| txn.set(format!("/all/{n}"), value)).commit();
@@ -19,14 +20,14 @@ fn readers_never_see_a_part_of_a_transaction() {
     thread::scope(|scope| {
         let reader = scope.spawn(|| {
             let mut newest = 0;
-            while newest < 200 {
+            while newest < transactions {
                 let values = all.load();
                 assert!(values.len() == 100 && values.iter().all(|value| *value == values[0]), "{values:?}");
                 assert!(values[0] >= newest);
                 newest = values[0];
             }
         });
-        (1..=200).for_each(|value| drop(write(value).unwrap()));
+        (1..=transactions).for_each(|value| drop(write(value).unwrap()));
         reader.join().unwrap();
     });
 }
