@@ -16,6 +16,8 @@ mod harness;
 mod history;
 mod manual;
 mod permissions;
+#[cfg(feature = "cluster")]
+mod quorum;
 mod replay;
 mod server;
 mod snapshots;

@@ -1,0 +1,45 @@
+//! Reads from a member that has lost its quorum.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::harness;
+use crate::support::http_client::Client;
+use crate::support::members::Members;
+use crate::support::wait_until;
+
+/// Requests whose response must contain all acknowledged writes.
+const LINEARIZABLE: [&str; 4] = [
+    "/v2/keys/a?quorum=true",
+    "/spinney/v1/history/a?quorum=true",
+    "/spinney/v1/history/a?index=1000000",
+    "/spinney/v1/snapshot",
+];
+
+/// Requests whose response may show an earlier state.
+const LOCAL: [&str; 3] = ["/v2/keys/a", "/v2/keys/a?quorum=false", "/spinney/v1/history/a"];
+
+#[test]
+fn only_linearizable_reads_need_a_quorum() {
+    let mut members = Members::prepare(2, |builder| builder.request_timeout(Duration::from_millis(500)));
+    members.start_all();
+    wait_until("a write within the timeout", || members.store(0).set("/a", "1").is_ok());
+    let (_running, address) = harness::serve(members.store(0));
+    let get = |target| Client::new(address).unwrap().call("GET", target, None).unwrap();
+    wait_until("a linearizable read within the timeout", || get(LINEARIZABLE[0]).head.status == 200);
+
+    members.stores[1] = None;
+    thread::scope(|scope| {
+        for target in LINEARIZABLE {
+            scope.spawn(move || {
+                let reply = get(target);
+                assert_eq!(reply.head.status, 500, "{target}: {}", reply.text());
+                assert!(reply.text().contains("\"errorCode\":300"), "{target}: {}", reply.text());
+            });
+        }
+    });
+    for target in LOCAL {
+        let reply = get(target);
+        assert!(reply.text().contains("\"value\":\"1\""), "{target}: {}", reply.text());
+    }
+}
