@@ -173,7 +173,8 @@ impl Replicas {
         self.run(member);
     }
 
-    fn reading(&self) -> ClockReading {
+    /// Returns the present reading of the clock, which all members share.
+    pub(crate) fn reading(&self) -> ClockReading {
         ClockReading { wall: Timestamp::new(self.now), running: Duration::from_millis(self.now) }
     }
 
