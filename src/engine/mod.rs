@@ -24,6 +24,8 @@
 //! Lock order: the writer lock, the queue lock, the tree lock. The hub's lock is taken under the writer lock,
 //! but never together with the tree lock. No callback runs under any of them.
 //!
+//! Callers that wait for the same batch are woken together: see [`latch`].
+//!
 //! A full tree is refused before a write is queued ([`Engine::write`]), a full disk or log by the replica
 //! (`replica/admission.rs`).
 //!
@@ -40,6 +42,7 @@ mod cluster;
 mod dispatch;
 mod future;
 mod guards;
+mod latch;
 mod log_maintenance;
 mod oneshot;
 mod open;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::{Condvar, Mutex};
 
 use super::clock::Clock;
+use super::latch::NextLatch;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
 use super::{Durability, Settings, StandaloneEngine};
@@ -114,6 +115,7 @@ impl StandaloneEngine {
             clock,
             state: Arc::clone(replica.state()),
             queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),
+            next_latch: NextLatch::default(),
             log_stats: Mutex::default(),
             job_ended: Condvar::new(),
             expire_after: AtomicU64::new(0),

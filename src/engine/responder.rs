@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
+use super::latch::Opener;
 use super::oneshot::Oneshot;
 use super::pending::Answer;
 use crate::error::Error;
 
 /// Sender of a request's result. If it is dropped before, it sends [`ResultIfDropped::result_if_dropped`], so
 /// that no caller waits for ever.
-pub(super) struct Responder<R: ResultIfDropped>(Option<Arc<Oneshot<R>>>);
+pub(super) struct Responder<R: ResultIfDropped> {
+    oneshot: Option<Arc<Oneshot<R>>>,
+    /// Opener of the latch at which the caller waits, if it does. Dropped after the result is sent.
+    opener: Option<Opener>,
+}
 
 /// Result of a request whose responder is dropped, as when the store is closed.
 pub(super) trait ResultIfDropped: Send + 'static {
@@ -24,12 +29,24 @@ impl ResultIfDropped for Answer {
 impl<R: ResultIfDropped> Responder<R> {
     /// Creates a responder and the channel that receives its result.
     pub(super) fn new() -> (Self, Arc<Oneshot<R>>) {
+        Self::with_opener(None)
+    }
+
+    /// Does the same as [`Responder::new`], for a caller that may wait at a latch.
+    pub(super) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
-        (Self(Some(Arc::clone(&oneshot))), oneshot)
+        (Self { oneshot: Some(Arc::clone(&oneshot)), opener }, oneshot)
+    }
+
+    /// Sends one of the results of a batch. A caller at a latch wakes when the returned opener is dropped.
+    pub(super) fn send_in_batch(mut self, result: R) -> Option<Opener> {
+        let opener = self.opener.take();
+        self.send(result);
+        opener
     }
 
     pub(super) fn send(mut self, result: R) {
-        if let Some(oneshot) = self.0.take() {
+        if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(result);
         }
     }
@@ -37,7 +54,7 @@ impl<R: ResultIfDropped> Responder<R> {
 
 impl<R: ResultIfDropped> Drop for Responder<R> {
     fn drop(&mut self) {
-        if let Some(oneshot) = self.0.take() {
+        if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(R::result_if_dropped());
         }
     }

@@ -11,6 +11,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::callbacks::Callbacks;
 use super::clock::Clock;
+use super::latch::NextLatch;
 use super::pending::{self, Answer, Outcome, Pending};
 use super::write_batch::{QueuedWrite, Writer};
 use super::write_queue::{Closed, WriteQueue};
@@ -42,6 +43,8 @@ pub(crate) struct StandaloneEngine {
     pub(super) clock: Clock,
     pub(super) state: Arc<StateMachine>,
     pub(super) queue: WriteQueue<Writer, QueuedWrite>,
+    /// Latch for callers that wait for a queued write.
+    pub(super) next_latch: NextLatch,
     /// State of the log when it was last read.
     pub(super) log_stats: Mutex<Option<LogStats>>,
     /// Notified when a thread for the disk has ended a job. Belongs to the writer lock.
@@ -77,8 +80,10 @@ impl StandaloneEngine {
         {
             return self.write_here(writer, write).unwrap_or_else(|result| pending::wait(&result));
         }
-        let result = write.respond();
+        let (latch, opener) = self.next_latch.join();
+        let result = write.respond(Some(opener));
         self.push(write)?;
+        latch.wait();
         pending::wait(&result)
     }
 
@@ -90,7 +95,7 @@ impl StandaloneEngine {
             return Pending::ready(Err(Error::Busy));
         }
         let mut write = QueuedWrite::new(command);
-        let result = write.respond();
+        let result = write.respond(None);
         match self.push(write) {
             Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
             Err(Closed) => Pending::ready(Err(Error::Closed)),
@@ -216,6 +221,7 @@ impl StandaloneEngine {
         let mut batch = std::mem::take(&mut writer.batch);
         let bytes_max = BATCH_BYTES_MAX.min(self.settings.segment_bytes as usize / 4);
         self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, &mut batch);
+        self.next_latch.renew();
         writer.batch = batch;
         if !writer.batch.is_empty() {
             self.write_batch(&mut writer);

@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::MutexGuard;
 
 use super::clock::Clock;
+use super::latch::Opener;
 use super::log_maintenance::DiskThreads;
 use super::oneshot::Oneshot;
 use super::pending::{Answer, WriteResult};
@@ -70,9 +71,9 @@ impl QueuedWrite {
         Self { command, payload, responder: None }
     }
 
-    /// Has the result sent to the returned channel.
-    pub(super) fn respond(&mut self) -> Arc<Oneshot<Answer>> {
-        let (responder, result) = Responder::new();
+    /// Has the result sent to the returned channel. `opener` is for a caller that waits at a latch.
+    pub(super) fn respond(&mut self, opener: Option<Opener>) -> Arc<Oneshot<Answer>> {
+        let (responder, result) = Responder::with_opener(opener);
         self.responder = Some(responder);
         result
     }
@@ -106,17 +107,18 @@ impl WaitingCallers {
         self.callers.get_mut(usize::try_from(token.checked_sub(self.first)?).ok()?)
     }
 
-    fn answer(&mut self, token: u64, result: Answer) {
+    /// Sends the result of a write. A caller at a latch wakes when the returned opener is dropped.
+    fn answer(&mut self, token: u64, result: Answer) -> Option<Opener> {
         let caller = self.get(token).and_then(Option::take);
         while let Some(None) = self.callers.front() {
             self.callers.pop_front();
             self.first += 1;
         }
-        match caller {
-            Some(Caller { responder: Some(responder), .. }) => responder.send(result),
-            Some(_) => self.own_result = Some(result),
-            None => {}
-        }
+        let Some(responder) = caller?.responder else {
+            self.own_result = Some(result);
+            return None;
+        };
+        responder.send_in_batch(result)
     }
 
     /// Returns the result of this thread's own write. If the write waits for room in the log, returns the
@@ -131,11 +133,12 @@ impl WaitingCallers {
     }
 }
 
-/// Receives the outputs of a step. Results are sent to the callers at once.
+/// Receives the outputs of a step. Results are sent at once, and callers at a latch wake when the step ends.
 struct Turn<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut WaitingCallers,
     outputs: &'a mut VecDeque<Output>,
+    openers: Vec<Opener>,
 }
 
 impl Outputs for Turn<'_> {
@@ -165,7 +168,7 @@ impl ApplyObserver for Turn<'_> {
 
     fn done(&mut self, caller: u64, result: Result<&[Effect], TreeError>) {
         let changes = |own: &[Effect]| WriteResult::new(own.iter().map(|effect| Arc::clone(&effect.change)));
-        self.callers.answer(caller, result.map(changes).map_err(Error::from));
+        self.openers.extend(self.callers.answer(caller, result.map(changes).map_err(Error::from)));
     }
 }
 
@@ -193,7 +196,7 @@ impl Writer {
         call: impl FnOnce(&mut Replica, ClockReading, &mut dyn Outputs),
     ) {
         let Self { replica, now, callers, outputs, .. } = self;
-        call(replica, *now, &mut Turn { engine, callers, outputs });
+        call(replica, *now, &mut Turn { engine, callers, outputs, openers: Vec::new() });
     }
 
     /// Reads the clock, before a call that a batch does not begin.
@@ -233,7 +236,9 @@ impl StandaloneEngine {
         });
         if let Err(refusal) = begun {
             let refused: Vec<_> = proposals.map(|proposal| proposal.token).collect();
-            refused.into_iter().for_each(|token| callers.answer(token, Err(refusal())));
+            for token in refused {
+                callers.answer(token, Err(refusal()));
+            }
             self.finish(writer);
         } else if proposals.len() == 1
             && let Some(Proposal { token, command, .. }) = proposals.next()

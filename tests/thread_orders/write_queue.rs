@@ -1,7 +1,9 @@
-//! The write queue and the one-shot channel, in thousands of thread orders: each write is done once, in
+//! The write queue, the latch and the one-shot channel, in thousands of thread orders: each write is done once, in
 //! order, and gets its result. The files are the crate's own. Only their locks are those of shuttle, which
 //! decides the order in which the threads run, and detects deadlocks.
 
+#[path = "../../src/engine/latch.rs"]
+mod latch;
 #[path = "../../src/engine/oneshot.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod oneshot;
@@ -14,6 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use crate::test_sizes::quick_and_long;
+use latch::{NextLatch, Opener};
 use oneshot::Oneshot;
 use subject::WriteQueue;
 
@@ -28,7 +31,7 @@ mod sync_primitives {
         shuttle::thread::yield_now();
     }
 
-    #[derive(Debug)]
+    #[derive(Debug, Default)]
     pub(crate) struct Mutex<T>(shuttle::sync::Mutex<T>);
 
     pub(crate) struct MutexGuard<'a, T>(Option<shuttle::sync::MutexGuard<'a, T>>);
@@ -95,6 +98,20 @@ mod sync_primitives {
             self.0.notify_one();
         }
     }
+
+    #[derive(Default)]
+    pub(crate) struct OnceLock<T>(shuttle::sync::Mutex<Option<T>>, shuttle::sync::Condvar);
+
+    impl<T> OnceLock<T> {
+        pub(crate) fn wait(&self) {
+            drop(self.1.wait_while(self.0.lock().unwrap(), |value| value.is_none()).unwrap());
+        }
+
+        pub(crate) fn get_or_init(&self, init: impl FnOnce() -> T) {
+            self.0.lock().unwrap().get_or_insert_with(init);
+            self.1.notify_all();
+        }
+    }
 }
 
 /// A write of the test's engine.
@@ -104,16 +121,30 @@ struct Write {
     number: usize,
     /// `None` if the caller writes on its own thread.
     result: Option<Arc<Oneshot<usize>>>,
+    /// `Some` if the caller waits at a latch.
+    opener: Option<Opener>,
+}
+
+/// Engine of the test.
+struct Engine {
+    queue: WriteQueue<Log, Write>,
+    next_latch: NextLatch,
+}
+
+impl Engine {
+    fn new() -> Arc<Self> {
+        Arc::new(Self { queue: WriteQueue::new(Log::new()), next_latch: NextLatch::default() })
+    }
 }
 
 /// Work of a caller's thread.
-type Caller = Box<dyn FnOnce(&WriteQueue<Log, Write>) + Send>;
+type Caller = Box<dyn FnOnce(&Engine) + Send>;
 
 /// Log of the test's engine: caller and number of each write. The result of a write is its position.
 type Log = Vec<(usize, usize)>;
 
 fn write_batch(log: &mut Log, batch: &mut Vec<Write>) -> Option<usize> {
-    let mut inline = None;
+    let (mut inline, mut openers) = (None, Vec::new());
     for write in batch.drain(..) {
         log.push((write.caller, write.number));
         let position = log.len();
@@ -121,63 +152,77 @@ fn write_batch(log: &mut Log, batch: &mut Vec<Write>) -> Option<usize> {
             None => inline = Some(position),
             Some(result) => result.send(position),
         }
+        openers.extend(write.opener);
     }
     inline
 }
 
 /// Writes as `StandaloneEngine::write` does. Returns `None` if the queue is closed.
-fn write(queue: &WriteQueue<Log, Write>, caller: usize, number: usize) -> Option<usize> {
-    if let Some(mut log) = queue.try_lock_writer()
-        && queue.is_empty(&mut log).ok()?
+fn write(engine: &Engine, caller: usize, number: usize) -> Option<usize> {
+    if let Some(mut log) = engine.queue.try_lock_writer()
+        && engine.queue.is_empty(&mut log).ok()?
     {
-        return write_batch(&mut log, &mut vec![Write { caller, number, result: None }]);
+        return write_batch(&mut log, &mut vec![Write { caller, number, result: None, opener: None }]);
     }
-    submit(queue, caller, number)?.wait(|| None)
+    let (latch, opener) = engine.next_latch.join();
+    let result = push(engine, caller, number, Some(opener))?;
+    latch.wait();
+    result.wait(|| None)
 }
 
-fn submit(queue: &WriteQueue<Log, Write>, caller: usize, number: usize) -> Option<Arc<Oneshot<usize>>> {
+fn submit(engine: &Engine, caller: usize, number: usize) -> Option<Arc<Oneshot<usize>>> {
+    push(engine, caller, number, None)
+}
+
+fn push(
+    engine: &Engine,
+    caller: usize,
+    number: usize,
+    opener: Option<Opener>,
+) -> Option<Arc<Oneshot<usize>>> {
     let result = Oneshot::new();
-    queue.push(Write { caller, number, result: Some(Arc::clone(&result)) }, 1).ok()?;
+    engine.queue.push(Write { caller, number, result: Some(Arc::clone(&result)), opener }, 1).ok()?;
     Some(result)
 }
 
 /// Runs the worker thread. Its timer is due `timers` times.
-fn run_worker(queue: &WriteQueue<Log, Write>, timers: &AtomicUsize) {
+fn run_worker(engine: &Engine, timers: &AtomicUsize) {
     let next_timer = || {
         let is_due =
             timers.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
         #[allow(clippy::disallowed_methods, reason = "any instant will do")]
         is_due.then(Instant::now)
     };
-    while queue.wait_for_work(next_timer) {
-        let mut log = queue.lock_writer();
+    while engine.queue.wait_for_work(next_timer) {
+        let mut log = engine.queue.lock_writer();
         let mut batch = Vec::new();
-        queue.pop_batch(&mut log, 2, 100, &mut batch);
+        engine.queue.pop_batch(&mut log, 2, 100, &mut batch);
+        engine.next_latch.renew();
         write_batch(&mut log, &mut batch);
     }
 }
 
 /// Runs the callers beside a worker thread, closes the queue after them, and returns the log.
 fn run(timers: usize, callers: Vec<Caller>) -> Log {
-    let queue = Arc::new(WriteQueue::new(Log::new()));
+    let engine = Engine::new();
     let timers = Arc::new(AtomicUsize::new(timers));
     let worker = {
-        let queue = Arc::clone(&queue);
-        shuttle::thread::spawn(move || run_worker(&queue, &timers))
+        let engine = Arc::clone(&engine);
+        shuttle::thread::spawn(move || run_worker(&engine, &timers))
     };
     let callers: Vec<_> = callers
         .into_iter()
         .map(|caller| {
-            let queue = Arc::clone(&queue);
-            shuttle::thread::spawn(move || caller(&queue))
+            let engine = Arc::clone(&engine);
+            shuttle::thread::spawn(move || caller(&engine))
         })
         .collect();
     for caller in callers {
         caller.join().unwrap();
     }
-    queue.close();
+    engine.queue.close();
     worker.join().unwrap();
-    std::mem::take(&mut *queue.lock_writer())
+    std::mem::take(&mut *engine.queue.lock_writer())
 }
 
 /// Checks that the log has each caller's writes once, in order.
@@ -192,9 +237,9 @@ fn each_write_is_done_once_and_gets_its_result(orders: usize) {
     shuttle::check_random(
         || {
             let caller = |caller| -> Caller {
-                Box::new(move |queue| {
+                Box::new(move |engine| {
                     let positions: Vec<_> =
-                        (0..2).map(|number| write(queue, caller, number).unwrap()).collect();
+                        (0..2).map(|number| write(engine, caller, number).unwrap()).collect();
                     assert!(positions.is_sorted());
                 })
             };
@@ -210,10 +255,10 @@ fn a_caller_that_writes_by_itself_never_overtakes_its_queued_writes(orders: usiz
     shuttle::check_random(
         || {
             let caller = |caller| -> Caller {
-                Box::new(move |queue| {
-                    let first = submit(queue, caller, 0).unwrap();
-                    let second = submit(queue, caller, 1).unwrap();
-                    let third = write(queue, caller, 2).unwrap();
+                Box::new(move |engine| {
+                    let first = submit(engine, caller, 0).unwrap();
+                    let second = submit(engine, caller, 1).unwrap();
+                    let third = write(engine, caller, 2).unwrap();
                     let (first, second) = (first.wait(|| None).unwrap(), second.wait(|| None).unwrap());
                     assert!(first < second && second < third);
                 })
@@ -229,25 +274,45 @@ quick_and_long!(a_caller_that_writes_by_itself_never_overtakes_its_queued_writes
 fn accepted_writes_are_done_after_the_queue_is_closed(orders: usize) {
     shuttle::check_random(
         || {
-            let queue = Arc::new(WriteQueue::new(Log::new()));
+            let engine = Engine::new();
             let worker = {
-                let queue = Arc::clone(&queue);
-                shuttle::thread::spawn(move || run_worker(&queue, &AtomicUsize::new(0)))
+                let engine = Arc::clone(&engine);
+                shuttle::thread::spawn(move || run_worker(&engine, &AtomicUsize::new(0)))
             };
             let caller = {
-                let queue = Arc::clone(&queue);
-                shuttle::thread::spawn(move || (0..3).filter_map(|n| write(&queue, 0, n)).count())
+                let engine = Arc::clone(&engine);
+                shuttle::thread::spawn(move || (0..3).filter_map(|n| write(&engine, 0, n)).count())
             };
-            queue.close();
+            engine.queue.close();
             let written = caller.join().unwrap();
             worker.join().unwrap();
-            assert_eq!(queue.lock_writer().len(), written, "the log has the successful writes and no others");
+            assert_eq!(
+                engine.queue.lock_writer().len(),
+                written,
+                "the log has the successful writes and no others"
+            );
         },
         orders,
     );
 }
 
 quick_and_long!(accepted_writes_are_done_after_the_queue_is_closed, 200, 3_000);
+
+fn a_caller_at_a_latch_does_not_wait_for_the_write_of_another(orders: usize) {
+    shuttle::check_random(
+        || {
+            let next_latch = NextLatch::default();
+            let ((latch, opener), (_, of_stalled_write)) = (next_latch.join(), next_latch.join());
+            let caller = shuttle::thread::spawn(move || latch.wait());
+            drop(opener);
+            caller.join().unwrap();
+            drop(of_stalled_write);
+        },
+        orders,
+    );
+}
+
+quick_and_long!(a_caller_at_a_latch_does_not_wait_for_the_write_of_another, 20, 200);
 
 fn a_callback_runs_once_whether_it_is_set_before_or_after_the_result(orders: usize) {
     shuttle::check_random(

@@ -13,6 +13,7 @@ use crossbeam_channel::{Receiver, Sender};
 
 use super::super::QUEUED_WRITE_BYTES;
 use super::super::clock::Clock;
+use super::super::latch::{NextLatch, Opener};
 use super::super::pending::WriteResult;
 use super::super::responder::Responder;
 use super::HandleRequest;
@@ -79,6 +80,8 @@ pub(super) struct Driver {
     pub(super) outputs: Vec<Output>,
     /// Writes that the replica gets as one batch.
     pub(super) writes: Vec<Proposal>,
+    /// Latch of the callers of these writes.
+    pub(super) next_latch: Arc<NextLatch>,
     /// Reads that the replica gets as one batch.
     pub(super) reads: Vec<Input>,
     /// Newest session with each connected peer.
@@ -275,6 +278,7 @@ impl Driver {
     /// costs every member the work of several threads.
     fn propose_writes(&mut self) {
         if !self.writes.is_empty() && (!self.replica.is_syncing() || self.writes.len() >= BATCH_REQUESTS) {
+            self.next_latch.renew();
             let writes = std::mem::take(&mut self.writes);
             self.step(Input::ProposeAll(writes));
         }
@@ -354,6 +358,8 @@ impl Driver {
     /// Executes the replica's outputs in order. Returns the number of results that it sent.
     fn execute_outputs(&mut self) -> AnswerCount {
         let mut answered = AnswerCount::default();
+        // Dropped after the last output, so that callers at a latch wake together.
+        let mut openers = Vec::new();
         let mut outputs = std::mem::take(&mut self.outputs);
         for output in outputs.drain(..) {
             match output {
@@ -368,7 +374,7 @@ impl Driver {
                 Output::Answer { token, answer } => {
                     let is_write = matches!(answer, Answer::Written { .. });
                     *(if is_write { &mut answered.writes } else { &mut answered.others }) += 1;
-                    self.answer(token, answer);
+                    self.answer(token, answer, &mut openers);
                 }
                 Output::Applied(_) => self.status.set_applied(self.replica.applied()),
                 Output::Installed(snapshot) => self.status.set_applied(snapshot),
@@ -406,8 +412,8 @@ impl Driver {
     }
 
     /// Sends the result of a request to its caller. A request that failed for lack of a leader is parked
-    /// instead.
-    fn answer(&mut self, token: u64, answer: Answer) {
+    /// instead. A caller at a latch wakes when `openers` is dropped.
+    fn answer(&mut self, token: u64, answer: Answer, openers: &mut Vec<Opener>) {
         if token == CATCH_UP {
             return self.finish_catch_up(&answer);
         }
@@ -423,8 +429,8 @@ impl Driver {
             (request, Answer::Unknown) => request.fail(true, self.stop_error()),
             (PendingRequest::Write { responder, .. }, Answer::Written { result, .. }) => {
                 self.health.commits.add(self.requests.waited(deadline));
-                responder
-                    .send(result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from));
+                let result = result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from);
+                openers.extend(responder.send_in_batch(result));
             }
             (PendingRequest::Write { responder, .. }, Answer::NoRoom(what)) => {
                 responder.send(Err(Error::NoSpace { what }));

@@ -67,6 +67,7 @@ use parking_lot::Mutex;
 
 use super::callbacks::Callbacks;
 use super::clock::{Clock, Moment};
+use super::latch::{NextLatch, Opener};
 use super::oneshot::Oneshot;
 use super::pending::{self, Answer, Outcome, Pending};
 use super::responder::Responder;
@@ -113,6 +114,8 @@ pub(crate) struct ClusterEngine {
     event_queue: Arc<EventQueue>,
     /// Size of the writes in the event queue.
     queued_bytes: Arc<AtomicUsize>,
+    /// Latch for callers that wait for their write. The driver renews it with each batch.
+    next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
     callbacks: Arc<Callbacks>,
     endpoint: Arc<Endpoint>,
@@ -140,7 +143,10 @@ impl ClusterEngine {
 
     /// Writes and waits for the result.
     pub(crate) fn write(&self, command: &Command) -> Answer {
-        pending::wait(&*self.queue_write(command)?)
+        let (latch, opener) = self.next_latch.join();
+        let result = self.queue_write(command, Some(opener))?;
+        latch.wait();
+        pending::wait(&result)
     }
 
     /// Queues a write. Backpressure: refuses it with [`Error::Busy`] if the queued writes exceed the setting
@@ -149,14 +155,14 @@ impl ClusterEngine {
         if self.queued_bytes.load(Ordering::Relaxed) > self.settings.queue_bytes {
             return Pending::ready(Err(Error::Busy));
         }
-        self.pending(self.queue_write(command))
+        self.pending(self.queue_write(command, None))
     }
 
-    fn queue_write(&self, command: &Command) -> Result<Arc<Oneshot<Answer>>, Error> {
+    fn queue_write(&self, command: &Command, opener: Option<Opener>) -> Result<Arc<Oneshot<Answer>>, Error> {
         self.check_versions(command.protocol_version())?;
         let command = codec::encode_shared(command);
         self.queued_bytes.fetch_add(command.len() + QUEUED_WRITE_BYTES, Ordering::Relaxed);
-        let (responder, result) = Responder::new();
+        let (responder, result) = Responder::with_opener(opener);
         self.send(HandleRequest::Submit(PendingRequest::Write { command, responder }))?;
         Ok(result)
     }

@@ -343,6 +343,7 @@ fn start(
     let status = Arc::new(SharedStatus::new(initial_status(&replica, cluster.stays_learner)));
     let peer_addresses = addresses.peer_addresses.clone();
     let (state, queued_bytes) = (Arc::clone(replica.state()), Arc::new(AtomicUsize::new(0)));
+    let next_latch = Arc::default();
     let mut driver = Box::new(Driver {
         replica,
         clock,
@@ -360,6 +361,7 @@ fn start(
         stats: StatsRecorder::default(),
         outputs,
         writes: Vec::new(),
+        next_latch: Arc::clone(&next_latch),
         reads: Vec::new(),
         sessions: BTreeMap::new(),
         versions: BTreeMap::new(),
@@ -387,6 +389,7 @@ fn start(
         state,
         event_queue,
         queued_bytes,
+        next_latch,
         status,
         callbacks: Arc::new(Callbacks::default()),
         endpoint,
