@@ -48,6 +48,8 @@ pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> R
         return Ok(());
     }
     let member = Contestant::spinney(&scratch.join("fleet"))?;
+    let own_sockets = member.sockets()?;
+    let connections = || member.sockets().map(|sockets| sockets - own_sockets);
     let proxies = (0..PROXIES).map(|_| Proxy::start(member.address)).collect::<Result<Vec<_>>>()?;
     let addresses: Vec<_> = proxies.iter().map(|proxy| proxy.address).collect();
     let clients = |servers: &[SocketAddr]| -> Result<Vec<Connection>> {
@@ -59,19 +61,25 @@ pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> R
         let (member_bytes, proxy_bytes) =
             (member.own_bytes()? - alone, own_bytes(&proxies[0].process)? - idle);
         let each = proxy_bytes / (CLIENTS / PROXIES) as f64;
-        Ok([told(clients, member.address, KEY)?, member_bytes / CLIENTS as f64, each])
+        let connections = connections()?;
+        Ok([told(clients, member.address, KEY)?, connections, member_bytes / CLIENTS as f64, each])
     };
     let direct = || {
         let alone = member.own_bytes()?;
         let clients = clients(&[member.address])?;
         let each = (member.own_bytes()? - alone) / CLIENTS as f64;
-        Ok([told(clients, member.address, KEY)?, each, each])
+        let connections = connections()?;
+        Ok([told(clients, member.address, KEY)?, connections, each, each])
     };
     // Memory counts in the first round only: later ones use what the allocator has kept.
     let [behind, direct] = in_turns(options.rounds, [Box::new(behind), Box::new(direct)])?;
-    let names =
-        [FLEET, "the same: memory of the member, a client", "the same: memory of the proxies, a client"];
-    let units = [Unit::Milliseconds, Unit::Bytes, Unit::Bytes];
+    let names = [
+        FLEET,
+        "the same: connections of the member",
+        "the same: memory of the member, a client",
+        "the same: memory of the proxies, a client",
+    ];
+    let units = [Unit::Milliseconds, Unit::Plain, Unit::Bytes, Unit::Bytes];
     for (((what, unit), spinney), limit) in names.into_iter().zip(units).zip(behind).zip(direct) {
         let [spinney, limit] = match unit {
             Unit::Bytes => [spinney.worst(), limit.worst()],

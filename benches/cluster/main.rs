@@ -37,6 +37,8 @@ mod slice;
 mod table;
 #[path = "../store/turns.rs"]
 mod turns;
+#[cfg(feature = "cli")]
+mod usage;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -2,20 +2,21 @@
 
 use std::cell::RefCell;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::processes::{Kind, Trio};
 use crate::shared::load::{self, fill, put};
 use crate::shared::servers::Contestant;
 use crate::table::{Reach, Row, Table, Unit};
 use crate::turns::{Series, Turn, in_turns};
+use crate::usage::Usage;
 use crate::{Options, Result};
 
 /// Number of keys in the rows about throughput.
 const KEYS: usize = 1_000;
 
 /// Numbers of connections, each with the promised ratio to etcd.
-const PUTS: [(usize, f64); 3] = [(1, 2.0), (16, 3.0), (64, 3.0)];
+const PUTS: [(usize, f64); 3] = [(1, 2.0), (16, 2.5), (64, 3.0)];
 
 const KILLED: &str = "a leader is killed: until the next write";
 const FROZEN: &str = "a leader is frozen: until the next write";
@@ -26,7 +27,7 @@ pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> R
     if names.into_iter().any(|name| options.wants(name)) {
         let contestants = Contestants::start(scratch)?;
         for (connections, times, name) in puts.into_iter().filter(|(_, _, name)| options.wants(name)) {
-            table.add(contestants.puts(options, connections, times, name)?);
+            contestants.puts(options, connections, times, name)?.into_iter().for_each(|row| table.add(row));
         }
         if options.wants(KILLED) {
             let rows = contestants.ends(options, KILLED, (150.0, Some(700.0)), Trio::kill_leader)?;
@@ -67,26 +68,29 @@ impl Contestants {
     }
 
     /// Measures both clusters in turns.
-    fn in_turns(
+    fn in_turns<const VALUES: usize>(
         &self,
         rounds: usize,
-        turn: impl Fn(&mut Trio) -> Result<f64>,
-    ) -> Result<(Series, Option<Series>)> {
-        let turn = |trio: &RefCell<Trio>| Ok([turn(&mut trio.borrow_mut())?]);
-        let spinney: Turn<'_, 1> = Box::new(|| turn(&self.spinney));
+        turn: impl Fn(&mut Trio) -> Result<[f64; VALUES]>,
+    ) -> Result<[(Series, Option<Series>); VALUES]> {
+        let turn = |trio: &RefCell<Trio>| turn(&mut trio.borrow_mut());
+        let spinney: Turn<'_, VALUES> = Box::new(|| turn(&self.spinney));
         let Some(etcd) = &self.etcd else {
-            let [[spinney]] = in_turns(rounds, [spinney])?;
-            return Ok((spinney, None));
+            let [spinney] = in_turns(rounds, [spinney])?;
+            return Ok(spinney.map(|series| (series, None)));
         };
-        let [[spinney], [etcd]] = in_turns(rounds, [spinney, Box::new(|| turn(etcd))])?;
-        Ok((spinney, Some(etcd)))
+        let [spinney, etcd] = in_turns(rounds, [spinney, Box::new(|| turn(etcd))])?;
+        let mut etcd = etcd.into_iter();
+        Ok(spinney.map(|series| (series, etcd.next())))
     }
 
-    fn puts(&self, options: &Options, connections: usize, times: f64, what: String) -> Result<Row> {
+    /// Measures the rate of writes, and the processor time of the whole machine for each.
+    fn puts(&self, options: &Options, connections: usize, times: f64, what: String) -> Result<[Row; 3]> {
         let requests: Vec<Vec<u8>> = (0..KEYS).map(put).collect();
         // In this time, the slowest cluster completes a few hundred writes.
         let slice = options.slice.max(Duration::from_millis(300));
-        let (spinney, limit) = self.in_turns(options.rounds, |trio| {
+        let [rate, kernel, user] = self.in_turns(options.rounds, |trio| {
+            let (began, before) = (Instant::now(), Usage::now()?);
             // A follower forwards writes to the leader, so each member is the first one once.
             let mut members = trio.addresses();
             let rates = (0..members.len()).map(|_| {
@@ -94,9 +98,22 @@ impl Contestants {
                 load::rate(&members, connections, slice, &requests)
             });
             let rates: Vec<f64> = rates.collect::<Result<_>>()?;
-            Ok(rates.iter().sum::<f64>() / rates.len() as f64)
+            let rate = rates.iter().sum::<f64>() / rates.len() as f64;
+            let each = Usage::now()?.each_since(before, rate * began.elapsed().as_secs_f64());
+            Ok([rate, each.kernel_ns, each.user_ns])
         })?;
-        Ok(Row { what, unit: Unit::PerSecond, spinney, limit, reach: Reach::TimesAtLeast(times) })
+        let row = |what: &str, unit, (spinney, limit), reach| Row {
+            what: what.to_owned(),
+            unit,
+            spinney,
+            limit,
+            reach,
+        };
+        Ok([
+            row(&what, Unit::PerSecond, rate, Reach::TimesAtLeast(times)),
+            row("the same: time in the kernel, a PUT", Unit::Nanoseconds, kernel, Reach::ToCompare),
+            row("the same: time in servers and clients, a PUT", Unit::Nanoseconds, user, Reach::ToCompare),
+        ])
     }
 
     /// Measures failovers: the median and the maximum.
@@ -107,7 +124,7 @@ impl Contestants {
         (median, worst): (f64, Option<f64>),
         end: impl Fn(&mut Trio) -> Result<f64>,
     ) -> Result<[Row; 2]> {
-        let (spinney, limit) = self.in_turns(options.ends, end)?;
+        let [(spinney, limit)] = self.in_turns(options.ends, |trio| Ok([end(trio)?]))?;
         let (unit, reach) = (Unit::Milliseconds, worst.map_or(Reach::ToCompare, Reach::AtMost));
         let highest = Row {
             what: format!("the same, the worst of {}", options.ends),

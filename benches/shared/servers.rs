@@ -93,6 +93,14 @@ impl Contestant {
         status(&self.process, "Threads:")
     }
 
+    /// Returns the number of open sockets of the process.
+    pub(crate) fn sockets(&self) -> Result<f64> {
+        let files = std::fs::read_dir(format!("/proc/{}/fd", self.process.id()))?;
+        // A file may be closed while the directory is read.
+        let targets = files.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());
+        Ok(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() as f64)
+    }
+
     /// Returns the private memory of the process in bytes, without mapped files.
     pub(crate) fn own_bytes(&self) -> Result<f64> {
         own_bytes(&self.process)

@@ -51,6 +51,8 @@ mod table;
 #[allow(dead_code, reason = "shared with benches/cluster")]
 #[path = "../../store/turns.rs"]
 mod turns;
+#[path = "../../cluster/usage.rs"]
+mod usage;
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -12,8 +12,9 @@
 //! small records durably: a caller waits until the leader has applied its write. In each round, each
 //! contestant runs for a short time while the others are idle, and the order rotates.
 //!
-//! The table has medians over the rounds; a ratio is the median of the ratios of each round. `rounds` is the
-//! spread of the rounds. `cpu` is the processor time per write of all threads: members, copies and callers.
+//! The table has medians over the rounds; `ratio` is Spinney's rate divided by the contestant's, round by
+//! round. `rounds` is the spread of the rounds. `cpu` and `switches` are the processor time and the thread switches
+//! of the whole machine per write, so no other program should run.
 //!
 //! [`raft_rs`] describes the store around raft-rs, and why the comparison is fair. `with tree` is raft-rs with
 //! Spinney's tree as its state.
@@ -33,13 +34,11 @@ use crate::machine;
 use crate::members::{self, Members};
 use crate::slice::per_second;
 use crate::turns::{Series, in_turns};
+use crate::usage::Usage;
 use raft_rs::{Group, State};
 
 /// Argument that selects this benchmark.
 pub const NAME: &str = "cluster";
-
-/// Unit of processor time in `/proc`, in microseconds. It is the same on all common Linux systems.
-const KERNEL_TICK_US: f64 = 10_000.0;
 
 /// Options of the command line.
 struct Options {
@@ -120,51 +119,35 @@ pub fn compare(arguments: &[String]) -> Result<()> {
                 Box::new(bare),
             ],
         )?;
-        print_row(callers, &measured);
+        print_rows(callers, &measured);
     }
     raft_rs.close()?;
     with_tree.close()
 }
 
-/// Returns the result of `run`, and the processor time in microseconds for each unit of it.
-fn measure(run: impl FnOnce() -> Result<f64>) -> Result<[f64; 2]> {
-    let (began, before) = (Instant::now(), processor_us()?);
+/// Returns the result of `run`, and the processor time in microseconds and the thread switches for each unit of it.
+fn measure(run: impl FnOnce() -> Result<f64>) -> Result<[f64; 3]> {
+    let (began, before) = (Instant::now(), Usage::now()?);
     let per_second = run()?;
-    let count = per_second * began.elapsed().as_secs_f64();
-    Ok([per_second, (processor_us()? - before) / count])
+    let each = Usage::now()?.each_since(before, per_second * began.elapsed().as_secs_f64());
+    Ok([per_second, (each.user_ns + each.kernel_ns) / 1e3, each.switches])
 }
 
-/// Returns the processor time of this process in microseconds.
-fn processor_us() -> Result<f64> {
-    let stat = fs::read_to_string("/proc/self/stat")?;
-    // The program's name is in parentheses and may have any characters. User and system time are the 12th and
-    // 13th field after it.
-    let (_, fields) = stat.rsplit_once(") ").ok_or("the kernel does not say")?;
-    let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<f64>);
-    Ok(ticks.sum::<std::result::Result<f64, _>>()? * KERNEL_TICK_US)
-}
+const HEAD: &str = "callers  contestant  a second  ratio  cpu us  switches  rounds";
 
-const HEAD: &str = "
-         ----- a second ----------------------   ----- ratio of spinney to ---   ----- cpu us -------------------
-callers  spinney  raft-rs  with tree     bare   raft-rs  with tree     bare   spinney  raft-rs  with tree  bare  rounds";
+/// Names of the contestants, in the order of their results.
+const NAMES: [&str; 4] = ["spinney", "raft-rs", "with tree", "bare"];
 
-fn print_row(callers: usize, measured: &[[Series; 2]; 4]) {
-    let [[spinney, spinney_cpu], [raft_rs, raft_rs_cpu], [with_tree, with_tree_cpu], [bare, bare_cpu]] =
-        measured;
-    let ratio = |other: &Series| spinney.with(other, |one, other| one / other).median();
-    let spread = [spinney, raft_rs, with_tree, bare].into_iter().map(Series::spread).fold(f64::NAN, f64::max);
-    println!(
-        "{callers:>7}  {:>7.0}  {:>7.0}  {:>9.0}  {:>7.0}   {:>7.2}  {:>9.2}  {:>7.2}   {:>7.1}  {:>7.1}  {:>9.1}  {:>4.1}  {spread:.1} x",
-        spinney.median(),
-        raft_rs.median(),
-        with_tree.median(),
-        bare.median(),
-        ratio(raft_rs),
-        ratio(with_tree),
-        ratio(bare),
-        spinney_cpu.median(),
-        raft_rs_cpu.median(),
-        with_tree_cpu.median(),
-        bare_cpu.median(),
-    );
+fn print_rows(callers: usize, measured: &[[Series; 3]; 4]) {
+    let [[spinney, ..], ..] = measured;
+    for (name, [rate, cpu, switches]) in NAMES.into_iter().zip(measured) {
+        println!(
+            "{callers:>7}  {name:<10}  {:>8.0}  {:>5.2}  {:>6.1}  {:>8.1}  {:>4.1} x",
+            rate.median(),
+            spinney.with(rate, |spinney, other| spinney / other).median(),
+            cpu.median(),
+            switches.median(),
+            rate.spread(),
+        );
+    }
 }
