@@ -1,14 +1,14 @@
 //! Latch that wakes the callers of a batch with one system call.
 //!
-//! To unpark each caller takes a system call for each, and the woken threads interrupt the one that still has to wake
-//! the others. So a caller first waits at the latch of its batch, and only then for its own result.
+//! Unparking takes a system call for each caller, and the woken callers interrupt the thread that still has to
+//! wake the others. So a caller first waits at the latch of its batch, and only then for its own result.
 //!
 //! ```text
 //!   caller   join ─► queue the write with the `Opener` ─► wait at the latch ─► wait for the result
-//!   engine   take a batch ─► next_batch ─► write it ─► send all results ─► drop the openers
+//!   engine   take a batch ─► renew ─► write it ─► send all results ─► drop the openers
 //! ```
-//! The first [`Opener`] that is dropped opens the latch, so no caller depends on the write of another one. A caller
-//! whose write has missed the batch wakes too early, and parks until it has its result.
+//! The first [`Opener`] that is dropped opens the latch, so no caller waits for the write of another one.
+//! A caller whose write has missed the batch wakes too early, and parks until it has its result.
 
 use std::sync::Arc;
 
