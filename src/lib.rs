@@ -117,6 +117,7 @@ mod system;
 mod test_sizes;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod threads;
 #[cfg(any(feature = "client", feature = "tls"))]
 mod tls;
 mod tree;

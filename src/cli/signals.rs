@@ -6,7 +6,6 @@
 use std::io;
 use std::process;
 use std::sync::Once;
-use std::thread;
 
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -14,6 +13,7 @@ use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
 use super::failure::Failure;
+use crate::threads::spawn;
 
 /// A signal that stops the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,5 +82,5 @@ fn start() -> io::Result<()> {
             }
         }
     };
-    thread::Builder::new().name("spinney-signal".to_owned()).spawn(run_handlers).map(drop)
+    spawn("spinney-signal", run_handlers).map(drop)
 }

@@ -6,6 +6,8 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Sender, unbounded};
 use parking_lot::Mutex;
 
+use crate::threads::spawn;
+
 /// A callback with its argument.
 type Call = Box<dyn FnOnce() + Send>;
 
@@ -28,7 +30,7 @@ impl Callbacks {
         if let State::Unused = *state {
             let (sender, calls) = unbounded::<Call>();
             let run_all = move || calls.iter().for_each(run);
-            let started = thread::Builder::new().name("spinney-callback".to_owned()).spawn(run_all);
+            let started = spawn("spinney-callback", run_all);
             // If the system cannot start a thread, callbacks run on the thread that completes the write.
             *state = started.map_or(State::Closed, |thread| State::Running(sender, thread));
         }

@@ -29,6 +29,7 @@ use super::pending::{self, Answer, Outcome, Pending, WriteResult};
 use crate::error::Error;
 use crate::key::Key;
 use crate::node::Node;
+use crate::threads::spawn;
 use crate::tree::{AdvanceIndex, Check, Command, Expect, Operation, Transaction, newest_and_count};
 use crate::types::Index;
 
@@ -106,9 +107,8 @@ impl Guards {
             let (jobs, received) = unbounded();
             let (turn, queued) = (ReentrantMutex::new(()), AtomicUsize::new(0));
             let writer = Arc::new(GuardedWriter { engine, turn, queued });
-            let thread = thread::Builder::new().name("spinney-guard".to_owned());
             let running = Arc::clone(&writer);
-            let thread = thread.spawn(move || running.run(&received));
+            let thread = spawn("spinney-guard", move || running.run(&received));
             let thread = thread.map_err(|source| Error::NoThread { source })?;
             *worker = Some(Worker { jobs, thread, writer });
         }

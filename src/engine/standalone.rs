@@ -19,6 +19,7 @@ use super::{LogStats, QUEUED_WRITE_BYTES, Settings, TREE_FULL};
 use crate::error::{Error, explain};
 use crate::raft::Role;
 use crate::replica::StateMachine;
+use crate::threads::spawn;
 use crate::tree::{Command, Tree};
 use crate::types::Timestamp;
 #[cfg(feature = "http")]
@@ -274,7 +275,7 @@ impl StandaloneEngine {
         run: impl FnOnce(&Arc<Self>) + Send + 'static,
     ) -> io::Result<JoinHandle<()>> {
         let engine = self.weak_self.upgrade().ok_or_else(|| io::Error::other("the store is being closed"))?;
-        thread::Builder::new().name(name.to_owned()).spawn(move || run(&engine))
+        spawn(name, move || run(&engine))
     }
 
     /// Closes the store: writes what is queued, ends all watches, joins the threads, and closes the log.

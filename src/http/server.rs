@@ -22,6 +22,7 @@ use super::listener::{self, BoundListener, Listener, Protocol};
 use super::router::ApiRouter;
 use super::workers::{Worker, WorkerPool};
 use crate::store::Store;
+use crate::threads::spawn;
 
 /// Server of etcd's v2 API for a [`Store`]. [`start`](Server::start) runs it on threads of its own, and
 /// [`run`](Server::run) on the caller's runtime. [`router`](Server::router) returns the API for an existing
@@ -159,18 +160,13 @@ impl Server {
             self.bind(stopped, runtimes.len())?
         };
         let BoundServer { listeners, context, workers, pool } = server;
-        let mut threads = Vec::new();
-        let mut start = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            threads.push(thread::Builder::new().name(name.to_owned()).spawn(run)?);
-            io::Result::Ok(())
-        };
         // A thread of its own: a write can block a worker's thread for as long as the disk stalls.
         let accepting = listener::accept_all(listeners, context.clone(), pool);
-        start("spinney-accept", Box::new(move || acceptor.run(accepting)))?;
+        let mut threads = vec![spawn("spinney-accept", move || acceptor.run(accepting))?];
         let shared = Arc::default();
         for (runtime, worker) in runtimes.into_iter().zip(workers) {
             let serving = worker.run(context.clone(), Some(BusyPoll::new(&shared)));
-            start("spinney-http", Box::new(move || runtime.run(serving)))?;
+            threads.push(spawn("spinney-http", move || runtime.run(serving))?);
         }
         Ok(Running { stop: Stopper(stop), threads, addresses })
     }

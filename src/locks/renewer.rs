@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::key::Key;
 use crate::store::{Store, Unpark, Waiter, WeakStore};
 use crate::system::Process;
+use crate::threads::spawn;
 
 /// Maximum number of leases that one transaction renews.
 const LEASES_PER_WRITE_MAX: usize = 1_000;
@@ -127,9 +128,7 @@ impl Renewer {
     fn start(store: WeakStore) -> Result<Self, Error> {
         let shared = Arc::new(Mutex::new(State::default()));
         let state = Arc::clone(&shared);
-        let thread = thread::Builder::new()
-            .name("spinney-lease".to_owned())
-            .spawn(move || run(&state, &store))
+        let thread = spawn("spinney-lease", move || run(&state, &store))
             .map_err(|source| Error::NoThread { source })?;
         Ok(Self { shared, thread, process: Process::current() })
     }

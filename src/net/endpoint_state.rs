@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, select};
@@ -18,6 +17,7 @@ use super::rate_limiter::RateLimiter;
 use super::secret::Secret;
 use super::settings::{LocalIdentity, Settings};
 use super::stats::Counters;
+use crate::threads::spawn;
 use crate::types::MemberId;
 
 /// Shared state of an endpoint.
@@ -191,7 +191,7 @@ impl Threads {
         *self.running.lock() += 1;
         let running = Running(Arc::clone(self));
         // If the thread cannot be started, the closure is dropped, and with it `running`.
-        thread::Builder::new().name(name).spawn(move || {
+        spawn(&name, move || {
             let _running = running;
             work();
         })?;

@@ -10,12 +10,12 @@ use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
 use super::error::NetError;
+use crate::threads::spawn;
 
 /// Age of a result from which on a new lookup starts. The member may have moved.
 const FRESH: Duration = Duration::from_secs(1);
@@ -127,7 +127,7 @@ impl Resolver {
             }
             names.ended.notify_all();
         };
-        thread::Builder::new().name("spinney-resolve".to_owned()).spawn(look_up).map(drop)
+        spawn("spinney-resolve", look_up).map(drop)
     }
 }
 
@@ -140,6 +140,8 @@ impl fmt::Debug for Resolver {
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "the resolver needs a clock")]
 mod tests {
+    use std::thread;
+
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(20);

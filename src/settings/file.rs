@@ -8,7 +8,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -22,6 +21,7 @@ use super::ser::Content;
 use crate::error::Error;
 use crate::key::Key;
 use crate::node::Node;
+use crate::threads::spawn;
 use crate::tree::Value;
 use crate::types::Index;
 
@@ -174,8 +174,8 @@ impl FileLayer {
             weak.upgrade().iter().for_each(|watcher| observe_links(watcher, &path));
             changed(is_last)
         };
-        let thread = thread::Builder::new().name("spinney-settings".to_owned());
-        thread.spawn(move || run(&events, changed)).map_err(|source| Error::NoThread { source })?;
+        spawn("spinney-settings", move || run(&events, changed))
+            .map_err(|source| Error::NoThread { source })?;
         Ok(watcher)
     }
 }

@@ -17,6 +17,9 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::engine::Clock;
+use crate::threads::spawn;
+
+const THREAD_NAME: &str = "spinney-testing";
 
 /// Timeout for connecting to a member on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,7 +84,7 @@ impl Links {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 links.proxies[from].push(listener.local_addr()?);
                 let shared = Arc::clone(&links.shared);
-                links.acceptors.push(spawn(move || shared.accept(&listener, [from, to]))?);
+                links.acceptors.push(spawn(THREAD_NAME, move || shared.accept(&listener, [from, to]))?);
             }
         }
         Ok(links)
@@ -156,10 +159,6 @@ impl Drop for Links {
     }
 }
 
-fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    thread::Builder::new().name("spinney-testing".to_owned()).spawn(run)
-}
-
 impl State {
     /// Whether the link between two members is cut.
     fn is_cut(&self, members: [usize; 2]) -> bool {
@@ -201,7 +200,7 @@ impl Shared {
             // Without a listening peer, dropping the socket tells the member that nothing is there.
             if let (Ok(socket), true, Some(address)) = (socket, from.is_running, to.address) {
                 let shared = Arc::clone(self);
-                let serving = spawn(move || drop(shared.serve(socket, address, members)));
+                let serving = spawn(THREAD_NAME, move || drop(shared.serve(socket, address, members)));
                 state.threads.extend(serving);
             }
         }
@@ -221,7 +220,7 @@ impl Shared {
             state.connections.push(Arc::downgrade(&connection));
         }
         thread::scope(|scope| {
-            let answers = thread::Builder::new().name("spinney-testing".to_owned());
+            let answers = thread::Builder::new().name(THREAD_NAME.to_owned());
             answers.spawn_scoped(scope, || self.pass_on(&connection, 1))?;
             self.pass_on(&connection, 0);
             Ok(())

@@ -9,6 +9,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, select_biased};
 use super::stream::Watch;
 use crate::event::Event;
 use crate::system::Process;
+use crate::threads::spawn;
 
 /// Subscription that [`Watch::on_event`] has started. Dropping it ends the watch.
 ///
@@ -27,9 +28,7 @@ pub struct Subscription {
 impl Subscription {
     pub(super) fn start(watch: Watch, callback: impl FnMut(Event) + Send + 'static) -> io::Result<Self> {
         let (stop, stopped) = bounded(0);
-        let thread = thread::Builder::new()
-            .name("spinney-watch".to_owned())
-            .spawn(move || call_back(&watch, &stopped, callback))?;
+        let thread = spawn("spinney-watch", move || call_back(&watch, &stopped, callback))?;
         Ok(Self { stop: Some(stop), thread: Some(thread), process: Process::current() })
     }
 

@@ -5,7 +5,6 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{self, Child, Command, Stdio};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -17,6 +16,7 @@ use crate::cli::client::{Answer, Watcher};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::{Failure, exit};
 use crate::cli::signals::{self, Signal};
+use crate::threads::spawn;
 
 /// Time between SIGTERM and SIGKILL for the running programs.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ impl Programs {
         running.push(Pid::from_child(&child));
         let programs = Arc::clone(self);
         let wait = move || programs.wait_for(child);
-        thread::Builder::new().name("spinney-exec".to_owned()).spawn(wait).map_err(Failure::plain)?;
+        spawn("spinney-exec", wait).map_err(Failure::plain)?;
         Ok(())
     }
 

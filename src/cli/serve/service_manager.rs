@@ -8,10 +8,11 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::process;
-use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
+
+use crate::threads::spawn;
 
 /// Interval between two requests for more time.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
@@ -62,7 +63,7 @@ impl MoreTime {
             }
         };
         // If the thread cannot start, the timeout of the unit applies.
-        let _ = thread::Builder::new().name("spinney-notify".to_owned()).spawn(send_requests);
+        let _ = spawn("spinney-notify", send_requests);
         Self(Some(sender))
     }
 }

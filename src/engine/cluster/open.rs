@@ -24,12 +24,13 @@ use super::pending_requests::PendingRequests;
 use super::replication_stats::StatsRecorder;
 use super::settings::ClusterSettings;
 use super::status::{ClusterStatus, PeerStatus, SharedStatus};
-use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers, spawn};
+use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
 use crate::entry::{EntryId, HardState, LogPosition, MemberAddresses, Membership};
 use crate::error::Error;
 use crate::net::{self, Endpoint, LocalIdentity, Secret};
 use crate::raft::{InitialMemberReply, is_initial_member};
 use crate::replica::{self, Input, OpenError, Output, Replica, StartMode};
+use crate::threads::spawn;
 use crate::types::{ClusterId, MemberId, Term};
 use crate::wal::{Disk, Identity, Recovery, WalSettings};
 

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
@@ -15,6 +15,7 @@ use super::message_codec;
 use super::settings::TICK;
 use crate::net::Endpoint;
 use crate::replica::{BackgroundJob, StateMachine, SyncJob};
+use crate::threads::spawn;
 
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;
@@ -66,11 +67,6 @@ impl EventQueue {
 pub(super) struct Workers {
     pub(super) syncs: Sender<SyncJob>,
     pub(super) jobs: Sender<BackgroundJob>,
-}
-
-/// Starts a thread of the member.
-pub(super) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    thread::Builder::new().name(name.to_owned()).spawn(run)
 }
 
 impl Workers {

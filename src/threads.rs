@@ -1,0 +1,16 @@
+//! Starts the crate's threads.
+
+use std::io;
+use std::thread::{Builder, JoinHandle};
+
+/// Runs `work` on a new thread with the name `name`.
+///
+/// The closure is boxed, so the standard library's large generic code for a thread is compiled once. Otherwise, a
+/// program gets a copy for each type of settings and each callback.
+pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    spawn_boxed(name, Box::new(work))
+}
+
+fn spawn_boxed(name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+    Builder::new().name(name.to_owned()).spawn(work)
+}
