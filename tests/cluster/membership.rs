@@ -8,7 +8,7 @@ use crate::support::addresses::free_addresses;
 use crate::support::links::Links;
 use crate::support::members::Members;
 use crate::support::{directory, wait_until, with_sizes_of_run};
-use spinney::{Error, LeaderError, MemberId, NetError, Store};
+use spinney::{Builder, Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;
 
 /// A member with its directory.
@@ -20,10 +20,12 @@ struct Member {
 impl Member {
     /// Creates a cluster, or joins the cluster of another member as a learner.
     fn open(name: &str, join: Option<&Member>) -> Self {
+        Self::open_with(Store::builder(), name, join)
+    }
+
+    fn open_with(builder: Builder, name: &str, join: Option<&Member>) -> Self {
         let directory = directory();
-        let builder =
-            with_sizes_of_run(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0");
-        let builder = builder.request_timeout(Duration::from_secs(1));
+        let builder = with_sizes_of_run(builder).dir(directory.path()).member(name).listen("127.0.0.1:0");
         let builder = match join {
             None => builder,
             Some(other) => builder.join(other.address()).learner(),
@@ -126,7 +128,8 @@ fn impossible_changes_are_refused_with_the_reason() {
 #[test]
 #[ignore = "long"]
 fn a_change_that_would_lose_the_quorum_is_refused() {
-    let first = Member::open("n1", None);
+    // The last three requests wait for their timeout.
+    let first = Member::open_with(Store::builder().request_timeout(Duration::from_secs(3)), "n1", None);
     let (second, third) = (Member::open("n2", Some(&first)), Member::open("n3", Some(&first)));
     for member in [&second, &third] {
         first.cluster().promote(member.id()).unwrap();

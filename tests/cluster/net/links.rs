@@ -83,15 +83,17 @@ fn members_that_dial_each_other_keep_one_session() {
         let (one, two) = (Member::start(1), Member::start(2));
         one.peers(&[(2, two.address())]);
         two.peers(&[(1, one.address())]);
-        let mut last = (None, None);
-        wait_until("the session stays the same", || {
-            let before = std::mem::replace(&mut last, (one.session(2), two.session(1)));
-            std::thread::sleep(Duration::from_millis(100));
-            last.0.is_some() && last.1.is_some() && before == last
-        });
-        // Both members have kept the same connection.
-        exchange_messages(&one, 1, &two, 2);
-        assert_eq!((one.session(2), two.session(1)), last);
+        let sessions = || one.session(2).zip(two.session(1));
+        // A connection that is made late replaces the session, however long it has lasted.
+        let session_is_kept = |_| {
+            exchange_messages(&one, 1, &two, 2);
+            let before = sessions();
+            // This is longer than any delay before a member dials again.
+            std::thread::sleep(Duration::from_millis(200));
+            exchange_messages(&one, 1, &two, 2);
+            before.is_some() && before == sessions()
+        };
+        assert!((0..3).any(session_is_kept), "the session is replaced again and again");
     }
 }
 
