@@ -21,6 +21,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg(&self.0).status();
+        // A child process that another test starts has copies of the open files until it runs its own program.
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }
