@@ -151,7 +151,7 @@ pub(crate) fn exchange_messages(one: &Member, one_id: u64, two: &Member, two_id:
     static EXCHANGES: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     let exchange = EXCHANGES.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let text = format!("exchange {exchange}").into_bytes();
-    let receives = |member: &Member, other: u64| {
+    let receives = |member: &Member, other: u64, text: &[u8]| {
         member.events.try_iter().any(|event| match event {
             Event::Messages { from, frames, .. } => {
                 from == id(other) && frames.iter().any(|(_, bytes)| bytes == text)
@@ -164,19 +164,22 @@ pub(crate) fn exchange_messages(one: &Member, one_id: u64, two: &Member, two_id:
         let _ =
             (one.send(two_id, Priority::Data, text.clone()), two.send(one_id, Priority::Data, text.clone()));
         std::thread::sleep(Duration::from_millis(2));
-        one_received |= receives(one, two_id);
-        two_received |= receives(two, one_id);
+        one_received |= receives(one, two_id, &text);
+        two_received |= receives(two, one_id, &text);
         one_received && two_received
     });
     // Earlier messages may still be in transit. They arrive before these.
     let last = format!("end of exchange {exchange}").into_bytes();
-    for (member, peer, other) in [(one, two_id, two), (two, one_id, one)] {
-        member.send(peer, Priority::Data, last.clone()).unwrap();
-        loop {
-            if other.messages(1).last().is_some_and(|(_, _, bytes)| *bytes == last) {
-                break;
+    for (sender, from, receiver, to) in [(one, one_id, two, two_id), (two, two_id, one, one_id)] {
+        let mut sent_in = None;
+        wait_until("the last message arrives", || {
+            // A message is lost if its session is replaced, so it is sent once in each session.
+            let session = sender.session(to);
+            if session != sent_in && sender.send(to, Priority::Data, last.clone()).is_ok() {
+                sent_in = session;
             }
-        }
+            receives(receiver, from, &last)
+        });
     }
 }
 
