@@ -326,7 +326,10 @@ impl Driver {
                     let clock = self.clock;
                     self.stats.received(from, &envelope.message, bytes.len(), || clock.read().running);
                     let now = clock.read();
-                    if let Message::Append { clock, .. } = &envelope.message {
+                    // Messages of a former leader may arrive late, even at its successor.
+                    if let Message::Append { clock, .. } = &envelope.message
+                        && self.replica.raft().leader() == Some(from)
+                    {
                         let leader_clock = extras.as_ref().map_or(*clock, |extras| extras.wall);
                         self.health.note_clocks(leader_clock, now);
                     }

@@ -124,6 +124,25 @@ fn a_clock_that_differs_from_the_leaders_is_reported() {
     }
 }
 
+/// A leader gets no heartbeats, so no later message would end such a report.
+#[test]
+#[ignore = "long"]
+fn a_leader_does_not_compare_its_clock_with_late_messages_of_its_predecessor() {
+    let cluster = start_cluster(3, |builder| builder.election_timeout(ELECTION.0, ELECTION.1));
+    let reports_clock =
+        |n: usize| cluster.store(n).status().problems.iter().any(|problem| problem.contains("clock"));
+    let leads = |n: usize| cluster.store(n).cluster().unwrap().is_leader();
+    cluster.set_clock_ahead(0, Duration::from_secs(100));
+    transfer_to(&cluster.store(0));
+
+    // The links keep the heartbeats of the first leader, and deliver them to the second one.
+    cluster.isolate(&[0]);
+    wait_until("another member leads", || leads(1) || leads(2));
+    cluster.heal();
+    wait_until("the wrong clock is reported", || !leads(0) && reports_clock(0));
+    for_three_elections(|_| assert!(!reports_clock(1) && !reports_clock(2)));
+}
+
 #[test]
 #[ignore = "long"]
 fn a_follower_with_a_stalled_disk_causes_no_election() {
