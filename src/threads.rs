@@ -1,4 +1,4 @@
-//! Starts the crate's threads.
+//! Starts named threads.
 
 use std::io;
 use std::thread::{Builder, JoinHandle};
