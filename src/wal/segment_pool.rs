@@ -157,7 +157,7 @@ enum Task {
 /// Slow work on spare segments, to run on another thread.
 ///
 /// The log collects the result when it next needs a spare. If it needs a spare before the job runs, it does
-/// the work itself. A job that is dropped counts as not done.
+/// the work itself, unless the last attempt has failed. A job that is dropped counts as not done.
 pub struct SpareJob {
     allocator: SegmentAllocator,
     task: Task,
@@ -283,7 +283,8 @@ impl SegmentPool {
         if !self.spares.is_empty() {
             return Ok(());
         }
-        self.collect_job(WaitMode::Blocking);
+        // After a failure only a job tries again, so it must not be cancelled.
+        self.collect_job(if self.has_failed() { WaitMode::WhileRunning } else { WaitMode::Blocking });
         while self.spares.is_empty() {
             if self.failed.is_some() {
                 return Err(self.no_space());
@@ -357,11 +358,11 @@ impl SegmentPool {
         let task = *task;
         let outcome = {
             let state = match wait {
-                WaitMode::Blocking => Some(shared.lock()),
+                WaitMode::WhileRunning | WaitMode::Blocking => Some(shared.lock()),
                 WaitMode::NonBlocking => shared.try_lock(),
             };
             let Some(mut state) = state else { return };
-            let may_be_run = wait == WaitMode::NonBlocking && Arc::strong_count(shared) > 1;
+            let may_be_run = wait != WaitMode::Blocking && Arc::strong_count(shared) > 1;
             if matches!(*state, JobState::Pending) && may_be_run {
                 return;
             }
@@ -398,7 +399,11 @@ impl SegmentPool {
 /// Behaviour of [`SegmentPool::collect_job`] while the job is not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitMode {
+    /// Leaves the job alone.
     NonBlocking,
+    /// Waits for a job that has started, and leaves another one alone.
+    WhileRunning,
+    /// Waits for a job that has started, and cancels another one.
     Blocking,
 }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::support::mounted::Mounted;
 use crate::support::{
-    SEGMENT, bytes_of, directory_on_disk, patiently, quick_and_long, side_by_side, small, wait_until,
+    SEGMENT, bytes_of, directory_on_disk, is_alone, patiently, quick_and_long, side_by_side, small, threads,
+    wait_until,
 };
 use spinney::internals::open_on;
 use spinney::internals::wal::{Disk, Region, SimulatedDisk, Sink, Source};
@@ -113,6 +114,31 @@ fn deletes_make_room_although_the_history_keeps_the_deleted_values() {
     drop(store);
     let store = open(&disk);
     assert!(store.get("/n").is_err() && store.get("/again").is_ok(), "reopening recovers this state");
+}
+
+#[test]
+fn a_store_on_a_full_disk_is_idle_between_writes() {
+    if !is_alone() {
+        return;
+    }
+    // The first field is the processor time of the thread, in nanoseconds.
+    let time_of = |(id, _): (u32, String)| {
+        let fields = std::fs::read_to_string(format!("/proc/self/task/{id}/schedstat")).unwrap();
+        Duration::from_nanos(fields.split(' ').next().unwrap().parse().unwrap())
+    };
+    let used = || threads().into_iter().map(time_of).sum::<Duration>();
+    let disk = SimulatedDisk::new();
+    let store = open(&disk);
+    disk.set_capacity(Some(0));
+    fill(&store);
+    let before = used();
+    // Each refusal starts one attempt to get space.
+    for _ in 0..5 {
+        assert!(is_full(&store.set("/more", [b'x'; 1000]).unwrap_err()));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let meanwhile = used() - before;
+    assert!(meanwhile < Duration::from_millis(100), "{meanwhile:?} of processor time in half a second");
 }
 
 fn new_capacity_is_used_without_reopening(seeds: u64) {

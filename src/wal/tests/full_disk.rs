@@ -106,6 +106,24 @@ fn a_job_may_run_late_or_never() {
 }
 
 #[test]
+fn a_refused_write_does_not_cancel_the_next_attempt_to_create_a_spare() {
+    let disk = SimulatedDisk::new();
+    let mut wal = create(&disk);
+    disk.set_capacity(Some(2 * SEGMENT));
+    fill(&mut wal, true);
+    let attempt_after_refusal = |wal: &mut Wal| {
+        let job = wal.spare_wanted().unwrap();
+        assert!(matches!(wal.ensure_space(600, Reserve::Ordinary), Err(WalError::NoSpace { .. })));
+        job.run()
+    };
+    // The owner of the log pauses only after an error.
+    assert!(matches!(attempt_after_refusal(&mut wal), Err(WalError::NoSpace { .. })));
+    disk.set_capacity(None);
+    attempt_after_refusal(&mut wal).unwrap();
+    wal.ensure_space(600, Reserve::Ordinary).unwrap();
+}
+
+#[test]
 fn the_log_waits_for_a_running_job() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
