@@ -164,7 +164,7 @@ impl SimulatedDisk {
         }
     }
 
-    /// Limits the size of all files together. Tail it, the disk is full.
+    /// Limits the size of all files together. Beyond the limit, the disk is full.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.0.lock().faults.capacity = bytes;
     }
