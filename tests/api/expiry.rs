@@ -67,7 +67,8 @@ fn readers_see_many_keys_expire_in_order(many: u64) {
     // The watch starts first: on a busy machine, the transaction may take longer than the TTL.
     let base = store.index().get() + many;
     let watch = store.watch("/many").recursive().since(base + 1).buffer(many as usize).start().unwrap();
-    transaction.commit().unwrap();
+    let deadline = transaction.commit().unwrap()[0].node.deadline().unwrap();
+    wait_until("the deadline is near", || deadline.since(store.now()) < millis(50));
     let mut gone = 0;
     while gone < many {
         let view = store.view();
@@ -190,16 +191,18 @@ fn refreshing_renews_the_ttl_without_an_event() {
     store.put("/left").value("v").ttl(ttl).send().unwrap();
     let watch = store.watch("/").recursive().start().unwrap();
     let mut deadline = store.get("/kept").unwrap().deadline().unwrap();
-    while store.get("/left").is_ok() {
+    for _ in 0..5 {
+        thread::sleep(millis(50));
         let refreshed = store.put("/kept").refresh().ttl(ttl).send().unwrap();
         let next = refreshed.node.deadline().unwrap();
-        assert!(next >= deadline);
+        assert!(next > deadline);
         deadline = next;
-        thread::sleep(millis(50));
     }
     assert_eq!(store.get("/kept").unwrap().text(), Some("v"), "the value is unchanged");
     assert_eq!(next_expiry(&watch).key(), "/left", "refreshes have no event");
-    assert_eq!(next_expiry(&watch).key(), "/kept", "without further refreshes, the node expires");
+    let expired = next_expiry(&watch);
+    assert_eq!(expired.key(), "/kept", "without further refreshes, the node expires");
+    assert_eq!(deadline_of(&expired), deadline);
 }
 
 #[test]

@@ -117,8 +117,15 @@ fn impossible_changes_are_refused_with_the_reason() {
     assert_eq!(denied(cluster.set_addresses(second.id(), [second.address()])), LeaderError::Pointless);
     assert_eq!(denied(cluster.add("n3", [second.address()])), LeaderError::Exists);
     assert_eq!(denied(cluster.remove(first.id())), LeaderError::Pointless, "one member must remain");
+}
 
-    // A member that was added but never started cannot become a voter.
+/// The call repeats the request until its timeout, because the member might still catch up.
+#[test]
+#[ignore = "long"]
+fn a_member_that_was_added_but_never_started_cannot_become_a_voter() {
+    let first = Member::open("n1", None);
+    let _second = Member::open("n2", Some(&first));
+    let cluster = first.cluster();
     let absent = cluster.add("n3", ["127.0.0.1:1"]).unwrap();
     assert_eq!(denied(cluster.promote(absent)), LeaderError::NotCaughtUp);
     cluster.remove(absent).unwrap();

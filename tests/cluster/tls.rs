@@ -74,7 +74,7 @@ fn rejected(store: &Store, refusal: Refusal) -> String {
     first.unwrap()
 }
 
-quick_and_long!(members_with_certificates_replicate_and_elect_leaders, 2, 5);
+quick_and_long!(members_with_certificates_replicate_and_elect_leaders, 1, 5);
 
 fn members_with_certificates_replicate_and_elect_leaders(rounds: u32) {
     let authority = Authority::new("members");

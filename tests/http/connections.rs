@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::harness;
 use crate::support::http_client::{Client, FOREVER};
-use crate::support::wait_until;
+use crate::support::{quick_and_long, wait_until};
 use spinney::Store;
 use spinney::http::{Limits, Server};
 
@@ -161,13 +161,12 @@ fn a_burst_of_connections_fits_into_the_backlog() {
 }
 
 /// The response is sent in chunks. A directory and a value are larger than one chunk.
-#[test]
-fn a_large_listing_is_complete() {
+fn a_large_listing_is_complete(keys: usize) {
     let store = Store::in_memory();
-    let large = "é<".repeat(200_000);
+    let large = "é<".repeat(20 * keys);
     store.set("/large", &large).unwrap();
     let mut transaction = store.txn();
-    for n in 0..10_000 {
+    for n in 0..keys {
         transaction = transaction.set(format!("/n/{:02}/{n}", n % 100), n);
     }
     transaction.commit().unwrap();
@@ -179,5 +178,7 @@ fn a_large_listing_is_complete() {
     let nodes = |node: &serde_json::Value| node["nodes"].as_array().unwrap().clone();
     let [value, directory] = &nodes(&listing["node"])[..] else { panic!("two nodes") };
     assert!(value["value"] == large);
-    assert_eq!(nodes(directory).iter().map(|directory| nodes(directory).len()).sum::<usize>(), 10_000);
+    assert_eq!(nodes(directory).iter().map(|directory| nodes(directory).len()).sum::<usize>(), keys);
 }
+
+quick_and_long!(a_large_listing_is_complete, 2_000, 10_000);

@@ -7,6 +7,7 @@
 
 mod backups;
 mod data_directory;
+mod failed_sync;
 mod fork;
 mod full_disk;
 mod golden_bytes;
@@ -16,4 +17,3 @@ mod power_loss;
 mod reopen;
 #[path = "../support/mod.rs"]
 mod support;
-mod sync_failure;

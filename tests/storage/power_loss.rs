@@ -502,10 +502,10 @@ fn acknowledged_writes_survive_power_loss(seeds: u64) {
     play(0..seeds, 10, Durability::Disk);
 }
 
-quick_and_long!(acknowledged_writes_survive_power_loss, 4, 150);
+quick_and_long!(acknowledged_writes_survive_power_loss, 3, 150);
 
 fn without_syncs_a_prefix_survives(seeds: u64) {
     play(1000..1000 + seeds, 10, Durability::Process);
 }
 
-quick_and_long!(without_syncs_a_prefix_survives, 3, 50);
+quick_and_long!(without_syncs_a_prefix_survives, 2, 50);

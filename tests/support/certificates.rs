@@ -6,6 +6,11 @@ use std::time::{Duration, SystemTime};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 
+/// Creates a P-256 key. Handshakes take several times as long with rcgen's default, P-384, which `tests/http` uses.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
+}
+
 /// A certificate authority, with a directory for its certificates.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -17,7 +22,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let issuer = CertifiedIssuer::self_signed(params, new_key()).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let authority = Self { issuer, directory };
         authority.write("ca.crt", authority.issuer.pem());
@@ -71,7 +76,7 @@ impl Authority {
     }
 
     pub(crate) fn sign_as(&self, name: &str, params: CertificateParams) {
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         self.write(&format!("{name}.crt"), params.signed_by(&key, &self.issuer).unwrap().pem());
         self.write(&format!("{name}.key"), key.serialize_pem());
     }

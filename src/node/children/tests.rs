@@ -295,10 +295,9 @@ fn removals_from_either_end_keep_the_invariants(count: u32) {
 
 quick_and_long!(removals_from_either_end_keep_the_invariants, 1_000, 5_000);
 
-#[test]
-fn removals_merge_pages() {
-    let mut children = numbered(scattered(30_000));
-    for number in scattered(30_000) {
+fn removals_merge_pages(count: u32) {
+    let mut children = numbered(scattered(count));
+    for number in scattered(count) {
         if number % 10 != 0 {
             assert!(children.remove(&format!("{number:020}")).is_some());
         }
@@ -306,12 +305,15 @@ fn removals_merge_pages() {
     check(&children);
     assert!(is_filled(children.0.as_deref().unwrap()));
     let widths = leaf_widths(&children);
-    assert!(widths.len() < 3_000 / (SLOTS_MAX / 4), "{} leaves for 3,000", widths.len());
-    for number in (0..30_000).step_by(10) {
+    let left = children.len();
+    assert!(widths.len() < left / (SLOTS_MAX / 4), "{} leaves for {left}", widths.len());
+    for number in (0..count).step_by(10) {
         assert!(children.remove(&format!("{number:020}")).is_some());
     }
     assert!(children.0.is_none());
 }
+
+quick_and_long!(removals_merge_pages, 10_000, 30_000);
 
 /// Short and long names, names that share more bytes than a prefix has, and names beyond ASCII.
 fn name() -> impl Strategy<Value = String> {

@@ -1,6 +1,7 @@
 //! Normal use of a log, on a simulated disk.
 
 use super::*;
+use crate::test_sizes::quick_and_long;
 
 fn entries_of(recovery: &Recovery, from: u64) -> Vec<u64> {
     let mut indexes = Vec::new();
@@ -259,9 +260,8 @@ fn corrupt_last_record(disk: &SimulatedDisk, before_close: &[u8]) {
     disk.flip_bit(disk.names().unwrap().last().unwrap(), last * 8);
 }
 
-#[test]
-fn an_end_marker_protects_a_last_record_of_any_length() {
-    for bytes in (16..1_000).step_by(13) {
+fn an_end_marker_protects_a_last_record_of_any_length(step: usize) {
+    for bytes in (16..1_000).step_by(step) {
         let disk = SimulatedDisk::new();
         let mut wal = create(&disk);
         for index in 1.. {
@@ -282,6 +282,8 @@ fn an_end_marker_protects_a_last_record_of_any_length() {
         }
     }
 }
+
+quick_and_long!(an_end_marker_protects_a_last_record_of_any_length, 131, 13);
 
 #[test]
 fn a_reopened_log_gets_a_new_end_marker() {

@@ -8,6 +8,7 @@ use proptest::sample::select;
 
 use super::*;
 use crate::event::Change;
+use crate::test_sizes::quick_and_long;
 use crate::watch::filter::Filter;
 use crate::watch::testing::{directory, refresh, remove, remove_directory};
 
@@ -169,10 +170,9 @@ impl Files {
     }
 }
 
-proptest! {
-    /// Each watch gets exactly the events that the rules select, from the history and live.
-    #[test]
-    fn watches_get_the_events_that_the_rules_select(steps in prop::collection::vec(steps(), 1..60)) {
+/// Each watch gets exactly the events that the rules select, from the history and live.
+fn watches_get_the_events_that_the_rules_select(cases: u32) {
+    proptest!(ProptestConfig::with_cases(cases), |(steps in prop::collection::vec(steps(), 1..60))| {
         let hub = hub(1_000);
         let mut files = Files::default();
         let mut changes: Vec<Arc<Change>> = Vec::new();
@@ -208,5 +208,7 @@ proptest! {
             prop_assert_eq!(&queued(watch), wanted, "{:?} from {}", filter, from);
         }
         prop_assert_eq!(hub.stats().lagging, 0);
-    }
+    });
 }
+
+quick_and_long!(watches_get_the_events_that_the_rules_select, 64, 1_000);

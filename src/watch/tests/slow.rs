@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::event::Resync;
+use crate::test_sizes::quick_and_long;
 use crate::watch::testing::{directory, remove_directory};
 
 fn resync(event: Event) -> Arc<Resync> {
@@ -165,15 +166,14 @@ fn a_long_history_is_read_in_parts() {
     join(catch_up);
 }
 
-#[test]
-fn a_thousand_full_channels_do_not_block_the_writer() {
+fn a_thousand_full_channels_do_not_block_the_writer(writes: u64) {
     let hub = hub(10);
     let watches: Vec<Watch> = (0..1_000).map(|_| begin(&hub, capacity(1, recursive("/")))).collect();
-    for index in 1..=1_000 {
+    for index in 1..=writes {
         let _ = publish(&hub, "/a", index);
     }
     assert_eq!(hub.stats().lagging, 1_000);
-    let catch_up = start_catch_up(&hub, || 1_000);
+    let catch_up = start_catch_up(&hub, move || writes);
     for watch in &watches {
         assert_eq!(next(watch).index(), Index::new(1));
         assert_eq!(resync(next(watch)).missed_from, Index::new(2));
@@ -183,6 +183,8 @@ fn a_thousand_full_channels_do_not_block_the_writer() {
     hub.close();
     join(catch_up);
 }
+
+quick_and_long!(a_thousand_full_channels_do_not_block_the_writer, 50, 1_000);
 
 /// Waits until `lagging` watchers are lagging. A watcher becomes live just after its last event was sent.
 fn wait_for_lagging(hub: &Hub, lagging: usize) {

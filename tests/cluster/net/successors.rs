@@ -144,7 +144,7 @@ fn a_ping_on_a_replaced_connection_does_not_take_the_writer_of_the_new_one(succe
     drop(before);
 }
 
-quick_and_long!(a_ping_on_a_replaced_connection_does_not_take_the_writer_of_the_new_one, 200, 3_000);
+quick_and_long!(a_ping_on_a_replaced_connection_does_not_take_the_writer_of_the_new_one, 100, 3_000);
 
 /// A sender that returns from writing to the old connection must not replace the writer of the new one.
 fn a_sender_to_a_replaced_connection_does_not_replace_the_writer_of_the_new_one(successors: u64) {
@@ -173,7 +173,7 @@ fn a_sender_to_a_replaced_connection_does_not_replace_the_writer_of_the_new_one(
     });
 }
 
-quick_and_long!(a_sender_to_a_replaced_connection_does_not_replace_the_writer_of_the_new_one, 200, 3_000);
+quick_and_long!(a_sender_to_a_replaced_connection_does_not_replace_the_writer_of_the_new_one, 50, 3_000);
 
 struct SetOnDrop<'a>(&'a AtomicBool);
 

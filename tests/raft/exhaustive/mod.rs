@@ -13,6 +13,7 @@
 mod search;
 mod steps;
 
+use crate::support::quick_and_long;
 use search::{Budget, Kind, Scope, explore};
 use spinney::LogIndex;
 
@@ -160,9 +161,10 @@ fn snapshots_and_elections() {
 }
 
 /// Runs only the first steps, with one event of each kind.
-#[test]
-fn the_first_steps_with_all_events() {
+fn the_first_steps_with_all_events(steps: usize) {
     let kinds = &[Kind::Remove, Kind::Demote];
-    let found = explore(&Scope { budget: ALL, kinds, slow_disks: 1, depth: Some(4), ..THREE });
+    let found = explore(&Scope { budget: ALL, kinds, slow_disks: 1, depth: Some(steps), ..THREE });
     assert!(found.restarts > 0 && found.duplicated > 0 && found.changes_begun > 0);
 }
+
+quick_and_long!(the_first_steps_with_all_events, 3, 4);

@@ -144,6 +144,7 @@ fn text_of(value: &[u8]) -> Result<&str, FormatError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_sizes::quick_and_long;
 
     const ALL: [TextFormat; 5] =
         [TextFormat::Json, TextFormat::Toml, TextFormat::Yaml, TextFormat::Env, TextFormat::Properties];
@@ -206,8 +207,7 @@ mod tests {
         }
     }
 
-    #[test]
-    fn keys_may_be_deeper_than_the_limits_of_the_parsers() {
+    fn keys_may_be_deeper_than_the_limits_of_the_parsers(too_deep: usize) {
         const LEVELS: usize = 150;
         let nest = |levels: usize| {
             let mut document = Document::text("found");
@@ -223,18 +223,20 @@ mod tests {
                 assert!(parse(&text, *format).unwrap() == document, "{format:?}");
             }
             for (text, format) in [
-                (r#"{"a":"#.repeat(100_000), TextFormat::Json),
-                (r#"{"a":"#.repeat(100_000) + "1" + &"}".repeat(100_000), TextFormat::Json),
-                ("a = ".to_owned() + &"[".repeat(100_000), TextFormat::Toml),
-                ("a = ".to_owned() + &"{a = ".repeat(100_000), TextFormat::Toml),
-                ("[".repeat(100_000), TextFormat::Yaml),
-                ("- ".repeat(100_000), TextFormat::Yaml),
+                (r#"{"a":"#.repeat(too_deep), TextFormat::Json),
+                (r#"{"a":"#.repeat(too_deep) + "1" + &"}".repeat(too_deep), TextFormat::Json),
+                ("a = ".to_owned() + &"[".repeat(too_deep), TextFormat::Toml),
+                ("a = ".to_owned() + &"{a = ".repeat(too_deep), TextFormat::Toml),
+                ("[".repeat(too_deep), TextFormat::Yaml),
+                ("- ".repeat(too_deep), TextFormat::Yaml),
             ] {
                 assert!(parse(&text, format).is_err(), "{format:?}");
             }
         };
         std::thread::Builder::new().stack_size(8 << 20).spawn(work).unwrap().join().unwrap();
     }
+
+    quick_and_long!(keys_may_be_deeper_than_the_limits_of_the_parsers, 2_000, 100_000);
 
     #[test]
     fn code_from_markdown_is_rejected() {

@@ -405,6 +405,11 @@ mod tests {
         {
             assert_eq!(at(text, path), value, "{path}");
         }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn nested_aliases_cannot_fill_the_memory() {
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..9 {
             let aliases = vec![format!("*a{}", level - 1); 10].join(", ");
