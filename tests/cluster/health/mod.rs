@@ -134,6 +134,7 @@ fn a_leader_does_not_compare_its_clock_with_late_messages_of_its_predecessor() {
     let leads = |n: usize| cluster.store(n).cluster().unwrap().is_leader();
     cluster.set_clock_ahead(0, Duration::from_secs(100));
     transfer_to(&cluster.store(0));
+    wait_until("no other member believes that it leads", || leads(0) && !leads(1) && !leads(2));
 
     // The links keep the heartbeats of the first leader, and deliver them to the second one.
     cluster.isolate(&[0]);
