@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
+use crate::support::is_alone;
 use spinney::Store;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -41,16 +42,26 @@ impl Visit for Fields<'_> {
     }
 }
 
+/// Subscribes to all events, in a process that runs only the calling test. Returns `None` in the parent process.
+///
+/// `tracing` caches for the whole process whether an event has a subscriber, so other tests could disable an event.
+fn subscribe_alone() -> Option<Events> {
+    is_alone().then(|| {
+        let events = Events::default();
+        tracing::subscriber::set_global_default(events.clone()).unwrap();
+        events
+    })
+}
+
 #[test]
 fn the_start_and_end_of_a_problem_are_reported() {
-    let events = Events::default();
-    // A single caller writes on its own thread, where this subscriber is active.
-    tracing::subscriber::with_default(events.clone(), || {
-        let store = Store::builder().tree_bytes(1).open().unwrap();
-        store.set("/a", "1").unwrap();
-        store.set("/b", "2").unwrap_err();
-        store.delete("/a").unwrap();
-    });
+    let Some(events) = subscribe_alone() else { return };
+    let store = Store::builder().tree_bytes(1).open().unwrap();
+    store.set("/a", "1").unwrap();
+    store.set("/b", "2").unwrap_err();
+    store.delete("/a").unwrap();
+    // Closing waits for all threads that might report.
+    drop(store);
     let events = events.0.lock().unwrap();
     assert_eq!(events.len(), 2, "{events:?}");
     assert!(events[0].starts_with("WARN") && events[0].contains("the tree is full"), "{events:?}");
@@ -61,12 +72,10 @@ fn the_start_and_end_of_a_problem_are_reported() {
 fn keys_that_settings_do_not_use_are_reported() {
     #[derive(serde::Deserialize)]
     struct App {}
-    let events = Events::default();
-    tracing::subscriber::with_default(events.clone(), || {
-        let store = Store::in_memory();
-        store.set("/app/typo", "1").unwrap();
-        let App {} = &*store.settings::<App>("/app").start().wait().unwrap().load();
-    });
+    let Some(events) = subscribe_alone() else { return };
+    let store = Store::in_memory();
+    store.set("/app/typo", "1").unwrap();
+    let App {} = &*store.settings::<App>("/app").start().wait().unwrap().load();
     let events = events.0.lock().unwrap();
     assert!(events.len() == 1 && events[0].contains("key=\"/app/typo\""), "{events:?}");
 }
