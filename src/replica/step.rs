@@ -38,9 +38,9 @@ impl Replica {
             Input::Tick => self.tick(now, outputs),
             Input::Campaign => self.step_raft(now, raft::Input::Campaign, outputs),
             Input::Receive(envelope) => {
-                let leader_time = LeaderTime::of(&envelope);
+                let (leader_time, applied) = (LeaderTime::of(&envelope), self.raft.applied().term);
                 self.receive(now, envelope, outputs);
-                self.follow_log_time(reading, leader_time);
+                self.follow_log_time(reading, leader_time, applied);
             }
             Input::Connected(member) => self.step_raft(now, raft::Input::Connected(member), outputs),
             Input::Disconnected(member) => self.step_raft(now, raft::Input::Disconnected(member), outputs),
@@ -111,23 +111,22 @@ impl Replica {
         Some(SyncJob { sequence, syncer: wal.syncer(), messages })
     }
 
-    /// Adopts the log time of a message, if this member follows its sender.
-    fn follow_log_time(&mut self, reading: ClockReading, leader_time: Option<LeaderTime>) {
+    /// Adopts the log time of a message, if this member follows its sender. `applied` is the term of the last
+    /// entry that was applied before the message.
+    fn follow_log_time(&mut self, reading: ClockReading, leader_time: Option<LeaderTime>, applied: Term) {
         let Some(LeaderTime { leader, term, time }) = leader_time else { return };
         if self.raft.leader() != Some(leader) || self.raft.hard_state().term != term {
             return;
         }
         // A leader with version 1 of the protocol sends its own clock, which may be behind log time. Entries that
         // are not committed do not count: this leader may not have them.
-        self.clock.follow(reading, time.max(self.replicated.time));
+        self.clock.follow(reading, term, time.max(self.replicated.time), applied);
     }
 
     /// Continues log time as the leader, from the newest entry if that is later than the known time.
     fn continue_log_time(&mut self, reading: ClockReading) {
         let time = self.log_time(reading);
-        if self.clock.known(reading) != Some(time) {
-            self.clock.set(reading, time);
-        }
+        self.clock.lead(reading, self.raft.hard_state().term, time);
     }
 
     fn tick(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {

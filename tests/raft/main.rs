@@ -7,6 +7,7 @@
 
 mod cores;
 mod exhaustive;
+mod log_time;
 #[path = "../support/model/mod.rs"]
 #[allow(dead_code, reason = "tests/api plays the model against the tree")]
 mod model;

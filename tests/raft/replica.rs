@@ -1,7 +1,5 @@
 //! Faults of a replica beside the core: on the disk of a running member, and during snapshot transfers.
 
-use std::time::Duration;
-
 use crate::replicas::{Replicas, VALUE_BYTES, key_of};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{Answer, BackgroundJob, Input, JobResult, Settings};
@@ -301,14 +299,7 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
 #[test]
 fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
     let mut replicas = Replicas::alone(settings());
-    let followers = [(); 2].map(|()| {
-        let follower = replicas.add_learner(LEADER);
-        replicas.pass(100);
-        let (token, changes) = (replicas.token(), vec![Change::Promote(follower)]);
-        replicas.step(LEADER, Input::Ask { token, request: Request::Change { changes, expected: None } });
-        replicas.pass(100);
-        follower
-    });
+    let followers = [(); 2].map(|()| replicas.add_voter(LEADER));
     let leader = replicas.member(LEADER).replica.raft();
     assert!(leader.membership().voters.len() == 3 && leader.can_hand_over());
 
@@ -320,25 +311,4 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
             assert!(matches!(answer, Some(Answer::Written { result: Ok(_), .. })), "{member}: {answer:?}");
         }
     }
-}
-
-/// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.
-#[test]
-fn the_time_of_an_uncommitted_entry_does_not_become_log_time() {
-    let mut replicas = Replicas::alone(settings());
-    let learner = replicas.add_learner(LEADER);
-    replicas.pass(20);
-    replicas.member(LEADER).stalls = true;
-    replicas.write(LEADER, 1);
-
-    let mut append = replicas.wire.pop_front().unwrap();
-    let Message::Append { entries, clock, .. } = &mut append.message else { panic!("{append:?}") };
-    let (leader_time, entry) = (*clock, entries[0].id);
-    entries[0].time = leader_time.after(Duration::from_secs(3600));
-    replicas.step(learner, Input::Receive(append));
-
-    let reading = replicas.reading();
-    let replica = &replicas.member(learner).replica;
-    assert!(replica.raft().last() == entry && replica.raft().committed() < entry.index);
-    assert_eq!(replica.known_log_time(reading), Some(leader_time));
 }

@@ -33,6 +33,8 @@ pub(crate) struct Member {
     /// Whether syncs wait until the test runs them.
     pub(crate) stalls: bool,
     pub(crate) syncs: VecDeque<SyncJob>,
+    /// Error of the member's wall clock.
+    pub(crate) wall_ahead: Duration,
 }
 
 /// Members, and the messages between them.
@@ -94,6 +96,7 @@ impl Replicas {
             jobs: VecDeque::new(),
             stalls: false,
             syncs: VecDeque::new(),
+            wall_ahead: Duration::ZERO,
         };
         self.members.insert(member, it);
     }
@@ -120,6 +123,16 @@ impl Replicas {
         self.step(leader, Input::Ask { token, request: Request::Change { changes, expected: None } });
         assert!(self.member(leader).replica.raft().membership().learners.contains(&learner));
         learner
+    }
+
+    /// Adds a learner through `leader`, and promotes it.
+    pub(crate) fn add_voter(&mut self, leader: MemberId) -> MemberId {
+        let voter = self.add_learner(leader);
+        self.pass(100);
+        let (token, changes) = (self.token(), vec![Change::Promote(voter)]);
+        self.step(leader, Input::Ask { token, request: Request::Change { changes, expected: None } });
+        self.pass(100);
+        voter
     }
 
     pub(crate) fn token(&mut self) -> u64 {
@@ -166,21 +179,27 @@ impl Replicas {
 
     /// Gives a member an input, and executes the outputs.
     pub(crate) fn step(&mut self, member: MemberId, input: Input) {
-        let reading = self.reading();
+        let reading = self.reading(member);
         let mut outputs = Vec::new();
         self.member(member).replica.step(reading, input, &mut outputs);
         self.carry_out(member, outputs);
         self.run(member);
     }
 
-    /// Returns the present reading of the clock, which all members share.
-    pub(crate) fn reading(&self) -> ClockReading {
-        ClockReading { wall: Timestamp::new(self.now), running: Duration::from_millis(self.now) }
+    /// Returns the true time.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::new(self.now)
+    }
+
+    /// Returns the present reading of a member's clocks.
+    pub(crate) fn reading(&self, member: MemberId) -> ClockReading {
+        let wall = self.now().after(self.members[&member].wall_ahead);
+        ClockReading { wall, running: Duration::from_millis(self.now) }
     }
 
     fn run(&mut self, member: MemberId) {
         let mut outputs = Vec::new();
-        let reading = self.reading();
+        let reading = self.reading(member);
         self.member(member).replica.flush(reading, &mut outputs);
         self.carry_out(member, outputs);
     }
@@ -220,15 +239,33 @@ impl Replicas {
         panic!("there are always more messages");
     }
 
+    /// Delivers messages until there are none. Returns those that `is_held` selects, without delivering them.
+    pub(crate) fn deliver_except(&mut self, is_held: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+        let next_held = || {
+            self.deliver(&is_held);
+            self.wire.pop_front()
+        };
+        std::iter::from_fn(next_held).collect()
+    }
+
     /// Gives each member ticks, and delivers all messages after each.
     pub(crate) fn pass(&mut self, ticks: usize) {
+        self.tick(ticks, |replicas| replicas.deliver(|_| false));
+    }
+
+    /// Gives each member ticks, and loses all messages.
+    pub(crate) fn pass_without_network(&mut self, ticks: usize) {
+        self.tick(ticks, |replicas| replicas.wire.clear());
+    }
+
+    fn tick(&mut self, ticks: usize, after_each: impl Fn(&mut Self)) {
         let members: Vec<MemberId> = self.members.keys().copied().collect();
         for _ in 0..ticks {
             self.now += 10;
             for &member in &members {
                 self.step(member, Input::Tick);
             }
-            self.deliver(|_| false);
+            after_each(self);
         }
     }
 

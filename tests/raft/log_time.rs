@@ -1,0 +1,95 @@
+//! Log time of replicas whose wall clocks differ, or whose messages are late.
+
+use std::time::Duration;
+
+use crate::replicas::Replicas;
+use spinney::MemberId;
+use spinney::internals::raft::{Envelope, Message, Role};
+use spinney::internals::replica::{Input, Settings};
+
+const FIRST: MemberId = MemberId::new(1);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Ticks after which a member votes again, when it has started or heard a leader.
+const UNTIL_VOTES: usize = 300;
+
+/// Creates three voters. [`FIRST`] leads, and the other two are returned.
+fn three_voters() -> (Replicas, [MemberId; 2]) {
+    let mut replicas = Replicas::alone(Settings::default());
+    let followers = [(); 2].map(|()| replicas.add_voter(FIRST));
+    (replicas, followers)
+}
+
+/// Lets `member` win an election. Returns the messages that `is_held` selects, without delivering them.
+fn elect(replicas: &mut Replicas, member: MemberId, is_held: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+    replicas.pass_without_network(UNTIL_VOTES);
+    replicas.step(member, Input::Campaign);
+    let held = replicas.deliver_except(is_held);
+    assert_eq!(replicas.member(member).replica.raft().role(), Role::Leader);
+    held
+}
+
+fn is_append(envelope: &Envelope) -> bool {
+    matches!(envelope.message, Message::Append { .. })
+}
+
+/// Returns how far the log time of `member` is ahead of the true time, in milliseconds.
+fn ahead_ms(replicas: &Replicas, member: MemberId) -> i128 {
+    let known = replicas.members[&member].replica.known_log_time(replicas.reading(member)).unwrap();
+    i128::from(known.get()) - i128::from(replicas.now().get())
+}
+
+/// A member that kept this time would make log time jump ahead as the leader, and keys would expire early.
+#[test]
+fn members_forget_the_time_of_a_leader_that_committed_nothing() {
+    let (mut replicas, [second, third]) = three_voters();
+    let learner = replicas.add_learner(FIRST);
+    replicas.pass(100);
+    // After an outage of all members, the first leader starts from its wall clock. Only the learner hears it.
+    for member in [FIRST, second, third, learner] {
+        replicas.reopen(member);
+    }
+    replicas.member(FIRST).wall_ahead = HOUR;
+    elect(&mut replicas, FIRST, |envelope| is_append(envelope) && envelope.to != learner);
+    assert_eq!([FIRST, learner].map(|member| ahead_ms(&replicas, member)), [3_600_000; 2]);
+
+    elect(&mut replicas, second, |envelope| [FIRST, learner].contains(&envelope.to));
+    replicas.pass(100);
+    assert_eq!([FIRST, learner].map(|member| ahead_ms(&replicas, member)), [0; 2]);
+
+    elect(&mut replicas, FIRST, |_| false);
+    assert_eq!([FIRST, second, third, learner].map(|member| ahead_ms(&replicas, member)), [0; 4]);
+}
+
+/// With an earlier time, the member's calls would get deadlines that have passed already.
+#[test]
+fn late_messages_of_a_new_leader_do_not_set_back_the_time_of_a_paused_member() {
+    let (mut replicas, [second, _]) = three_voters();
+    let late = elect(&mut replicas, second, |envelope| envelope.to == FIRST);
+    replicas.pass_without_network(1_000);
+    late.into_iter().filter(is_append).for_each(|append| replicas.step(FIRST, Input::Receive(append)));
+    assert_eq!(replicas.member(FIRST).replica.raft().leader(), Some(second));
+    // Clocks may drift apart by a thousandth.
+    assert!((-20..=0).contains(&ahead_ms(&replicas, FIRST)), "{} ms", ahead_ms(&replicas, FIRST));
+}
+
+/// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.
+#[test]
+fn the_time_of_an_uncommitted_entry_does_not_become_log_time() {
+    let mut replicas = Replicas::alone(Settings::default());
+    let learner = replicas.add_learner(FIRST);
+    replicas.pass(20);
+    replicas.member(FIRST).stalls = true;
+    replicas.write(FIRST, 1);
+
+    let mut append = replicas.wire.pop_front().unwrap();
+    let Message::Append { entries, clock, .. } = &mut append.message else { panic!("{append:?}") };
+    let (leader_time, entry) = (*clock, entries[0].id);
+    entries[0].time = leader_time.after(HOUR);
+    replicas.step(learner, Input::Receive(append));
+
+    let reading = replicas.reading(learner);
+    let replica = &replicas.member(learner).replica;
+    assert!(replica.raft().last() == entry && replica.raft().committed() < entry.index);
+    assert_eq!(replica.known_log_time(reading), Some(leader_time));
+}
