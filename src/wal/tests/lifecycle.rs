@@ -261,7 +261,8 @@ fn corrupt_last_record(disk: &SimulatedDisk, before_close: &[u8]) {
 }
 
 fn an_end_marker_protects_a_last_record_of_any_length(step: usize) {
-    for bytes in (16..1_000).step_by(step) {
+    // With 42 bytes, one more record would fit into a segment, but no end marker after it.
+    for bytes in (16..1_000).step_by(step).chain([42]) {
         let disk = SimulatedDisk::new();
         let mut wal = create(&disk);
         for index in 1.. {
