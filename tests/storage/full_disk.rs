@@ -34,11 +34,18 @@ fn is_full(error: &Error) -> bool {
 }
 
 /// Sets `/n/0`, `/n/1` and so on until there is no space. Returns the number of keys.
+///
+/// The next write may succeed: the refusal starts a snapshot, which can free a segment.
 fn fill(store: &Store) -> u64 {
+    fill_until_refused(store).0
+}
+
+/// Does the same as [`fill`], and returns the refusal, too.
+fn fill_until_refused(store: &Store) -> (u64, Error) {
     for n in 0..100_000 {
         if let Err(error) = store.set(format!("/n/{n}"), [b'x'; 1000]) {
             assert!(is_full(&error), "{error:?}");
-            return n;
+            return (n, error);
         }
     }
     panic!("the disk is never full");
@@ -419,8 +426,7 @@ fn the_error_says_why_a_segment_cannot_be_created() {
     let refusing =
         RefusingDisk(SimulatedDisk::new(), |name| name > "0000000000000003" && name.contains(".wal"));
     let store = open_on(Arc::new(refusing), small().log_bytes(1 << 20)).unwrap();
-    fill(&store);
-    let error = store.set("/more", [b'x'; 1000]).unwrap_err().to_string();
+    let error = fill_until_refused(&store).1.to_string();
     assert!(error.contains("0000000000000003.wal") && error.contains("permission denied"), "{error}");
 }
 
