@@ -57,16 +57,17 @@ impl WorkerPool {
     /// of a runtime.
     pub(super) fn assign(self: &Arc<Self>, connection: AcceptedConnection) {
         let offer = Arc::new(Mutex::new(Some(connection)));
-        self.offer(&offer);
-        let (pool, others) = (Arc::downgrade(self), self.0.len() - 1);
-        if others == 0 {
+        let mut candidates = (0..self.0.len()).collect();
+        self.offer(&offer, &mut candidates);
+        if candidates.is_empty() {
             return;
         }
+        let pool = Arc::downgrade(self);
         tokio::spawn(async move {
-            for _ in 0..others {
+            while !candidates.is_empty() {
                 tokio::time::sleep(OFFER_TIME).await;
                 match pool.upgrade() {
-                    Some(pool) if offer.lock().is_some() => pool.offer(&offer),
+                    Some(pool) if offer.lock().is_some() => pool.offer(&offer, &mut candidates),
                     _ => return,
                 }
             }
@@ -75,12 +76,17 @@ impl WorkerPool {
 
     /// Offers a connection to the worker with the fewest, but to one that has not seen its last offer only if there is
     /// no other.
-    fn offer(&self, offer: &Offer) {
-        let worker = self.0.iter().min_by_key(|worker| {
-            let Counts { open, offered } = &*worker.counts;
+    ///
+    /// `candidates` has the indexes of the workers that may be chosen, and the chosen one is removed. So each worker
+    /// gets the offer in the end, even if the counts of a blocked worker are the lowest.
+    fn offer(&self, offer: &Offer, candidates: &mut Vec<usize>) {
+        let chosen = candidates.iter().copied().min_by_key(|index| {
+            let Counts { open, offered } = &*self.0[*index].counts;
             (offered.load(Ordering::Relaxed) > 0, open.load(Ordering::Relaxed))
         });
-        if let Some(WorkerHandle { connections, counts }) = worker {
+        if let Some(chosen) = chosen {
+            candidates.retain(|index| *index != chosen);
+            let WorkerHandle { connections, counts } = &self.0[chosen];
             counts.open.fetch_add(1, Ordering::Relaxed);
             counts.offered.fetch_add(1, Ordering::Relaxed);
             // If the worker has ended, so has its runtime, and the connection is closed.
@@ -148,20 +154,38 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_connection_goes_to_the_worker_with_the_fewest() {
+    fn connect(listener: &TcpListener) -> AcceptedConnection {
+        AcceptedConnection::for_test(TcpStream::connect(listener.local_addr().unwrap()).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_connection_goes_to_the_worker_with_the_fewest() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let connect = || {
-            let connection = AcceptedConnection::for_test(TcpStream::connect(address).unwrap());
-            Arc::new(Mutex::new(Some(connection)))
-        };
         let (pool, workers) = WorkerPool::new(3);
-        (0..6).for_each(|_| pool.offer(&connect()));
+        let pool = Arc::new(pool);
+        (0..6).for_each(|_| pool.assign(connect(&listener)));
         let offered = || workers.iter().map(|worker| worker.connections.len()).collect::<Vec<_>>();
         assert_eq!(offered(), [2, 2, 2]);
         workers[1].counts.open.fetch_sub(1, Ordering::Relaxed);
-        pool.offer(&connect());
+        pool.assign(connect(&listener));
         assert_eq!(offered(), [2, 3, 2]);
+    }
+
+    /// During a burst of connections, a busy worker looks like a blocked one, and has more connections.
+    #[tokio::test]
+    async fn a_connection_that_is_not_taken_is_offered_to_each_worker_once() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (pool, mut workers) = WorkerPool::new(3);
+        for busy in &workers[1..] {
+            busy.counts.open.store(100, Ordering::Relaxed);
+            busy.counts.offered.store(1, Ordering::Relaxed);
+        }
+        let pool = Arc::new(pool);
+        pool.assign(connect(&listener));
+        for worker in &mut workers {
+            let offer = tokio::time::timeout(Duration::from_secs(20), worker.connections.recv()).await;
+            assert!(offer.unwrap().unwrap().lock().is_some());
+        }
+        assert!(workers.iter().all(|worker| worker.connections.is_empty()));
     }
 }
