@@ -211,6 +211,19 @@ fn is_gone(line: &Line) -> bool {
     matches!(&*line.call, "rename" | "unlink") && line.path.ends_with(".wal")
 }
 
+/// Returns the number in the name of a segment or snapshot, if the name has this suffix.
+fn number_of(path: &str, suffix: &str) -> Option<usize> {
+    usize::from_str_radix(path.strip_suffix(suffix)?.rsplit('/').next()?, 16).ok()
+}
+
+/// Returns the number of writes that were acknowledged before the log continued after `segment`. A snapshot
+/// that replaces the segment has at least this log index.
+fn writes_until_end_of(segment: &str, lines: &[Line]) -> usize {
+    let is_later =
+        |line: &Line| is_sync_of_log(line) && number_of(&line.path, ".wal") > number_of(segment, ".wal");
+    lines.iter().take_while(|line| !is_later(line)).filter(|line| line.call == "acknowledged").count()
+}
+
 fn lines(log: &Path, base: &Path) -> Vec<Line> {
     let base = format!("{}/", base.display());
     let text = fs::read_to_string(log).unwrap();
@@ -289,10 +302,14 @@ fn what_is_acknowledged_was_synced_first() {
                 let is_synced = |other: &Line| other.call.ends_with("sync") && other.path == line.path;
                 let before = lines[..place].iter().rev().take_while(|other| other.to != line.path);
                 assert!(before.into_iter().any(is_synced), "{line:?} was not synced before");
-                // A segment is used by what is written to it; a snapshot by letting go of what it stands for.
+                // A segment is used by a write to it, and a snapshot when the caller learns of it.
                 let is_snapshot = line.to.ends_with(".snap");
                 let is_used = |other: &Line| {
-                    if is_snapshot { is_gone(other) } else { is_sync_of_log(other) && other.path == line.to }
+                    if is_snapshot {
+                        other.call == "saved"
+                    } else {
+                        is_sync_of_log(other) && other.path == line.to
+                    }
                 };
                 assert!(
                     comes(&lines, place + 1, synced_directory, is_used),
@@ -300,14 +317,15 @@ fn what_is_acknowledged_was_synced_first() {
                 );
                 renamed[usize::from(is_snapshot)] += 1;
             }
-            // A part of the log goes only when there is a snapshot, and a mark of it is durable.
+            // A segment goes only when a snapshot covers it, and the snapshot's name and mark are durable. A
+            // newer snapshot may be under way.
             _ if is_gone(line) => {
-                let saved = lines[..place].iter().position(|other| other.to.ends_with(".snap"));
-                let saved = saved.unwrap();
-                assert!(
-                    comes(&lines[..place], saved, is_sync_of_log, |_| false),
-                    "{line:?}: there is no mark"
-                );
+                let (before, writes) = (&lines[..place], writes_until_end_of(&line.path, &lines));
+                let saved = before.iter().position(|other| number_of(&other.to, ".snap") >= Some(writes));
+                let saved = saved.unwrap_or_else(|| panic!("{line:?}: no snapshot covers {writes} writes"));
+                let named = before[saved..].iter().position(synced_directory);
+                let named = named.unwrap_or_else(|| panic!("{line:?}: the snapshot's name is not durable"));
+                assert!(before[saved + named..].iter().any(is_sync_of_log), "{line:?}: there is no mark");
             }
             _ => {}
         }
