@@ -28,8 +28,8 @@ use crate::wal::Identity;
 /// that are deleted meanwhile.
 const BACKUPS_MAX: usize = 4;
 
-/// Maximum number of threads that read the state of the store for monitoring. On a stalled disk they do not end, and the
-/// monitoring continues to ask.
+/// Maximum number of threads that read the state of the store for monitoring. On a stalled disk each of
+/// them waits, and the monitoring continues to ask.
 const STATUS_THREADS_MAX: usize = 64;
 
 /// Permit of one waiting watch. Dropping it lets another watch wait.
