@@ -1,10 +1,10 @@
 //! Membership changes by way of `Cluster`: their results, and the reasons of refusals.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::start_three;
-use crate::support::addresses::free_addresses;
+use crate::support::addresses::{free_addresses, is_free};
 use crate::support::links::Links;
 use crate::support::members::Members;
 use crate::support::{directory, wait_until, with_sizes_of_run};
@@ -166,8 +166,8 @@ fn a_change_that_would_lose_the_quorum_is_refused() {
 fn a_server_that_may_not_listen_is_not_added() {
     let first = Member::open("n1", None);
     let directory = directory();
-    let is_free = |place: &SocketAddr| TcpListener::bind(("0.0.0.0", place.port())).is_ok();
-    let place = std::iter::repeat_with(|| free_addresses(1)[0]).find(is_free).unwrap();
+    let is_unused = |place: &SocketAddr| is_free(([0, 0, 0, 0], place.port()).into());
+    let place = std::iter::repeat_with(|| free_addresses(1)[0]).find(is_unused).unwrap();
     let builder = with_sizes_of_run(Store::builder())
         .dir(directory.path())
         .member("n2")

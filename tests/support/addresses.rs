@@ -4,6 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
+use socket2::{Domain, Socket, Type};
+
 /// Port that reserves a loopback address: the cluster whose process listens there owns the address.
 const CLAIM: u16 = 20_000;
 
@@ -40,10 +42,21 @@ pub(crate) fn free_address(host: &str) -> SocketAddr {
     loop {
         let port = NEXT.fetch_add(1, Ordering::Relaxed);
         assert!((CLAIM + 1..SYSTEMS).contains(&port), "all ports are given away");
-        if let Ok(listener) = TcpListener::bind((host, port)) {
-            return listener.local_addr().unwrap();
+        let address = SocketAddr::new(host.parse().unwrap(), port);
+        if is_free(address) {
+            return address;
         }
     }
+}
+
+/// Whether a server can listen at `address`.
+///
+/// The socket does not listen. A child process that another test starts may have a copy of it for a moment,
+/// and the copy of a listener would keep the address in use.
+pub(crate) fn is_free(address: SocketAddr) -> bool {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None).unwrap();
+    socket.set_reuse_address(true).unwrap();
+    socket.bind(&address.into()).is_ok()
 }
 
 /// Returns unused addresses on one host.
