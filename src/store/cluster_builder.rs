@@ -33,7 +33,8 @@ impl Builder {
     }
 
     /// Address for connections from other members, such as `127.0.0.1:7001`. Port 0 selects a free port.
-    /// Default: none, the store is not a member of a cluster.
+    /// Default: none, the store is not a member of a cluster. If the address is in use, opening waits up to a
+    /// second before it fails.
     ///
     /// Without [`peers`](Self::peers) and [`join`](Self::join), the store becomes the first member of a new
     /// cluster, which others can join. An address beyond loopback needs a [`secret`](Self::secret),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::support::addresses::is_free;
 use crate::support::members::Members;
 use crate::support::quick_and_long;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
@@ -294,6 +295,7 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
     let (cluster, me) = (store.cluster().unwrap().id(), MemberId::new(other as u64 + 1));
     let place = store.cluster().unwrap().address();
     drop(store);
+    wait_until("a free address", || is_free(place));
 
     // In its place, this endpoint connects as the same member and sends messages that cannot be decoded.
     let identity = LocalIdentity { cluster, member: me, boot: BootId::new(u64::MAX) };
@@ -339,4 +341,21 @@ fn closed_members_leave_no_thread_and_no_open_file() {
         assert!(files() < 20, "{}", files());
         trio.start_all();
     }
+}
+
+/// The listener stands for the copy that a child process has until it runs its own program.
+#[test]
+fn a_member_waits_a_moment_for_an_address_that_is_in_use() {
+    let members = Members::prepare(1, |builder| builder);
+    let listener = TcpListener::bind(members.listening[0]).unwrap();
+    let refused = members.builder(0).open().unwrap_err();
+    assert!(matches!(refused, Error::InvalidSetting { setting: "listen", .. }), "{refused:?}");
+    assert!(refused.to_string().contains("in use"), "{refused}");
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            std::thread::sleep(Duration::from_millis(100));
+            drop(listener);
+        });
+        members.open(0).set("/a", "1").unwrap();
+    });
 }

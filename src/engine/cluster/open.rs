@@ -1,10 +1,10 @@
 //! Opens a cluster's member: from its directory, as an initial member, or by joining.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-#[cfg(feature = "testing")]
 use std::time::Duration;
 
 use crossbeam_channel::{bounded, unbounded};
@@ -36,6 +36,12 @@ use crate::wal::{Disk, Identity, Recovery, WalSettings};
 
 /// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.
 const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
+
+/// Maximum number of further attempts to listen at an address that is in use.
+const BIND_RETRIES_MAX: u32 = 50;
+
+/// Interval between these attempts.
+const BIND_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listeners, addresses and settings of a member's network.
 struct ListenConfig {
@@ -189,12 +195,24 @@ fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
 fn listen(cluster: &ClusterSettings) -> Result<Vec<TcpListener>, Error> {
     let listen = |address: &String| {
         let address = without_scheme(address);
-        TcpListener::bind(address).map_err(|source| Error::InvalidSetting {
+        bind(address).map_err(|source| Error::InvalidSetting {
             setting: "listen",
             reason: format!("cannot be {address}: {source}"),
         })
     };
     cluster.listen.iter().chain(&cluster.also_listen).map(listen).collect()
+}
+
+/// Listens at `address`, and waits a moment if it is in use. A child process that another thread starts has
+/// a copy of each socket until it runs its own program. That copy can outlive a member that was just closed.
+fn bind(address: &str) -> io::Result<TcpListener> {
+    for _ in 0..BIND_RETRIES_MAX {
+        match TcpListener::bind(address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => std::thread::sleep(BIND_INTERVAL),
+            bound => return bound,
+        }
+    }
+    TcpListener::bind(address)
 }
 
 /// Returns `127.0.0.1:7001` for `http://127.0.0.1:7001/`.
