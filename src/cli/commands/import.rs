@@ -34,6 +34,13 @@ pub(super) struct Source<'a> {
     pub(super) doubt: Option<&'static str>,
 }
 
+impl<'a> Source<'a> {
+    /// Returns the source for the keys of a backup.
+    pub(super) fn of_backup(file: &'a Path, wanted: Document, lifetimes: Lifetimes) -> Self {
+        Self { file, wanted, lifetimes: Some(lifetimes), index: None, notes: Vec::new(), doubt: None }
+    }
+}
+
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failure> {
     reject_empty_key(&import.key)?;
     let key = directory(&import.key)?;
