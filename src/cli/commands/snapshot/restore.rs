@@ -86,8 +86,7 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
         return Err(Failure::plain(format_args!("{} had expired when it was saved", terminal::name(key))));
     };
     let mut backend = Backend::open(context, None)?;
-    let lifetimes = Some(saved.lifetimes);
-    let source = Source { file: path, wanted, lifetimes, index: None, notes: Vec::new(), doubt: None };
+    let source = Source::of_backup(path, wanted, saved.lifetimes);
     // `read_backup` has verified that the file is complete.
     import_source(&mut backend, key, source, &ImportMode { complete: true, ..*mode })?;
     if saved.not_utf8.is_empty() {
