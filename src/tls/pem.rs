@@ -52,8 +52,8 @@ pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static
 pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
     for section in sections(path, "pkey")? {
         if section.is_encrypted() {
-            let convert = format_args!("`openssl pkey -in {} -out new.pem`", shown(path));
-            let why = format_args!("its private key is encrypted; {convert} writes it without its password");
+            let convert = format!("`openssl pkey -in {} -out new.pem`", shown(path));
+            let why = format!("its private key is encrypted; {convert} writes it without its password");
             return Err(unusable(path, why));
         }
         let key: PrivateKeyDer<'static> = match section.label.as_str() {
@@ -155,7 +155,7 @@ fn read(path: &Path, command: &str) -> io::Result<String> {
             } else {
                 ("DER", format!("openssl {command} -inform DER"))
             };
-            let convert = format_args!("`{convert} -in {} -out new.pem`", shown(path));
+            let convert = format!("`{convert} -in {} -out new.pem`", shown(path));
             Err(unusable(path, format_args!("it is in {form}, not PEM; {convert} converts it")))
         }
         [0xff, 0xfe, text @ ..] => Ok(utf16(text, u16::from_le_bytes)),
