@@ -10,13 +10,13 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::DATE;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
-use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::decoder::{DecodeError, EventDecoder};
 use crate::http::response::X_ETCD_INDEX;
 use crate::http::waiting::connection_aborted;
 
@@ -63,6 +63,8 @@ pub(super) struct Events {
 pub(super) enum Received {
     Unused,
     Broken,
+    /// The next event is too large. Another member would send the same one.
+    TooLarge,
 }
 
 impl SharedWatch {
@@ -103,7 +105,7 @@ impl SharedWatch {
 
     /// Adds events as they arrive.
     pub(super) async fn receive(self: &Arc<Self>, body: &mut Body) -> Received {
-        let mut received = BytesMut::new();
+        let mut decoder = EventDecoder::default();
         let mut check = tokio::time::interval(LINGER);
         loop {
             let frame = tokio::select! {
@@ -116,11 +118,12 @@ impl SharedWatch {
                 }
             };
             let Some(Ok(frame)) = frame else { return Received::Broken };
-            received.extend_from_slice(&frame.into_data().unwrap_or_default());
-            while let Some(end) = received.iter().position(|&byte| byte == b'\n') {
-                let event = received.split_to(end + 1).freeze();
-                let Some(index) = index_of(&event) else { return Received::Broken };
-                self.add(index, event);
+            match decoder
+                .decode(&frame.into_data().unwrap_or_default(), |index, event| self.add(index, event))
+            {
+                Ok(()) => {}
+                Err(DecodeError::NoEvent) => return Received::Broken,
+                Err(DecodeError::TooLarge) => return Received::TooLarge,
             }
         }
     }
@@ -157,20 +160,6 @@ impl SharedWatch {
         drop(events);
         waiting.into_values().for_each(Waker::wake);
     }
-}
-
-/// Returns the index of an encoded event. `None` for an error, which ends a watch.
-fn index_of(event: &[u8]) -> Option<u64> {
-    #[derive(Deserialize)]
-    struct Event {
-        node: Node,
-    }
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Node {
-        modified_index: u64,
-    }
-    serde_json::from_slice::<Event>(event).ok().map(|event| event.node.modified_index)
 }
 
 /// Response body of a client that shares a watch.

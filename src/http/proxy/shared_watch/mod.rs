@@ -15,6 +15,7 @@
 //! have lost their rights meanwhile. So the proxy asks a member again, at most once in
 //! [`AUTHORIZATION_MAX_AGE`].
 
+pub(super) mod decoder;
 mod events;
 
 use std::collections::HashMap;
