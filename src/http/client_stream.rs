@@ -34,10 +34,14 @@ const READ_AHEAD_BYTES: usize = 1024;
 
 /// A TCP stream, with or without TLS.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
+    const IS_TLS: bool;
+
     fn socket(&self) -> &TcpStream;
 }
 
 impl Transport for TcpStream {
+    const IS_TLS: bool = false;
+
     fn socket(&self) -> &TcpStream {
         self
     }
@@ -45,6 +49,8 @@ impl Transport for TcpStream {
 
 #[cfg(feature = "tls")]
 impl Transport for tokio_rustls::server::TlsStream<TcpStream> {
+    const IS_TLS: bool = true;
+
     fn socket(&self) -> &TcpStream {
         self.get_ref().0
     }

@@ -34,6 +34,12 @@ use super::waiting::{WaitingBody, Waits};
 pub(super) trait Handler: Send + Sync + 'static {
     /// Handles one request.
     fn handle(&self, request: Request<Body>, load: Load) -> impl Future<Output = ApiResponse> + Send;
+
+    /// Returns the response to a request without TLS whose host is not accepted; see [`hosts`](super::hosts). Such a
+    /// request does not reach [`handle`](Self::handle).
+    fn refuse_host(&self, _: &Request<Body>) -> Option<ApiResponse> {
+        None
+    }
 }
 
 /// Shutdown flag for response bodies. A body needs no waker for it: when the server stops, the task of the
@@ -110,6 +116,11 @@ async fn serve_http<S: Transport, H: Handler>(
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| busy_poll.on_request(*id));
             let is_chunked = request.version() > Version::HTTP_10;
             let mut request = track_body(request, &state);
+            if !S::IS_TLS
+                && let Some(refusal) = handler.refuse_host(&request)
+            {
+                return Ok(refusal);
+            }
             if let Some(user) = user {
                 request.extensions_mut().insert(user);
             }

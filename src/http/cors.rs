@@ -30,7 +30,8 @@ const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, aut
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cors {
-    /// Pages of all origins. This is the default of etcd 3.4 and of `spinney serve`.
+    /// Pages of all origins. This is the default of etcd 3.4 and of `spinney serve`. It does not include
+    /// `/spinney/v1/snapshot`, which has the hashes of all passwords, or routes of later versions.
     #[default]
     Any,
     /// Pages of these origins, and of the server's own. An origin is `scheme://host:port`, or `scheme://host`

@@ -37,6 +37,7 @@ mod encode;
 mod error;
 mod form;
 mod go_json;
+mod hosts;
 mod json;
 pub(crate) mod key_encoding;
 mod keys;
@@ -54,6 +55,7 @@ mod proxy;
 mod request_body;
 mod request_line;
 mod response;
+mod route;
 mod router;
 mod server;
 mod settings;
@@ -71,6 +73,8 @@ mod workers;
 mod write_timeout;
 
 pub use cors::Cors;
+#[cfg(feature = "cli")]
+pub(crate) use hosts::HostWhitelist;
 pub use limits::Limits;
 #[cfg(feature = "cli")]
 pub(crate) use listener::{Listener, Protocol, widen_backlog};

@@ -1,15 +1,4 @@
-//! Router: CORS, then the handler of the request's path.
-//!
-//! ```text
-//!   /v2/keys/…       keys             /spinney/v1/history/…     keys::history
-//!   /v2/members/…    members          /spinney/v1/revert/…      keys::history
-//!   /v2/auth/…       auth             /spinney/v1/settings/…    settings
-//!   /metrics         store_metrics    /spinney/v1/txn           transaction
-//!   all others       status           /spinney/v1/snapshot      snapshot
-//!                                     /spinney/v1/leader        members::transfer
-//! ```
-
-use std::borrow::Cow;
+//! Router: the host, CORS, then the handler of the request's path.
 
 use axum::body::Body;
 use axum::http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
@@ -21,7 +10,9 @@ use super::certificate_user::CertificateUser;
 use super::connection::Handler;
 use super::context::ApiContext;
 use super::cors::Cors;
+use super::hosts::HostWhitelist;
 use super::response::{self, ApiResponse};
+use super::route::Route;
 use super::{auth, keys, members, request_body, settings, snapshot, status, store_metrics, transaction, url};
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
@@ -30,97 +21,86 @@ const CLOSE: HeaderValue = HeaderValue::from_static("close");
 pub(super) struct ApiRouter {
     context: ApiContext,
     cors: Cors,
+    hosts: HostWhitelist,
 }
 
 impl ApiRouter {
-    pub(super) fn new(context: ApiContext, cors: Cors) -> Self {
-        Self { context, cors }
+    pub(super) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
+        Self { context, cors, hosts }
     }
 }
 
 impl Handler for ApiRouter {
     async fn handle(&self, request: Request<Body>, load: Load) -> ApiResponse {
-        let Self { context, cors } = self;
+        let Self { context, cors, .. } = self;
         let (mut parts, mut body) = request.into_parts();
-        if cors.is_from_unlisted_page(&parts.headers) {
+        let is_unlisted = cors.is_from_unlisted_page(&parts.headers);
+        if is_unlisted {
             parts.extensions.remove::<CertificateUser>();
         }
         let Ok(path) = url::unescape(parts.uri.path().as_bytes(), false) else {
             return bad_path();
         };
-        let mut response = if parts.method == Method::OPTIONS {
+        let route = Route::of(&parts.method, &path);
+        let is_open = route.is_open_to_all_pages();
+        let mut response = if is_unlisted && !is_open {
+            let message =
+                "web pages of other sites may use this path only if setting `cors` lists them by name";
+            response::message(StatusCode::FORBIDDEN, context.name_settings(message))
+        } else if parts.method == Method::OPTIONS {
             Response::new(Body::empty())
         } else if !cors.allows(&parts) {
             let message = "web pages of this origin may not change anything here (setting `cors`)";
             response::message(StatusCode::FORBIDDEN, context.name_settings(message))
         } else {
-            route(context, &parts, path, &mut body, load).await
+            dispatch(context, &parts, route, &mut body, load).await
         };
         if !request_body::discard(body, context.limits()).await {
             response.headers_mut().insert(CONNECTION, CLOSE);
         }
-        cors.apply(&parts.headers, response.headers_mut());
+        if is_open || *cors != Cors::Any {
+            cors.apply(&parts.headers, response.headers_mut());
+        }
         context.request_metrics().count(&parts.method, response.status());
         response
     }
+
+    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
+        let refusal =
+            self.hosts.refusal(request, || self.context.name_settings("setting `host_whitelist`"))?;
+        self.context.request_metrics().count(request.method(), refusal.status());
+        Some(refusal)
+    }
 }
 
-/// Calls the handler of the decoded `path`.
-async fn route(
+/// Calls the handler of `route`.
+async fn dispatch(
     context: &ApiContext,
     parts: &Parts,
-    path: Cow<'_, [u8]>,
+    route: Route<'_>,
     body: &mut Body,
     load: Load,
 ) -> ApiResponse {
-    if *path == *b"*" {
-        return close_with_bad_request(Response::new(Body::empty()));
-    }
-    if parts.method != Method::CONNECT
-        && let Some(clean) = url::cleaned(&path)
-    {
-        return redirect(parts, &clean);
-    }
-    if let Some(key) = below(&path, b"/v2/keys") {
+    if route.shows_indexes() {
         context.wait_until_begun().await;
-        return keys::handle(context, parts, key, body, load).await;
     }
-    if let Some(rest) = below(&path, b"/v2/members") {
-        return members::handle(context, parts, rest, body).await;
-    }
-    if let Some(rest) = path.strip_prefix(b"/v2/auth") {
-        return auth::handle(context, parts, rest, body).await;
-    }
-    if let Some(key) = below(&path, b"/spinney/v1/history") {
-        context.wait_until_begun().await;
-        return keys::history::read(context, parts, key).await;
-    }
-    if let Some(key) = below(&path, b"/spinney/v1/revert") {
-        context.wait_until_begun().await;
-        return keys::history::revert(context, parts, key).await;
-    }
-    if let Some(directory) = below(&path, b"/spinney/v1/settings") {
-        return settings::handle(context, parts, directory).await;
-    }
-    match &*path {
-        b"/spinney/v1/snapshot" => {
-            context.wait_until_begun().await;
-            snapshot::handle(context, parts).await
-        }
-        b"/spinney/v1/txn" => {
-            context.wait_until_begun().await;
-            transaction::handle(context, parts, body).await
-        }
-        b"/spinney/v1/leader" => members::transfer::handle(context, parts, body).await,
+    match route {
+        Route::Keys(key) => keys::handle(context, parts, key, body, load).await,
+        Route::Members(rest) => members::handle(context, parts, rest, body).await,
+        Route::Auth(rest) => auth::handle(context, parts, rest, body).await,
+        Route::History(key) => keys::history::read(context, parts, key).await,
+        Route::Revert(key) => keys::history::revert(context, parts, key).await,
+        Route::Settings(directory) => settings::handle(context, parts, directory).await,
+        Route::Snapshot => snapshot::handle(context, parts).await,
+        Route::Transaction => transaction::handle(context, parts, body).await,
+        Route::Leader => members::transfer::handle(context, parts, body).await,
         // etcd serves its metrics to any method.
-        b"/metrics" => store_metrics::handle(context).await,
-        path => status::handle(context, &parts.method, path).await,
+        Route::Metrics => store_metrics::handle(context).await,
+        Route::Status(report) => status::handle(context, &parts.method, report).await,
+        Route::Unclean(clean) => redirect(parts, &clean),
+        Route::Asterisk => close_with_bad_request(Response::new(Body::empty())),
+        Route::Unknown => response::not_found(),
     }
-}
-
-/// Returns the rest of `path` after `prefix`, if `path` is there or below it.
-fn below<'a>(path: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
-    path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with(b"/"))
 }
 
 /// Response to a path with an invalid percent escape. As with Go's server, it is plain text and closes the

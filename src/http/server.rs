@@ -17,6 +17,7 @@ use super::busy_poll::{BusyPoll, Load};
 use super::connection::{Handler, ServerContext};
 use super::context::{ApiContext, ServerInfo};
 use super::cors::Cors;
+use super::hosts::HostWhitelist;
 use super::limits::Limits;
 use super::listener::{self, BoundListener, Listener, Protocol};
 use super::router::ApiRouter;
@@ -54,6 +55,7 @@ pub struct Server {
     client_urls: Vec<String>,
     peer_urls: Vec<String>,
     cors: Cors,
+    hosts: HostWhitelist,
     limits: Limits,
     listeners: Vec<Listener>,
     name_settings: Option<fn(&str) -> String>,
@@ -69,6 +71,7 @@ impl Server {
             client_urls: Vec::new(),
             peer_urls: Vec::new(),
             cors: Cors::Origins(Vec::new()),
+            hosts: HostWhitelist::default(),
             limits: Limits::default(),
             listeners: Vec::new(),
             name_settings: None,
@@ -130,6 +133,30 @@ impl Server {
     /// Sets the web pages that may use the API. Default: those of the server's own origin.
     pub fn cors(mut self, cors: Cors) -> Self {
         self.cors = cors;
+        self
+    }
+
+    /// Sets the host names and IP addresses by which clients may address this server without TLS, as etcd's
+    /// `--host-whitelist` does. Other requests get status 421. Ports are ignored. Default: all hosts, as with `*` or
+    /// an empty list.
+    ///
+    /// Set this if a browser can reach a listener without TLS. Otherwise a site can let its own name resolve to this
+    /// server (DNS rebinding), and its pages pass [`cors`](Self::cors) as the server's own. A [`router`](Self::router)
+    /// checks all requests, with TLS or not.
+    ///
+    /// ```
+    /// use spinney::{Store, http::Server};
+    ///
+    /// let server = Server::new(Store::in_memory()).host_whitelist(["localhost", "127.0.0.1", "::1"]);
+    /// # let _ = server;
+    /// ```
+    pub fn host_whitelist<T: AsRef<str>>(self, hosts: impl IntoIterator<Item = T>) -> Self {
+        self.hosts(HostWhitelist::new(hosts))
+    }
+
+    /// Sets the accepted hosts from a list that is parsed already.
+    pub(crate) fn hosts(mut self, hosts: HostWhitelist) -> Self {
+        self.hosts = hosts;
         self
     }
 
@@ -209,7 +236,12 @@ impl Server {
         let api = Arc::new(self.api_router().0);
         Router::new().fallback(move |request: Request<Body>| {
             let api = Arc::clone(&api);
-            async move { api.handle(request, Load::Shared).await }
+            async move {
+                match api.refuse_host(&request) {
+                    Some(refusal) => refusal,
+                    None => api.handle(request, Load::Shared).await,
+                }
+            }
         })
     }
 
@@ -233,7 +265,8 @@ impl Server {
 
     /// Creates the router, and returns the listeners with it.
     fn api_router(self) -> (ApiRouter, Vec<Listener>) {
-        let Self { store, name, client_urls, peer_urls, cors, limits, name_settings, listeners } = self;
+        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, listeners } =
+            self;
         let info = ServerInfo {
             name,
             client_urls,
@@ -242,7 +275,7 @@ impl Server {
             #[cfg(feature = "tls")]
             tls: listeners.iter().filter_map(|listener| listener.protocol.tls().cloned()).collect(),
         };
-        (ApiRouter::new(ApiContext::new(store, info, limits), cors), listeners)
+        (ApiRouter::new(ApiContext::new(store, info, limits), cors, hosts), listeners)
     }
 }
 

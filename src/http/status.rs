@@ -10,6 +10,7 @@ use super::context::ApiContext;
 use super::json;
 use super::members::Membership;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use super::route::Report;
 use super::stats::ClusterStats;
 use crate::error::Error;
 use crate::store::Store;
@@ -21,25 +22,20 @@ const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
 /// Maximum time that a healthy member takes to confirm a read with the leader.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Handles a request to one of the endpoints of this module. Other paths get status 404.
-pub(super) async fn handle(context: &ApiContext, method: &Method, path: &[u8]) -> ApiResponse {
-    let allowed = match path {
-        b"/v2/machines" => "GET,HEAD",
-        b"/v2/stats/self" | b"/v2/stats/store" | b"/v2/stats/leader" => "GET",
-        b"/version" | b"/health" | b"/spinney/v1/status" => "GET",
-        _ => return response::not_found(),
-    };
+/// Handles a request for a report.
+pub(super) async fn handle(context: &ApiContext, method: &Method, report: Report) -> ApiResponse {
+    let allowed = if report == Report::Machines { "GET,HEAD" } else { "GET" };
     if let Some(response) = response::unless_allowed(method, allowed) {
         return response;
     }
-    match path {
-        b"/v2/machines" => machines(context),
-        b"/v2/stats/self" => own_stats(context),
-        b"/v2/stats/store" => response::json(StatusCode::OK, context.stats().body(context.store())),
-        b"/v2/stats/leader" => leader_stats(context),
-        b"/version" => response::json(StatusCode::OK, VERSION),
-        b"/spinney/v1/status" => member_status(context).await,
-        _ => health(context).await,
+    match report {
+        Report::Machines => machines(context),
+        Report::OwnStats => own_stats(context),
+        Report::StoreStats => response::json(StatusCode::OK, context.stats().body(context.store())),
+        Report::LeaderStats => leader_stats(context),
+        Report::Version => response::json(StatusCode::OK, VERSION),
+        Report::MemberStatus => member_status(context).await,
+        Report::Health => health(context).await,
     }
 }
 

@@ -1,11 +1,11 @@
 //! The API of `Server`: runtimes, listeners, names, CORS, metrics and shutdown.
 
 use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::thread;
 
 use crate::harness;
-use crate::support::http_client::Client;
+use crate::support::http_client::{Client, Reply};
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use spinney::Store;
@@ -210,4 +210,76 @@ fn a_full_store_is_not_healthy() {
     );
     let metrics = client.call("GET", "/metrics", None).unwrap().text();
     assert!(metrics.contains("\nspinney_writes_refused_total{reason=\"no_space\"} 1\n"), "{metrics}");
+}
+
+/// Sends a request without a body that has these headers, and no others.
+fn send(address: SocketAddr, request: &str, headers: &str) -> Reply {
+    let mut client = Client::new(address).unwrap();
+    client.send_raw(format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
+    client.reply("GET").unwrap()
+}
+
+#[test]
+fn a_page_that_rebinds_its_name_is_refused_by_the_host_whitelist() {
+    let store = Store::in_memory();
+    let server = || Server::new(store.clone()).host_whitelist(["localhost", "127.0.0.1"]);
+    let (_running, address) = harness::start(server());
+    for request in ["PUT /v2/keys/a?value=1", "GET /spinney/v1/snapshot", "OPTIONS /v2/keys", "GET /health"] {
+        let reply = send(address, request, "Host: other.example:2379\r\nOrigin: http://other.example:2379");
+        assert_eq!(reply.head.status, 421, "{request}");
+        assert!(reply.text().contains("\"other.example\"") && reply.text().contains("`host_whitelist`"));
+    }
+    assert!(store.get("/a").is_err());
+    let own = "Host: localhost:2379\r\nOrigin: http://localhost:2379";
+    assert_eq!(send(address, "PUT /v2/keys/a?value=1", own).head.status, 201);
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for (host, status) in [("other.example", 421), ("127.0.0.1:80", 200)] {
+        let request = Request::get("/v2/keys/a").header("Host", host).body(Body::empty()).unwrap();
+        assert_eq!(runtime.block_on(server().router().call(request)).unwrap().status(), status, "{host}");
+    }
+}
+
+#[test]
+fn the_snapshot_is_closed_to_pages_that_are_not_listed_by_name() {
+    let listed = Cors::Origins(vec!["http://a.example".to_owned()]);
+    for (cors, origin, status, allowed) in [
+        (Cors::Any, "\r\nOrigin: http://a.example", 403, None),
+        (Cors::Any, "\r\nOrigin: null", 403, None),
+        (Cors::Any, "\r\nOrigin: http://test", 200, None),
+        (Cors::Any, "", 200, None),
+        (listed.clone(), "\r\nOrigin: http://b.example", 403, None),
+        (listed, "\r\nOrigin: http://a.example", 200, Some("http://a.example")),
+    ] {
+        let (_running, address) = harness::start(Server::new(Store::in_memory()).cors(cors));
+        for request in
+            ["GET /spinney/v1/snapshot", "GET /spinney/v1/snapsho%74", "OPTIONS /spinney/v1/snapshot"]
+        {
+            let head = send(address, request, &format!("Host: test{origin}")).head;
+            let found = (head.status, head.header("Access-Control-Allow-Origin"));
+            assert_eq!(found, (status, allowed), "{request} {origin}");
+        }
+    }
+}
+
+#[test]
+fn all_other_routes_are_open_to_any_page() {
+    let (_running, address) = harness::serve(&Store::in_memory());
+    let own = ["history", "revert", "settings", "txn", "leader", "status"]
+        .map(|name| format!("/spinney/v1/{name}"));
+    let of_etcd = [
+        "/v2/keys",
+        "/v2/members",
+        "/v2/auth/users",
+        "/v2/stats/self",
+        "/health",
+        "/metrics",
+        "/none",
+        "//a",
+    ];
+    for path in own.iter().map(String::as_str).chain(of_etcd) {
+        let head = send(address, &format!("GET {path}"), "Host: test\r\nOrigin: http://a.example").head;
+        assert_ne!(head.status, 403, "{path}");
+        assert_eq!(head.header("Access-Control-Allow-Origin"), Some("*"), "{path}");
+    }
 }

@@ -1,0 +1,114 @@
+//! Routes: the paths of the API, and which of them are open to web pages of all sites.
+
+use axum::http::Method;
+
+use super::url;
+
+/// Target of a request. A slice is the rest of the decoded path.
+#[derive(Debug)]
+pub(super) enum Route<'a> {
+    Keys(&'a [u8]),
+    Members(&'a [u8]),
+    Auth(&'a [u8]),
+    History(&'a [u8]),
+    Revert(&'a [u8]),
+    Settings(&'a [u8]),
+    Snapshot,
+    Transaction,
+    Leader,
+    Metrics,
+    Status(Report),
+    /// A path with `.`, `..` or `//`. The field is its clean form.
+    Unclean(Vec<u8>),
+    /// The target `*`.
+    Asterisk,
+    Unknown,
+}
+
+/// A report of [`status`](super::status).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Report {
+    Machines,
+    OwnStats,
+    StoreStats,
+    LeaderStats,
+    Version,
+    Health,
+    MemberStatus,
+}
+
+impl<'a> Route<'a> {
+    /// Finds the route of a decoded path.
+    pub(super) fn of(method: &Method, path: &'a [u8]) -> Self {
+        if path == b"*" {
+            return Self::Asterisk;
+        }
+        if method != Method::CONNECT
+            && let Some(clean) = url::cleaned(path)
+        {
+            return Self::Unclean(clean);
+        }
+        let below = |prefix: &[u8]| {
+            path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with(b"/"))
+        };
+        below(b"/v2/keys")
+            .map(Self::Keys)
+            .or_else(|| below(b"/v2/members").map(Self::Members))
+            .or_else(|| path.strip_prefix(b"/v2/auth").map(Self::Auth))
+            .or_else(|| below(b"/spinney/v1/history").map(Self::History))
+            .or_else(|| below(b"/spinney/v1/revert").map(Self::Revert))
+            .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings))
+            .unwrap_or_else(|| Self::exactly(path))
+    }
+
+    fn exactly(path: &[u8]) -> Self {
+        match path {
+            b"/spinney/v1/snapshot" => Self::Snapshot,
+            b"/spinney/v1/txn" => Self::Transaction,
+            b"/spinney/v1/leader" => Self::Leader,
+            b"/spinney/v1/status" => Self::Status(Report::MemberStatus),
+            b"/v2/machines" => Self::Status(Report::Machines),
+            b"/v2/stats/self" => Self::Status(Report::OwnStats),
+            b"/v2/stats/store" => Self::Status(Report::StoreStats),
+            b"/v2/stats/leader" => Self::Status(Report::LeaderStats),
+            b"/version" => Self::Status(Report::Version),
+            b"/health" => Self::Status(Report::Health),
+            b"/metrics" => Self::Metrics,
+            _ => Self::Unknown,
+        }
+    }
+
+    /// Whether [`Cors::Any`](super::Cors::Any) applies to this route. All other routes are closed to pages of other
+    /// sites that are not listed by name.
+    ///
+    /// This list exists for compatibility with etcd and with earlier versions. Do not add a new route to it.
+    pub(super) fn is_open_to_all_pages(&self) -> bool {
+        use Report::{Health, LeaderStats, Machines, MemberStatus, OwnStats, StoreStats, Version};
+        matches!(
+            self,
+            Self::Keys(_)
+                | Self::Members(_)
+                | Self::Auth(_)
+                | Self::History(_)
+                | Self::Revert(_)
+                | Self::Settings(_)
+                | Self::Transaction
+                | Self::Leader
+                | Self::Metrics
+                | Self::Status(
+                    Machines | OwnStats | StoreStats | LeaderStats | Version | Health | MemberStatus
+                )
+                | Self::Unclean(_)
+                | Self::Asterisk
+                | Self::Unknown
+        )
+    }
+
+    /// Whether a response has indexes of keys, so that a new store has to be initialized first.
+    pub(super) fn shows_indexes(&self) -> bool {
+        matches!(
+            self,
+            Self::Keys(_) | Self::History(_) | Self::Revert(_) | Self::Snapshot | Self::Transaction
+        )
+    }
+}
