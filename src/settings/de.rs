@@ -145,7 +145,7 @@ impl<'de> Source<'de> {
 }
 
 /// Whether a part of a variable's name stands for the key `name`.
-pub(super) fn is_variable_for(part: &str, name: &str) -> bool {
+pub(crate) fn is_variable_for(part: &str, name: &str) -> bool {
     let plain = |byte: u8| if byte == b'-' { b'_' } else { byte.to_ascii_lowercase() };
     part.len() == name.len() && part.bytes().zip(name.bytes()).all(|(a, b)| plain(a) == plain(b))
 }

@@ -33,10 +33,7 @@ impl Environment {
         let (mut values, mut names) = (Vec::new(), BTreeMap::new());
         for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
             let Ok(name) = name.into_string() else { continue };
-            let Some(path) = name.strip_prefix(prefix).and_then(|rest| rest.strip_prefix(SEPARATOR)) else {
-                continue;
-            };
-            if let Ok(key) = dir.join(&path.to_lowercase().replace(SEPARATOR, "/")) {
+            if let Some(key) = variable_key(dir, prefix, &name) {
                 values.push((key.clone(), Some(Value::new(value.into_encoded_bytes()))));
                 names.insert(key, name);
             }
@@ -58,6 +55,13 @@ impl Environment {
         };
         self.names.iter().find(|(variable, _)| is_below(variable)).map(|(_, name)| name.as_str())
     }
+}
+
+/// Returns the key below `dir` for the variable `name`, in lower case. `None` if the name does not start with
+/// `prefix`, or is no key.
+pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
+    let path = name.strip_prefix(prefix)?.strip_prefix(SEPARATOR)?;
+    dir.join(&path.to_lowercase().replace(SEPARATOR, "/")).ok()
 }
 
 /// Whether `variable`, the key of a variable, stands for `key` or for a directory above it.

@@ -33,8 +33,12 @@ mod update;
 mod write;
 
 pub use builder::SettingsBuilder;
+#[cfg(feature = "client")]
+pub(crate) use de::is_variable_for;
 pub(crate) use de::read;
 pub(crate) use duration::format as format_duration;
+#[cfg(feature = "client")]
+pub(crate) use environment::variable_key;
 pub use guard::Guard;
 pub use live::{Current, Live, Updates};
 pub use members::Applied;
