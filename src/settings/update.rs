@@ -57,6 +57,9 @@ impl<T: Send + Sync + 'static> Live<T> {
     {
         let shared = Arc::clone(&self.0);
         Waiter::new(async move {
+            // The edit must see all writes that were done before the call. Otherwise, it could find nothing to
+            // change in an old value.
+            shared.store.upgrade().ok_or(Error::Closed)?.latest().await?;
             for _ in 0..FREE_TRIES_MAX {
                 let store = shared.store.upgrade().ok_or(Error::Closed)?;
                 let view = store.view();

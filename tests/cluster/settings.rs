@@ -209,3 +209,21 @@ fn edits_at_several_members_are_all_applied(edits: u32) {
 }
 
 quick_and_long!(edits_at_several_members_are_all_applied, 8, 40);
+
+/// The member has not seen the other write, so the edit changes nothing in its own data.
+#[test]
+fn an_update_at_a_member_that_is_behind_is_not_lost() {
+    let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(1)));
+    let behind = (cluster.leader().unwrap_or_default() + 1) % 3;
+    let other = cluster.store((behind + 1) % 3);
+    wait_until("the value is written", || cluster.store(behind).set("/workers", 4).is_ok());
+    let workers = workers(&cluster.store(behind)).unwrap();
+    cluster.isolate(&[behind]);
+    wait_until("another value is written", || other.set("/workers", 8).is_ok());
+    let update = || workers.update(|workers| *workers = 4).wait();
+    assert!(update().is_err(), "the member cannot know whether there is something to change");
+
+    cluster.heal();
+    wait_until("the update succeeds", || update().is_ok());
+    wait_until("the other member has it", || other.get("/workers").unwrap().parse() == Some(4));
+}
