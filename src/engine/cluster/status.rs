@@ -78,6 +78,8 @@ impl ClusterStatus {
                 "this member's directory was empty, but another member reports that it has taken part before, \
                  or that the membership has changed: empty the directory and let it join as a new member"
             }
+            #[allow(unreachable_patterns, reason = "a further reason is being added")]
+            _ => "a peer runs in another cluster",
         };
         Some(why.to_owned())
     }
