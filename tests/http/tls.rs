@@ -284,3 +284,16 @@ fn errors_name_the_invalid_file_and_the_cause() {
     }
     assert!(Tls::with_client_auth(certificate, key, ca).is_ok());
 }
+
+#[test]
+fn the_host_whitelist_applies_only_without_tls() {
+    let authority = Authority::new();
+    let [certificate, key, _] = authority.files();
+    let server = Server::new(Store::in_memory()).host_whitelist(["db.example"]);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let running = server.listen_both(listener, Tls::new(certificate, key).unwrap()).start().unwrap();
+    let address = running.addresses()[0];
+    assert!(send(address, &authority, None).unwrap().starts_with("HTTP/1.1 200 OK"));
+    let mut plain = crate::support::http_client::Client::new(address).unwrap();
+    assert_eq!(plain.call("GET", "/version", None).unwrap().head.status, 421);
+}
