@@ -183,7 +183,7 @@ impl World {
         machine.stopped = true;
         match stop {
             StopReason::Removed => {}
-            StopReason::LostData | StopReason::MustRejoin => {
+            _ => {
                 let may_have_lost =
                     stop == StopReason::MustRejoin || condition != Condition::Sound || machine.has_lost_disk;
                 self.require(may_have_lost, || {
