@@ -250,6 +250,7 @@ impl Raft {
             Input::PersistFailed => self.stop(None, outputs),
             Input::BootstrapReplies(answers) => self.handle_initial_member_replies(answers, outputs),
             Input::LaterBootFound => self.stop(Some(StopReason::LostData), outputs),
+            Input::OtherClusterFound => self.stop(Some(StopReason::OtherCluster), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::Backlog(bytes) => self.proposals.backlog = bytes,
             Input::Room { member, room } => self.note_room(member, room),

@@ -170,6 +170,8 @@ pub enum Input {
     /// One round of replies of the other initial members: see
     /// [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers). All of them were asked together.
     BootstrapReplies(BTreeMap<MemberId, raft::InitialMemberReply>),
+    /// A peer runs in another cluster, so this member stops.
+    OtherClusterFound,
     /// A [`SyncJob`] has ended.
     Synced(Result<u64, WalError>),
     /// A [`BackgroundJob`] has ended.
