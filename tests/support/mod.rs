@@ -111,6 +111,13 @@ pub(crate) fn patiently<T>(open: impl Fn() -> Result<T, Error>) -> Result<T, Err
     open()
 }
 
+/// Returns the seeds of a test: `SPINNEY_SEEDS` of them from `SPINNEY_SEED`, each as in `default` if it is not set.
+pub(crate) fn seeds(default: Range<u64>) -> Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a whole number"));
+    let first = number("SPINNEY_SEED").unwrap_or(default.start);
+    first..first + number("SPINNEY_SEEDS").unwrap_or(default.end - default.start)
+}
+
 /// Runs `test` with each seed, on a few threads. For tests that wait most of the time.
 pub(crate) fn side_by_side(seeds: Range<u64>, test: impl Fn(u64) + Sync) {
     const THREADS: u64 = 6;
