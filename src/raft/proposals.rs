@@ -142,6 +142,12 @@ fn weight(proposals: &[Proposal]) -> u64 {
 }
 
 impl Raft {
+    /// Returns the time of a step by the clock of deadlines. `now` is its log time.
+    #[must_use]
+    pub fn deadline_time(&self, now: Timestamp) -> Timestamp {
+        self.log_time(now)
+    }
+
     /// Whether new proposals get no number. This is so if the leader is the only member, because it proposes
     /// nothing twice. Proposals that were numbered before and are not appended yet go first, and those after
     /// them get numbers, too.
