@@ -114,6 +114,15 @@ pub(crate) struct Serve {
     /// Origins whose web pages may use the API, separated by commas, or * for all
     #[arg(long, env = "ETCD_CORS", value_name = "ORIGINS", default_value = "*", help_heading = "Clients")]
     pub(crate) cors: String,
+    /// Host names and addresses that requests without TLS may name, separated by commas, or * for all
+    #[arg(
+        long,
+        env = "ETCD_HOST_WHITELIST",
+        value_name = "HOSTS",
+        default_value = "*",
+        help_heading = "Clients"
+    )]
+    pub(crate) host_whitelist: String,
     #[command(flatten)]
     pub(crate) tls: ServerTls,
 

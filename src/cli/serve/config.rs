@@ -8,7 +8,7 @@ use crate::cli::args::{Durability as DurabilityFlag, Serve, ServerTls, non_empty
 use crate::engine::Durability;
 use crate::error::Error;
 use crate::hidden::without_password;
-use crate::http::Cors;
+use crate::http::{Cors, HostWhitelist};
 use crate::store::Store;
 
 /// Settings of a server, from its flags. They are complete and checked before the server opens files or
@@ -24,6 +24,7 @@ pub(super) struct ServeConfig {
     /// Value of `--force-new-cluster`.
     pub(super) force_new_cluster: bool,
     pub(super) cors: Cors,
+    pub(super) hosts: HostWhitelist,
     pub(super) tls: Option<Tls>,
     /// Warnings about settings that work, but are probably mistakes.
     pub(super) warnings: Vec<String>,
@@ -124,6 +125,8 @@ impl ServeConfig {
             peers,
             force_new_cluster: serve.force_new_cluster,
             cors: Cors::parse(&serve.cors).map_err(|why| format!("--cors: {why}"))?,
+            hosts: HostWhitelist::parse(&serve.host_whitelist)
+                .map_err(|why| format!("--host-whitelist: {why}"))?,
             tls,
             warnings,
         })

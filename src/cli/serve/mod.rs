@@ -88,7 +88,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     }
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone());
-    let server = server.name_settings(store_limits::with_flags);
+    let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags);
     let mut limits = descriptors.bound(Limits::default(), 1);
     limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
     let server = server.limits(limits);

@@ -124,6 +124,7 @@ mod tests {
             "dir",
             "election_timeout",
             "heartbeat",
+            "host_whitelist",
             "key_bytes",
             "listen",
             "member",
