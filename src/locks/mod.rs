@@ -20,6 +20,7 @@
 
 mod election;
 mod lease;
+mod leased;
 mod lock;
 mod queue;
 mod registration;
@@ -30,6 +31,9 @@ use std::time::Duration;
 
 pub use election::{Election, Leader, Leaders};
 pub use lease::Lease;
+pub(crate) use leased::is_leased;
+#[cfg(feature = "client")]
+pub(crate) use leased::{is_contender, is_renewed};
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
 pub(crate) use renewer::Leases;

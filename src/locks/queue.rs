@@ -48,18 +48,19 @@ pub(super) fn encode(mode: Mode, id: u128, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// Returns token, mode, id and value of a contender's key. Returns `None` if the key is something else.
+pub(super) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, u128, &'a [u8])> {
+    let token = Some(name).filter(|name| name.len() == 20)?.parse().ok()?;
+    let end = bytes.iter().position(|byte| *byte == b'\n')?;
+    let (mode, id) = std::str::from_utf8(&bytes[..end]).ok()?.split_once(' ')?;
+    Some((Index::new(token), Mode::parse(mode)?, u128::from_str_radix(id, 16).ok()?, &bytes[end + 1..]))
+}
+
 impl Contender {
     /// Reads a contender. Returns `None` if `node` is something else.
     fn read(node: &Node) -> Option<Self> {
-        if node.name().len() != 20 || node.is_dir() {
-            return None;
-        }
-        let token = Index::new(node.name().parse().ok()?);
-        let end = node.value().iter().position(|byte| *byte == b'\n')?;
-        let (mode, id) = std::str::from_utf8(&node.value()[..end]).ok()?.split_once(' ')?;
-        let id = u128::from_str_radix(id, 16).ok()?;
-        let value = node.value()[end + 1..].to_vec();
-        Some(Self { key: node.key().clone(), token, mode: Mode::parse(mode)?, id, value })
+        let (token, mode, id, value) = decode(node.name(), node.value())?;
+        Some(Self { key: node.key().clone(), token, mode, id, value: value.to_vec() })
     }
 }
 

@@ -1,11 +1,10 @@
 //! Earlier content: [`Store::history`], [`Store::get_at`] and [`Store::revert`].
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
+mod revert;
 
-use super::{Store, Transaction, Waiter, parse};
-use crate::engine::OWN_DIRECTORY;
+use std::sync::Arc;
+
+use super::{Store, Waiter, parse};
 use crate::error::Error;
 use crate::event::{Change, Effect};
 use crate::key::Key;
@@ -13,15 +12,13 @@ use crate::node::Node;
 use crate::tree::undo;
 use crate::types::Index;
 use crate::watch::Filter;
+use revert::Revert;
 
 /// Maximum number of tries of [`Store::revert`], if other writers change the directory at the same time.
 const TRIES_MAX: usize = 200;
 
 /// Number of tries that are refused if the directory has changed since it was read.
 const STRICT_TRIES: usize = 100;
-
-/// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.
-const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);
 
 impl Store {
     /// Returns the changes at and below `key` that the history still has, oldest first. As in a recursive watch,
@@ -97,6 +94,9 @@ impl Store {
     /// TTL get the rest of it, and are deleted if it has ended. [Guards](Store::guard) check the result like any
     /// other edit.
     ///
+    /// The keys of locks, leases and registrations, and other files whose TTL was renewed, belong to the processes
+    /// that keep them alive. They are not restored, overwritten or deleted, and the directories above them stay.
+    ///
     /// If others write to the directory all the time, what they write at the same moment may remain.
     ///
     /// Returns the changes. There are none if nothing differs.
@@ -128,20 +128,19 @@ impl Store {
             for tries in 0..TRIES_MAX {
                 is_strict &= tries < STRICT_TRIES;
                 let view = store.view();
-                let present = view.root().descendant(&dir);
                 let mut transaction = store.txn();
                 if is_strict {
                     transaction = transaction.check_unchanged(&dir, &view);
                 }
-                let (transaction, has_changes) = restore(&store, transaction, &dir, present, wanted.as_ref());
-                if !has_changes {
+                let revert = Revert { transaction, now: store.now(), is_strict, has_changes: false };
+                let revert = revert.restore(view.root().descendant(&dir), wanted.as_ref());
+                if !revert.has_changes {
                     return Ok(Vec::new());
                 }
-                match transaction.submit().await {
+                match revert.transaction.submit().await {
                     Err(Error::CompareFailed { .. }) => {}
-                    // Another writer has deleted or replaced a key since it was read.
-                    Err(Error::KeyNotFound { .. } | Error::NotAFile { .. } | Error::NotADirectory { .. })
-                        if !is_strict => {}
+                    // Another writer has created, deleted or replaced a key since it was read.
+                    Err(error) if !is_strict && error.index().is_some() => {}
                     // Without the condition, the last writer wins.
                     Err(Error::NotUpgraded { .. }) if is_strict => is_strict = false,
                     result => return result,
@@ -155,60 +154,4 @@ impl Store {
 /// Returns the index before that of the change `first`.
 fn before(first: Index) -> Index {
     Index::new(first.get().saturating_sub(1))
-}
-
-/// Whether two nodes expire at the same time, or never.
-fn has_equal_deadline(one: &Node, other: &Node) -> bool {
-    match (one.deadline(), other.deadline()) {
-        (Some(one), Some(other)) => one.since(other).max(other.since(one)) <= DEADLINE_TOLERANCE,
-        (one, other) => one == other,
-    }
-}
-
-/// Adds the operations that turn the node `present` at `key` into `wanted`. Returns whether there are any.
-fn restore<'a>(
-    store: &Store,
-    mut transaction: Transaction<'a>,
-    key: &Key,
-    present: Option<&Node>,
-    wanted: Option<&Node>,
-) -> (Transaction<'a>, bool) {
-    let ttl = wanted.and_then(|node| node.ttl_at(store.now()));
-    let wanted = wanted.filter(|_| ttl.is_none_or(|ttl| !ttl.is_zero()));
-    let is_dir = |node: Option<&Node>| node.is_some_and(Node::is_dir);
-    let (was_dir, will_be_dir) = (is_dir(present), is_dir(wanted));
-    let is_equal = match (present, wanted) {
-        (None, None) => true,
-        (Some(present), Some(wanted)) => {
-            was_dir == will_be_dir && present.value() == wanted.value() && has_equal_deadline(present, wanted)
-        }
-        _ => false,
-    };
-    if !is_equal && present.is_some() && (was_dir != will_be_dir || wanted.is_none()) {
-        transaction = transaction.remove(key, |delete| delete.recursive());
-    }
-    if let Some(node) = wanted.filter(|_| !is_equal) {
-        transaction = transaction.put(key, |put| {
-            let put = if will_be_dir { put.dir() } else { put.value(node.value()) };
-            // Only the TTL of an existing directory can change.
-            let put = if was_dir && will_be_dir { put.if_exists() } else { put };
-            ttl.into_iter().fold(put, |put, ttl| put.ttl(ttl))
-        });
-    }
-    let mut has_changes = !is_equal;
-    if will_be_dir {
-        let children = |node: Option<&'_ Node>| {
-            let entries = node.and_then(Node::entries).into_iter().flat_map(|children| children.iter());
-            entries.map(|node| node.key().clone()).collect::<Vec<_>>()
-        };
-        let present = present.filter(|_| was_dir);
-        let keys: BTreeSet<Key> = children(present).into_iter().chain(children(wanted)).collect();
-        for key in keys.into_iter().filter(|key| *key != OWN_DIRECTORY) {
-            let child = |node: Option<&'_ Node>| node.and_then(|node| node.child(key.name())).cloned();
-            let (restored, differs) =
-                restore(store, transaction, &key, child(present).as_ref(), child(wanted).as_ref());
-            (transaction, has_changes) = (restored, has_changes | differs);
-        }
-    }
-    (transaction, has_changes)
 }

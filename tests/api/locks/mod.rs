@@ -1,5 +1,7 @@
 //! Leases, locks and semaphores of one store: order, fencing, losses, cancellation and bad input.
 
+mod revert;
+
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Waker};

@@ -1,0 +1,108 @@
+//! Operations that turn the current content of a directory into an earlier one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::engine::OWN_DIRECTORY;
+use crate::key::Key;
+use crate::locks::is_leased;
+use crate::node::Node;
+use crate::store::Transaction;
+use crate::types::Timestamp;
+
+/// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.
+const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);
+
+/// Transaction of a revert, while it is built.
+pub(super) struct Revert<'a> {
+    pub(super) transaction: Transaction<'a>,
+    pub(super) now: Timestamp,
+    /// Whether the transaction requires that the directory is unchanged. Otherwise a leased key can appear before it
+    /// is applied, so it deletes no directory recursively.
+    pub(super) is_strict: bool,
+    pub(super) has_changes: bool,
+}
+
+impl Revert<'_> {
+    /// Adds the operations that turn the node `current` into `wanted`, except for leased keys.
+    pub(super) fn restore(mut self, mut current: Option<&Node>, wanted: Option<&Node>) -> Self {
+        if current.is_some_and(|current| is_leased(current) && !was_permanent(current, wanted)) {
+            return self;
+        }
+        let wanted = wanted.filter(|wanted| {
+            let stays_dir = wanted.is_dir() && current.is_some_and(Node::is_dir);
+            wanted.ttl_at(self.now) != Some(Duration::ZERO) && (stays_dir || !has_only_leased_keys(wanted))
+        });
+        if let Some(node) = current.take_if(|node| Some(node.is_dir()) != wanted.map(Node::is_dir)) {
+            self = self.remove(node);
+            if node.descendants_with_hidden().any(is_leased) {
+                return self;
+            }
+        }
+        let Some(wanted) = wanted else { return self };
+        if current.is_none_or(|node| node.value() != wanted.value() || !has_equal_deadline(node, wanted)) {
+            self = self.put(wanted, current.is_some());
+        }
+        let keys: BTreeSet<&Key> =
+            current.into_iter().chain([wanted]).flat_map(children).map(Node::key).collect();
+        keys.into_iter().filter(|key| **key != OWN_DIRECTORY).fold(self, |revert, key| {
+            revert.restore(current.and_then(|node| node.child(key.name())), wanted.child(key.name()))
+        })
+    }
+
+    /// Deletes `node`, except for the leased keys below it and the directories above those.
+    fn remove(mut self, node: &Node) -> Self {
+        let stays = node.descendants_with_hidden().any(is_leased);
+        let is_recursive = self.is_strict && !stays;
+        if !is_recursive {
+            self = children(node).fold(self, |revert, child| revert.restore(Some(child), None));
+        }
+        if !stays {
+            self.transaction = self
+                .transaction
+                .remove(node.key(), |delete| if is_recursive { delete.recursive() } else { delete.dir() });
+            self.has_changes = true;
+        }
+        self
+    }
+
+    /// Writes `node` without its children. `exists` tells whether a node of the same kind is at its key.
+    fn put(mut self, node: &Node, exists: bool) -> Self {
+        let (ttl, is_strict) = (node.ttl_at(self.now), self.is_strict);
+        self.transaction = self.transaction.put(node.key(), |put| {
+            let put = if node.is_dir() { put.dir() } else { put.value(node.value()) };
+            let put = match exists {
+                // Only the TTL of an existing directory can change.
+                true if node.is_dir() => put.if_exists(),
+                false if !is_strict => put.if_absent(),
+                _ => put,
+            };
+            ttl.into_iter().fold(put, |put, ttl| put.ttl(ttl))
+        });
+        self.has_changes = true;
+        self
+    }
+}
+
+/// Iterates over the children of `node`, including hidden ones.
+fn children(node: &Node) -> impl Iterator<Item = &Node> {
+    node.entries().into_iter().flat_map(|children| children.iter())
+}
+
+/// Whether `current` is the node `earlier`, which had no TTL. An update has added one then: a lease creates its keys.
+fn was_permanent(current: &Node, earlier: Option<&Node>) -> bool {
+    earlier.is_some_and(|node| node.created() == current.created() && node.deadline().is_none())
+}
+
+/// Whether `node` is a leased key, or a directory that exists only for such keys.
+fn has_only_leased_keys(node: &Node) -> bool {
+    is_leased(node) || (children(node).next().is_some() && children(node).all(has_only_leased_keys))
+}
+
+/// Whether two nodes expire at the same time, or never.
+fn has_equal_deadline(one: &Node, other: &Node) -> bool {
+    match (one.deadline(), other.deadline()) {
+        (Some(one), Some(other)) => one.since(other).max(other.since(one)) <= DEADLINE_TOLERANCE,
+        (one, other) => one == other,
+    }
+}
