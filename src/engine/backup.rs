@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::clock::Clock;
 use super::open::{self, FIRST_MEMBER, random, random_cluster};
+use super::restored_index::restored_index;
 use super::{Settings, StandaloneEngine};
 use crate::codec;
 use crate::dedup::AppliedProposals;
@@ -15,7 +16,7 @@ use crate::error::Error;
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{self, SnapshotContent, SnapshotMeta};
 use crate::tree::Tree;
-use crate::types::{Index, LogIndex, Timestamp};
+use crate::types::{LogIndex, Timestamp};
 use crate::wal::{
     self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
     Wal, WalSettings,
@@ -63,19 +64,20 @@ pub(crate) fn verify_backup(reader: impl Read) -> Result<BackupFacts, Error> {
     Ok(BackupFacts { identity: header.identity, meta, files })
 }
 
-/// Reads the tree of a backup. Each TTL has as much time left as when the backup was written.
-pub(crate) fn read_backup(reader: impl Read) -> Result<Tree, Error> {
+/// Reads the tree of a backup. Each TTL has as much time left as when the backup was written. Also
+/// returns that time.
+pub(crate) fn read_backup(reader: impl Read) -> Result<(Tree, Timestamp), Error> {
     let now = Clock::start(Timestamp::default()).now();
     Ok(snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, now)?)
 }
 
 /// Creates a data directory at `path` from a backup. The path must be missing or an empty directory. The
-/// tree's index is raised by `jump`, and the cluster gets a new id.
+/// tree's index jumps ahead, and the cluster gets a new id.
 ///
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
-pub(crate) fn restore(reader: impl Read, path: &Path, jump: u64) -> Result<BackupFacts, Error> {
-    let tree = read_backup(reader)?;
+pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
+    let (tree, saved) = read_backup(reader)?;
     // The snapshot covers one entry that was never written, and the log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(path, true)?);
@@ -86,7 +88,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path, jump: u64) -> Result<Backu
         return Err(Error::Backup { what, source: None });
     }
     let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
-    let meta = SnapshotMeta { index: Index::new(tree.index().get().saturating_add(jump)), time: tree.time() };
+    let meta = SnapshotMeta { index: restored_index(tree.index(), saved, tree.time()), time: tree.time() };
     let header = SnapshotHeader {
         kind: SnapshotKind::Snapshot,
         identity,

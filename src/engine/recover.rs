@@ -15,7 +15,9 @@ use std::sync::atomic::AtomicBool;
 
 use super::Settings;
 use super::backup::BackupFacts;
+use super::clock::Clock;
 use super::open::{random, random_cluster, recover};
+use super::restored_index::restored_index;
 use crate::codec;
 use crate::dedup::AppliedProposals;
 use crate::entry::{EntryId, HardState, LogPosition, Membership};
@@ -23,7 +25,7 @@ use crate::error::Error;
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
 use crate::tree::Tree;
-use crate::types::{Index, MemberId};
+use crate::types::{MemberId, Timestamp};
 use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, WalError};
 
 /// A member's directory, locked and read, but not changed.
@@ -84,8 +86,8 @@ impl RecoverableDirectory {
         self.hard_state.min_log_position.last > self.last
     }
 
-    /// Turns the directory into a new cluster of one, with a new id. Raises the tree's index by `jump`.
-    pub(crate) fn recover(self, jump: u64) -> Result<BackupFacts, Error> {
+    /// Turns the directory into a new cluster of one, with a new id. The tree's index jumps ahead.
+    pub(crate) fn recover(self) -> Result<BackupFacts, Error> {
         let Self {
             disk,
             recovery,
@@ -105,7 +107,8 @@ impl RecoverableDirectory {
         let membership = alone(member, &membership);
         let mut applied_proposals = AppliedProposals::default();
         applied_proposals.follow(&membership);
-        let meta = SnapshotMeta { index: Index::new(meta.index.get().saturating_add(jump)), ..meta };
+        let now = Clock::start(Timestamp::default()).now();
+        let meta = SnapshotMeta { index: restored_index(meta.index, meta.time, now), ..meta };
         let header = SnapshotHeader {
             kind: SnapshotKind::Snapshot,
             identity,

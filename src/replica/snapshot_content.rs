@@ -152,18 +152,18 @@ pub(crate) fn open<R: Read>(
 }
 
 /// Reads the tree of a snapshot to continue it at time `now`. Each TTL has as much time left as in the
-/// snapshot.
+/// snapshot. Also returns the time of the snapshot.
 ///
 /// # Errors
 ///
 /// Errors of [`open`].
-pub(crate) fn open_moved<R: Read>(snapshot: SnapshotReader<R>, now: Timestamp) -> Result<Tree, WalError> {
-    let (_, _, tree) = open_with(snapshot, |meta, reader| {
+pub(crate) fn open_moved<R: Read>(snapshot: SnapshotReader<R>, now: Timestamp) -> Result<(Tree, Timestamp), WalError> {
+    let (_, meta, tree) = open_with(snapshot, |meta, reader| {
         let mut loader = Loader::moving(meta.time, now);
         read(reader, &mut loader, None)?;
         Ok(loader.finish(meta.index, now))
     })?;
-    Ok(tree)
+    Ok((tree, meta.time))
 }
 
 /// Checks a whole snapshot as [`open`] does, without loading it into memory. Also returns the number of its

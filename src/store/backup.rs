@@ -5,15 +5,9 @@ use std::path::Path;
 
 use super::{Store, View};
 use crate::engine;
+pub use crate::engine::RESTORE_INDEX_JUMP;
 use crate::error::Error;
 use crate::types::{ClusterId, Index, Timestamp};
-
-/// Number by which the index of a restored store jumps ahead. It is greater than any number of changes that
-/// can have been made since the backup.
-///
-/// So watchers of the lost store never see an index twice. A watch that resumes gets a
-/// [`Resync`](crate::Resync).
-pub const RESTORE_INDEX_JUMP: u64 = 1_000_000_000;
 
 /// Content of a backup or a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -94,19 +88,19 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn read_backup(reader: impl Read) -> Result<View, Error> {
-        let tree = engine::read_backup(reader)?;
+        let (tree, _) = engine::read_backup(reader)?;
         Ok(View::new(tree.root().clone(), tree.index(), tree.time()))
     }
 
-    /// Creates a data directory at `path` from a backup. The directory must be empty or missing. The index
-    /// jumps ahead by [`RESTORE_INDEX_JUMP`], and the store gets a new cluster id. The remaining TTLs are
-    /// those at the time of the backup. See the example of [`Store::backup`].
+    /// Creates a data directory at `path` from a backup. The directory must be empty or missing. The store gets a
+    /// new cluster id, and its index jumps beyond all that clients have seen: see [`RESTORE_INDEX_JUMP`]. The
+    /// remaining TTLs are those at the time of the backup. See the example of [`Store::backup`].
     ///
     /// # Errors
     ///
     /// Those of [`Store::verify_backup`], before anything is written, and those of [`Store::open`].
     pub fn restore(reader: impl Read, path: impl AsRef<Path>) -> Result<BackupInfo, Error> {
-        Ok(engine::restore(reader, path.as_ref(), RESTORE_INDEX_JUMP)?.into())
+        Ok(engine::restore(reader, path.as_ref())?.into())
     }
 
     /// Reads and checks the whole data directory at `path`. No handle may have it open. Nothing is changed,

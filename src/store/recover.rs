@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{BackupInfo, RESTORE_INDEX_JUMP, Store};
+use super::{BackupInfo, Store};
 use crate::engine;
 use crate::entry::MemberAddresses;
 use crate::error::Error;
@@ -103,8 +103,8 @@ impl ClusterRecovery {
     }
 
     /// Turns the directory into that of a new cluster with one member. Lost members that return are rejected,
-    /// because the cluster has a new id. The index jumps ahead by [`RESTORE_INDEX_JUMP`], beyond all indexes
-    /// that clients have seen.
+    /// because the cluster has a new id. The index jumps beyond all that clients have seen: see
+    /// [`RESTORE_INDEX_JUMP`](crate::RESTORE_INDEX_JUMP).
     ///
     /// Open the directory as before. With [`Builder::listen`](crate::Builder), other members can join,
     /// including lost ones whose directories were emptied.
@@ -113,7 +113,7 @@ impl ClusterRecovery {
     ///
     /// Errors of the disk. In any case, the directory is either unchanged or completely recovered.
     pub fn recover(self) -> Result<BackupInfo, Error> {
-        Ok(self.directory.recover(RESTORE_INDEX_JUMP)?.into())
+        Ok(self.directory.recover()?.into())
     }
 }
 

@@ -86,7 +86,8 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
         "the directory is locked"
     );
     let BackupInfo { cluster, index: ahead, files, .. } = found.recover().unwrap();
-    assert_eq!((files, ahead), (41, Index::new(index.get() + RESTORE_INDEX_JUMP)));
+    assert_eq!(files, 41);
+    assert!(ahead >= Index::new(index.get() + RESTORE_INDEX_JUMP));
     assert_ne!(cluster, lost);
 
     // It opens with the same settings and the same name, in another cluster.
@@ -339,10 +340,8 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_cluster() {
                 Err(error) => panic!("after {operations}: {error}"),
             }
             let store = open_on(Arc::new(found), crate::support::small()).unwrap();
-            assert_eq!(
-                (content(&store), store.index().get()),
-                (wanted.clone(), index.get() + RESTORE_INDEX_JUMP)
-            );
+            assert_eq!(content(&store), wanted);
+            assert!(store.index().get() >= index.get() + RESTORE_INDEX_JUMP);
             assert_ne!(store.status().cluster, lost);
             store.set("/n/after", "1").unwrap();
         }

@@ -1,4 +1,4 @@
-//! TTLs in backups.
+//! TTLs and indexes of restored backups.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -29,4 +29,28 @@ fn a_restore_keeps_the_remaining_ttls() {
     let store = patiently(|| Store::open(&path)).unwrap();
     assert_eq!(["/lock", "/session"].map(|key| store.get(key).unwrap().ttl_at(restored.time)), left);
     assert_eq!(store.status().timers, 2);
+}
+
+#[test]
+fn each_restore_has_indexes_that_no_client_has_seen() {
+    let (directory, store) = (directory_on_disk(), Store::in_memory());
+    let backup_of = |store: &Store| {
+        // The clock gives a new index each millisecond.
+        sleep(Duration::from_millis(2));
+        let mut backup = Vec::new();
+        store.backup(&mut backup).unwrap();
+        backup
+    };
+    let mut backups = vec![backup_of(&store)];
+    let mut seen = store.set("/day", "tuesday").unwrap().index();
+    backups.push(backup_of(&store));
+    // The newer backup, the older one, the same again, one of a restored store, and the oldest.
+    for (attempt, chosen) in [1, 0, 0, 2, 0].into_iter().enumerate() {
+        let path = directory.path().join(attempt.to_string());
+        let restored = Store::restore(&backups[chosen][..], &path).unwrap();
+        assert!(restored.index > seen && restored.index.get() < 1 << 53, "{restored:?} after {seen}");
+        let store = patiently(|| Store::open(&path)).unwrap();
+        seen = store.set("/attempt", attempt).unwrap().index();
+        backups.push(backup_of(&store));
+    }
 }

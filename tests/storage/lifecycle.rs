@@ -377,7 +377,7 @@ fn a_backup_is_consistent_during_writes(backups: usize) {
         let path = directory.path().join(n.to_string());
         assert_eq!(&Store::verify_backup(&backup[..]).unwrap(), info);
         let restored = Store::restore(&backup[..], &path).unwrap();
-        assert_eq!(restored.index.get(), info.index.get() + RESTORE_INDEX_JUMP);
+        assert!(restored.index.get() >= info.index.get() + RESTORE_INDEX_JUMP);
         assert_ne!(restored.cluster, info.cluster);
         let store = open(&path).unwrap();
         let number = |key| store.get(key).unwrap().parse::<u64>().unwrap();

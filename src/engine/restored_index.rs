@@ -1,0 +1,96 @@
+//! Index from which a store continues after a restore or a recovery.
+//!
+//! Clients may have seen any index of the lost store, and of earlier attempts to restore it. No file tells which
+//! ones, so the index comes from the wall clock:
+//!
+//! ```text
+//!   index     ╱ clock: a million per second
+//!           ╱●──── second restore
+//!         ╱●──── first restore
+//!       ╱
+//!     ╱──── lost store                 time
+//! ```
+//! Stores make fewer changes than that, so their indexes stay below the line.
+
+use crate::types::{Index, Timestamp};
+
+/// Least index of a restored or recovered store, and its least jump if the clock cannot give the index. It is
+/// greater than any number of changes that can have been made since a backup.
+///
+/// With a correct clock, the new index is this number plus the microseconds since 1970. So it is beyond the
+/// indexes of earlier restores, too. Watchers of the lost store never see an index twice, and a watch that resumes
+/// gets a [`Resync`](crate::Resync).
+pub const RESTORE_INDEX_JUMP: u64 = 1_000_000_000;
+
+/// No store sustains a million changes per second, and the indexes last until the year 2112.
+const INDEXES_PER_MS: u64 = 1_000;
+
+/// Maximum index that a clock gives, however wrong it is. It leaves half of the indexes that JSON parsers read
+/// exactly.
+const CLOCK_INDEX_MAX: u64 = 1 << 52;
+
+/// Returns the index for data that had `index` at the time `saved`, and is restored at `now`.
+pub(super) fn restored_index(index: Index, saved: Timestamp, now: Timestamp) -> Index {
+    let (then, now) = (clock_index(saved), clock_index(now));
+    if index.get() < then.min(now) {
+        // Nothing of the backup is added: a later restore of an older backup has to get a greater index.
+        return Index::new(now);
+    }
+    // The index was imported, or a clock is wrong. The store keeps its lead over the clock.
+    Index::new(index.get().saturating_add(RESTORE_INDEX_JUMP + now.saturating_sub(then)))
+}
+
+fn clock_index(time: Timestamp) -> u64 {
+    time.get().saturating_mul(INDEXES_PER_MS).saturating_add(RESTORE_INDEX_JUMP).min(CLOCK_INDEX_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const TODAY_MS: u64 = 1_800_000_000_000;
+
+    fn restored(index: u64, saved_ms: u64, now_ms: u64) -> u64 {
+        restored_index(Index::new(index), Timestamp::new(saved_ms), Timestamp::new(now_ms)).get()
+    }
+
+    #[test]
+    fn a_clock_that_was_reset_still_gives_a_jump() {
+        let index = restored(7, TODAY_MS, TODAY_MS) + 500;
+        assert_eq!(restored(index, TODAY_MS + 1_000, 0), index + RESTORE_INDEX_JUMP);
+        assert_eq!(restored(7, TODAY_MS, 0), RESTORE_INDEX_JUMP);
+    }
+
+    #[test]
+    fn an_index_ahead_of_the_clock_grows_with_each_attempt() {
+        let [first, second] = [1, 2].map(|ms| restored(1 << 52, TODAY_MS, TODAY_MS + ms));
+        assert_eq!((first, second), ((1 << 52) + RESTORE_INDEX_JUMP + 1_000, first + 1_000));
+    }
+
+    proptest! {
+        /// Each store runs for some time and is backed up. Then any of the backups is restored.
+        #[test]
+        fn no_order_of_restores_repeats_an_index(
+            stores in prop::collection::vec((1_u64..10_000_000, 0_u64..400, any::<prop::sample::Index>()), 1..12),
+        ) {
+            let (mut now_ms, mut index, mut backups) = (TODAY_MS, 3, Vec::new());
+            for (running_ms, changes_per_ms, choice) in stores {
+                (now_ms, index) = (now_ms + running_ms, index + running_ms * changes_per_ms);
+                backups.push((index, now_ms));
+                (now_ms, index) = (now_ms + running_ms, index + running_ms * changes_per_ms);
+                let &(saved_index, saved_ms) = choice.get(&backups);
+                let next = restored(saved_index, saved_ms, now_ms);
+                prop_assert!(next > index, "{next} after {index}");
+                index = next;
+            }
+        }
+
+        #[test]
+        fn any_clock_gives_a_greater_index_below_2_to_the_53(index in 0_u64..1 << 51, saved: u64, now: u64) {
+            let next = restored(index, saved >> (saved % 64), now >> (now % 64));
+            prop_assert!(index < next && next < 1 << 53, "{next}");
+        }
+    }
+}
