@@ -58,7 +58,7 @@ pub(super) struct Applier {
     batch: Vec<DecodedCommand>,
     effects: Vec<Effect>,
     ran: Vec<(u64, Result<Range<usize>, TreeError>)>,
-    /// Index of the tree, if a command may have skipped indexes after the last effect.
+    /// Index of the tree, if a command has ended the history after the last effect.
     advanced: Option<Index>,
 }
 
@@ -106,13 +106,14 @@ impl Applier {
             }
             let may_advance = matches!(command, Command::AdvanceIndex(_));
             let result = tree.apply_to_nodes(time, command, &mut self.effects);
+            let has_advanced = may_advance && result.is_ok();
             // A large directory may have been deleted.
             while tree.process_edits(STEPS_PER_LOCK) == 0 {
                 drop(tree);
                 tree = state.tree.write_again();
             }
             self.ran.extend(caller.map(|caller| (caller, result.map(|own| own..self.effects.len()))));
-            if may_advance {
+            if has_advanced {
                 self.advanced = Some(tree.index());
                 tree = self.end_batch(state, tree, observer);
             }

@@ -233,12 +233,16 @@ impl Recovered {
     /// Applies the next entry.
     fn apply(&mut self, entry: &Entry, effects: &mut Vec<Effect>) -> Result<(), DecodeError> {
         if let Some(command) = self.replicated.admit(entry) {
+            let command = codec::decode(command)?;
+            let may_advance = matches!(command, Command::AdvanceIndex(_));
             // A command that was refused before is refused again. That is its result, and no error here.
-            let _ = self.tree.apply(entry.time, codec::decode(command)?, effects);
+            let result = self.tree.apply(entry.time, command, effects);
             for effect in effects.drain(..) {
                 self.history.push(effect.change);
             }
-            self.history.skip_to(self.tree.index());
+            if may_advance && result.is_ok() {
+                self.history.skip_to(self.tree.index());
+            }
         }
         self.known.applied = entry.id;
         Ok(())

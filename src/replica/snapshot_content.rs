@@ -157,7 +157,10 @@ pub(crate) fn open<R: Read>(
 /// # Errors
 ///
 /// Errors of [`open`].
-pub(crate) fn open_moved<R: Read>(snapshot: SnapshotReader<R>, now: Timestamp) -> Result<(Tree, Timestamp), WalError> {
+pub(crate) fn open_moved<R: Read>(
+    snapshot: SnapshotReader<R>,
+    now: Timestamp,
+) -> Result<(Tree, Timestamp), WalError> {
     let (_, meta, tree) = open_with(snapshot, |meta, reader| {
         let mut loader = Loader::moving(meta.time, now);
         read(reader, &mut loader, None)?;

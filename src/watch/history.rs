@@ -128,12 +128,11 @@ impl History {
         self.from(index).map(record).collect()
     }
 
-    /// Records that the next change has the index after `last`. If this skips indexes, the history is
-    /// cleared: a watcher that asks for a skipped index may have missed changes of another store.
+    /// Records that the next change has the index after `last`, and clears the history, even if no index is
+    /// skipped: to the clients of another store, the indexes up to `last` stand for other changes.
     pub(crate) fn skip_to(&mut self, last: Index) {
-        if last > self.last {
-            *self = Self::new(self.limits, last);
-        }
+        debug_assert!(last >= self.last);
+        *self = Self::new(self.limits, last);
     }
 
     /// Loads the changes into the processor's cache that the next `count` ones will replace. The processor

@@ -245,7 +245,7 @@ impl Hub {
         state.check_catch_up()
     }
 
-    /// Records that the next change has the index after `last`, without changes in between: see
+    /// Records that the next change has the index after `last`, and ends the history: see
     /// [`Command::AdvanceIndex`](crate::tree::Command::AdvanceIndex).
     ///
     /// Live watchers have missed nothing. But a watcher that waits for a skipped index comes from another

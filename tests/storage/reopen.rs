@@ -121,6 +121,23 @@ fn a_raised_index_survives_a_restart() {
 }
 
 #[test]
+fn an_index_of_another_store_ends_the_history_without_a_jump() {
+    let directory = directory_on_disk();
+    let mut store = Store::open(directory.path()).unwrap();
+    for lead in [0, 2] {
+        // The other store is at the index of the imported change, or behind it.
+        let last = store.index().get() + 1;
+        store.txn().set("/a", "1").advance_index(last - lead).commit().unwrap();
+        store.set("/b", "1").unwrap();
+        store.txn().delete("/missing").advance_index(700).commit().unwrap_err();
+        assert_eq!((store.index().get(), history_from(&store)), (last + 1, last + 1));
+        drop(store);
+        store = Store::open(directory.path()).unwrap();
+        assert_eq!(history_from(&store), last + 1, "from the log");
+    }
+}
+
+#[test]
 fn large_values_shorten_the_history() {
     let store = Store::in_memory();
     for n in 0..100_u8 {
