@@ -161,3 +161,63 @@ fn omitted_keys_users_and_roles_are_reported() {
         (0, all, access.to_owned())
     );
 }
+
+/// Copies all keys, as one pass of the move does.
+fn copy(old: &Server, new: &Server) {
+    let (code, out, err) = import(new, &["--prune"], "/", &good(old, &["export", "--all", "/"]));
+    assert_eq!((code, err.as_str()), (0, ""), "{out}");
+}
+
+/// Returns the response to a watch from `index`, after a write that ends its wait.
+fn watched_from(server: &Server, index: u64) -> String {
+    good(server, &["set", "/next", "1"]);
+    server.request("GET", &format!("/v2/keys/?recursive=true&wait=true&waitIndex={index}"), "")
+}
+
+#[test]
+fn a_watch_misses_no_change_if_the_second_pass_needs_no_jump() {
+    // One change takes another request than several.
+    for keys in [&["/app/database"][..], &["/app/timeout", "/app/database"]] {
+        let (old, new) = (Server::spinney(&[]), Server::spinney(&[]));
+        for key in keys {
+            good(&old, &["set", key, "old"]);
+        }
+        copy(&old, &new);
+        keys.iter().for_each(|key| drop(good(&old, &["set", key, "new"])));
+        let last = index_of(&old);
+        copy(&old, &new);
+        let behind = watched_from(&new, last);
+        assert!(behind.contains("\"errorCode\":401"), "{behind}");
+    }
+}
+
+#[test]
+fn a_watch_gets_no_change_again_if_the_copy_takes_more_changes_than_the_source() {
+    let (old, new) = (Server::spinney(&[]), Server::spinney(&[]));
+    (0..5).for_each(|number| drop(good(&old, &["set", &format!("/cache/{number}"), "x"])));
+    copy(&old, &new);
+    good(&old, &["rm", "--recursive", "/cache"]);
+    good(&old, &["mk", "--in-order", "/jobs", "send an invoice"]);
+    copy(&old, &new);
+    let current = watched_from(&new, index_of(&old) + 1);
+    assert!(current.contains("\"errorCode\":401") || current.contains("/next"), "{current}");
+}
+
+#[test]
+fn a_queue_of_a_restored_store_raises_the_index() {
+    let new = Server::spinney(&[]);
+    assert_eq!(import(&new, &[], "/queue", r#"{"00001800000000000007": "job"}"#).0, 0);
+    assert_eq!(index_of(&new), 1_800_000_000_000_007);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_way_back_ends_the_history_of_etcd() {
+    let Some(etcd) = Server::etcd() else { return crate::skipped("etcd") };
+    let old = with_services();
+    old.raise_index(50);
+    let (code, out, err) = import(&etcd, &["--one-by-one"], "/", &good(&old, &["export", "--all", "/"]));
+    assert_eq!((code, err.as_str()), (0, ""), "{out}");
+    let behind = watched_from(&etcd, index_of(&old));
+    assert!(behind.contains("\"errorCode\":401"), "{behind}");
+}

@@ -20,6 +20,9 @@ const CHECKED_BYTES_MAX: usize = 10 << 20;
 /// Maximum number of writes that raise the index of a server that cannot skip indexes.
 const RAISING_WRITES_MAX: u64 = 100_000;
 
+/// Number of changes in the history of etcd. So many writes end the history of a server that cannot skip indexes.
+const HISTORY_CHANGES: u64 = 1_000;
+
 /// Options for applying changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ApplyOptions {
@@ -107,6 +110,9 @@ fn with_key(refusal: Refusal, steps: &[Step]) -> Refusal {
 pub(super) struct IndexChange {
     pub(super) from: u64,
     pub(super) to: Option<u64>,
+    /// Whether the file has the index of its store. To the clients of that store, the indexes in the history stand
+    /// for other changes.
+    pub(super) ends_history: bool,
 }
 
 /// Applies the changes and returns the index afterwards. A transaction fails if another client has changed
@@ -115,7 +121,7 @@ pub(super) fn apply(
     backend: &Backend<'_>,
     steps: &[Step],
     options: ApplyOptions,
-    IndexChange { from, to }: IndexChange,
+    IndexChange { from, to, ends_history }: IndexChange,
 ) -> Result<u64, Failure> {
     let (mut rest, mut bytes_max, mut index) = (steps, options.bytes_max(), from);
     // The last transaction raises the index, so that no other client can create a key in order before that.
@@ -162,16 +168,34 @@ pub(super) fn apply(
     }
     drop(progress);
     match to {
-        Some(to) if index < to => raise_index(backend, index, to),
+        Some(to) if index < to => {
+            raise_index(backend, index, to, if ends_history { HISTORY_CHANGES } else { 0 })
+        }
+        _ if ends_history => Ok(end_history(backend, index)),
         _ => Ok(index),
     }
 }
 
-/// Raises the index without other changes, and returns it.
-fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, Failure> {
+/// Ends the history at `index`, and returns the index afterwards. A failure is only reported: a user with the
+/// rights for one directory may import it, but may not end the history.
+fn end_history(backend: &Backend<'_>, index: u64) -> u64 {
+    raise_index(backend, index, index, HISTORY_CHANGES).unwrap_or_else(|failure| {
+        let why = failure.text().lines().next().unwrap_or_default();
+        // Continue if stderr is closed.
+        let _ = writeln!(
+            io::stderr(),
+            "warning: the history was not ended ({why}); clients that come from the source have to read their keys again"
+        );
+        index
+    })
+}
+
+/// Raises the index without other changes, which ends the history, and returns the index. A server that cannot
+/// skip indexes gets writes instead, up to `more_writes` after `to`.
+fn raise_index(backend: &Backend<'_>, from: u64, to: u64, more_writes: u64) -> Result<u64, Failure> {
     match backend.apply(&[], false, Some(to)) {
         Err(Refusal::FixedIndex | Refusal::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
-            backend.write_until(to)
+            backend.write_until(to + more_writes)
         }
         Err(Refusal::FixedIndex | Refusal::NoTransactions) => Err(Failure::with_code(
             format_args!(

@@ -95,6 +95,12 @@ pub(super) fn import_source(
                     if is_same { "already matches the file" } else { "already has all keys of the file" };
                 writeln!(out, "{} {state}", terminal::name(key))?;
             }
+            None if source_index.is_some() => {
+                writeln!(
+                    out,
+                    "the file has an index, so the history ends: `revert` cannot undo these changes"
+                )?;
+            }
             None => {}
         }
         let transactions = transactions(&plan.steps, options);
@@ -122,7 +128,12 @@ pub(super) fn import_source(
         confirm(&format!("Make {}?", count(plan.steps.len(), "change", "changes")))?;
     }
     backend.create()?;
-    let index = apply(backend, &plan.steps, options, IndexChange { from: index, to })?;
+    let index = apply(
+        backend,
+        &plan.steps,
+        options,
+        IndexChange { from: index, to, ends_history: source_index.is_some() },
+    )?;
     let changes = count(plan.steps.len(), "change", "changes");
     after_change(writeln!(io::stdout(), "{changes} made; the index is {index}"))
 }
@@ -206,10 +217,11 @@ fn lifetimes(key: &str, ttls: BTreeMap<String, u64>) -> Lifetimes {
 /// need a higher index, to get a new name that sorts last.
 fn last_created_in_order(document: &Document) -> Option<u64> {
     const DIGITS: usize = 20;
-    /// Maximum index of a key. A larger number is a timestamp or the like.
-    const INDEX_MAX: u64 = 1_000_000_000_000;
+    // The second range has the indexes of restored stores. Other numbers are timestamps or the like.
+    let is_index =
+        |number: &u64| matches!(number, 0..=1_000_000_000_000 | 1_700_000_000_000_000..=0x20_0000_0000_0000);
     let Document::Directory(children) = document else { return None };
-    let index_of = |name: &str| name.parse().ok().filter(|index| name.len() == DIGITS && *index <= INDEX_MAX);
+    let index_of = |name: &str| name.parse().ok().filter(|index| name.len() == DIGITS && is_index(index));
     children.iter().map(|(name, child)| index_of(name).max(last_created_in_order(child))).max().flatten()
 }
 
