@@ -244,7 +244,7 @@ impl Replica {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             match waiting {
                 Blocked::Proposed(mut all) => {
-                    let time = self.raft.log_time(now);
+                    let time = self.raft.deadline_time(now);
                     let is_late = |(_, proposal): &mut (_, raft::Proposal)| {
                         proposal.deadline.is_some_and(|deadline| deadline < time)
                     };
