@@ -60,6 +60,8 @@ mod router;
 mod server;
 mod settings;
 mod snapshot;
+#[cfg(feature = "cli")]
+mod startup;
 mod stats;
 mod status;
 mod store_metrics;
@@ -85,5 +87,7 @@ pub(crate) use peer_urls::peer_urls;
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{ProxySettings, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};
+#[cfg(feature = "cli")]
+pub(crate) use startup::Startup;
 #[cfg(feature = "tls")]
 pub use tls::Tls;

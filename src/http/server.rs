@@ -176,26 +176,9 @@ impl Server {
     ///
     /// When there is no listener, a listener has an error, or the system cannot create a thread.
     pub fn start(self) -> io::Result<Running> {
-        let addresses = self.addresses()?;
-        let (stop, stopped) = watch::channel(false);
-        let runtimes = (0..threads()).map(|_| ThreadRuntime::new()).collect::<io::Result<Vec<_>>>()?;
-        // Listeners are registered with a runtime here, so that the caller gets their errors. The runtime is
-        // entered for that, since the caller may have none or another one.
-        let acceptor = ThreadRuntime::new()?;
-        let server = {
-            let _context = acceptor.get().enter();
-            self.bind(stopped, runtimes.len())?
-        };
-        let BoundServer { listeners, context, workers, pool } = server;
-        // A thread of its own: a write can block a worker's thread for as long as the disk stalls.
-        let accepting = listener::accept_all(listeners, context.clone(), pool);
-        let mut threads = vec![spawn("spinney-accept", move || acceptor.run(accepting))?];
-        let shared = Arc::default();
-        for (runtime, worker) in runtimes.into_iter().zip(workers) {
-            let serving = worker.run(context.clone(), Some(BusyPoll::new(&shared)));
-            threads.push(spawn("spinney-http", move || runtime.run(serving))?);
-        }
-        Ok(Running { stop: Stopper(stop), threads, addresses })
+        let limits = self.limits.clone();
+        let (router, listeners) = self.into_parts()?;
+        start_threads(listeners, router, limits, threads())
     }
 
     /// Runs the server on the caller's tokio runtime, which needs I/O and time enabled. When `until`
@@ -214,8 +197,9 @@ impl Server {
     /// ```
     pub async fn run(self, until: impl Future<Output = ()>) -> io::Result<()> {
         let (stop, stopped) = watch::channel(false);
-        let server = self.bind(stopped, 1)?;
-        server.run(stop, until).await;
+        let limits = self.limits.clone();
+        let (router, listeners) = self.into_parts()?;
+        BoundServer::new(listeners, router, limits, stopped, 1)?.run(stop, until).await;
         Ok(())
     }
 
@@ -233,7 +217,7 @@ impl Server {
     /// # let _ = application;
     /// ```
     pub fn router(self) -> Router {
-        let api = Arc::new(self.api_router().0);
+        let api = Arc::new(self.api_router(&[]));
         Router::new().fallback(move |request: Request<Body>| {
             let api = Arc::clone(&api);
             async move {
@@ -245,27 +229,21 @@ impl Server {
         })
     }
 
-    fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        if self.listeners.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no listener to serve on"));
-        }
-        self.listeners.iter().map(Listener::address).collect()
-    }
-
-    /// Registers the listeners with the current runtime.
-    fn bind(mut self, stopped: watch::Receiver<bool>, workers: usize) -> io::Result<BoundServer<ApiRouter>> {
+    /// Creates the router, and returns the listeners with it.
+    fn into_parts(mut self) -> io::Result<(ApiRouter, Vec<Listener>)> {
         if self.client_urls.is_empty() {
-            let urls = self.addresses()?.into_iter().zip(&self.listeners);
+            let urls = addresses(&self.listeners)?.into_iter().zip(&self.listeners);
             self.client_urls = urls.flat_map(|(address, listener)| listener.urls(address)).collect();
         }
-        let limits = self.limits.clone();
-        let (router, listeners) = self.api_router();
-        BoundServer::new(listeners, router, limits, stopped, workers)
+        let listeners = std::mem::take(&mut self.listeners);
+        let protocols: Vec<_> = listeners.iter().map(|listener| listener.protocol.clone()).collect();
+        Ok((self.api_router(&protocols), listeners))
     }
 
-    /// Creates the router, and returns the listeners with it.
-    fn api_router(self) -> (ApiRouter, Vec<Listener>) {
-        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, listeners } =
+    /// Creates the router for listeners with these protocols.
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+    pub(super) fn api_router(self, protocols: &[Protocol]) -> ApiRouter {
+        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, listeners: _ } =
             self;
         let info = ServerInfo {
             name,
@@ -273,10 +251,46 @@ impl Server {
             peer_urls,
             name_settings,
             #[cfg(feature = "tls")]
-            tls: listeners.iter().filter_map(|listener| listener.protocol.tls().cloned()).collect(),
+            tls: protocols.iter().filter_map(|protocol| protocol.tls().cloned()).collect(),
         };
-        (ApiRouter::new(ApiContext::new(store, info, limits), cors, hosts), listeners)
+        ApiRouter::new(ApiContext::new(store, info, limits), cors, hosts)
     }
+}
+
+/// Starts one thread that accepts connections, and `workers` threads that pass their requests to `handler`.
+pub(super) fn start_threads<H: Handler>(
+    listeners: Vec<Listener>,
+    handler: H,
+    limits: Limits,
+    workers: usize,
+) -> io::Result<Running> {
+    let addresses = addresses(&listeners)?;
+    let (stop, stopped) = watch::channel(false);
+    let runtimes = (0..workers).map(|_| ThreadRuntime::new()).collect::<io::Result<Vec<_>>>()?;
+    // Listeners are registered with a runtime here, so that the caller gets their errors. The runtime is
+    // entered for that, since the caller may have none or another one.
+    let acceptor = ThreadRuntime::new()?;
+    let server = {
+        let _context = acceptor.get().enter();
+        BoundServer::new(listeners, handler, limits, stopped, workers)?
+    };
+    let BoundServer { listeners, context, workers, pool } = server;
+    // A thread of its own: a write can block a worker's thread for as long as the disk stalls.
+    let accepting = listener::accept_all(listeners, context.clone(), pool);
+    let mut threads = vec![spawn("spinney-accept", move || acceptor.run(accepting))?];
+    let shared = Arc::default();
+    for (runtime, worker) in runtimes.into_iter().zip(workers) {
+        let serving = worker.run(context.clone(), Some(BusyPoll::new(&shared)));
+        threads.push(spawn("spinney-http", move || runtime.run(serving))?);
+    }
+    Ok(Running { stop: Stopper(stop), threads, addresses })
+}
+
+fn addresses(listeners: &[Listener]) -> io::Result<Vec<SocketAddr>> {
+    if listeners.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no listener to serve on"));
+    }
+    listeners.iter().map(Listener::address).collect()
 }
 
 /// A server whose listeners are registered with a runtime. It serves nothing until it runs.
@@ -325,7 +339,7 @@ impl<H: Handler> BoundServer<H> {
 
 /// Returns the number of workers of a server: one for each processor, and at least two. While a stalled disk blocks
 /// one of them, the other serves reads.
-fn threads() -> usize {
+pub(super) fn threads() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get).max(2)
 }
 

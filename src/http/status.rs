@@ -45,8 +45,13 @@ async fn health(context: &ApiContext) -> ApiResponse {
     let Some(reason) = why_unhealthy(context).await else {
         return response::text(StatusCode::OK, r#"{"health":"true"}"#);
     };
+    unhealthy(&context.name_settings(&reason))
+}
+
+/// Creates the response to `/health` of a member that is not healthy.
+pub(super) fn unhealthy(reason: &str) -> ApiResponse {
     let mut out = br#"{"health":"false","reason":"#.to_vec();
-    json::string(&mut out, context.name_settings(&reason).as_bytes());
+    json::string(&mut out, reason.as_bytes());
     out.extend_from_slice(b"}\n");
     response::error_text(StatusCode::SERVICE_UNAVAILABLE, out)
 }
