@@ -18,9 +18,9 @@
 //!   an older boot of the peer, are dropped once there is a newer one.
 //! - [`Input::Tick`] comes at least one tick after the last. An owner that was delayed first passes on
 //!   received messages, and then gives one tick. It does not catch up on missed ticks.
-//! - `now` is log time: a monotonic clock that continues from the time of the last leader. While this member
-//!   leads, `now` is at least the time of the last entry. Whatever `now` is, no entry gets an earlier time
-//!   than the one before it.
+//! - `now` is log time: a clock that continues from the time of the last leader. While this member leads, `now`
+//!   is monotonic and at least the time of the last entry. Whatever `now` is, no entry gets an earlier time
+//!   than the one before it. An owner that corrects `now` also sets a [`DeadlineClock`] before each step.
 //!
 //! # Entries in memory and on disk
 //!
@@ -155,8 +155,8 @@ pub enum LogRoom {
 pub struct Proposal {
     /// Encoded command of the tree.
     pub command: Arc<[u8]>,
-    /// Log time after which no leader appends the command. The caller has given up by then, and others may
-    /// have written newer values. `None` means no limit.
+    /// Time after which no leader appends the command, by the [`DeadlineClock`]. The caller has given up by then,
+    /// and others may have written newer values. `None` means no limit.
     pub deadline: Option<Timestamp>,
 }
 
@@ -164,6 +164,16 @@ impl From<Arc<[u8]>> for Proposal {
     fn from(command: Arc<[u8]>) -> Self {
         Self { command, deadline: None }
     }
+}
+
+/// Reading of the clock that measures the deadlines of proposals. Log time does not suit, because a follower
+/// corrects it with each message of its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct DeadlineClock {
+    /// Time of the step. It never goes back.
+    pub now: Timestamp,
+    /// Term of the leader from which the log time of the step comes.
+    pub log_time_term: Option<Term>,
 }
 
 /// Output of the core. The owner executes outputs in order.

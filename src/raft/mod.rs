@@ -88,7 +88,9 @@ use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
 pub use commit::is_initial_member;
 use election::Election;
-pub use interface::{InitialState, Input, LogRoom, Output, Proposal, ProposalError, Role, StopReason};
+pub use interface::{
+    DeadlineClock, InitialState, Input, LogRoom, Output, Proposal, ProposalError, Role, StopReason,
+};
 use leader::Leader;
 use leader_requests::LeaderRequests;
 use log::Log;

@@ -6,10 +6,11 @@
 //! member only in order: if one is lost, it waits for it. So in every log, the proposals of one boot are in
 //! order, although some may be there twice.
 //!
-//! A proposal has a deadline in log time ([`Proposal::deadline`]). No leader appends it after that. Otherwise
-//! an old write could overwrite a newer one that was acknowledged meanwhile. The log must not skip its
-//! number, so the member proposes a command without effect under that number. If an earlier leader has
-//! appended the proposal in time, and that entry is committed, the members skip the second entry.
+//! A proposal has a deadline ([`Proposal::deadline`]), which each forward converts to the log time of that
+//! leader. No leader appends it after that. Otherwise an old write could overwrite a newer one that was
+//! acknowledged meanwhile. The log must not skip its number, so the member proposes a command without effect
+//! under that number. If an earlier leader has appended the proposal in time, and that entry is committed, the
+//! members skip the second entry.
 //!
 //! ```text
 //!   applied │ waiting: sent … │ not sent …          sent again from the first when the leader changes
@@ -18,7 +19,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{COUNTER_MAX, Command, Message, Output, Proposal, ProposalError, Raft, State};
+use super::{COUNTER_MAX, Command, DeadlineClock, Message, Output, Proposal, ProposalError, Raft, State};
 use crate::entry::{Entry, Payload, ProposalId};
 use crate::types::{BootId, MemberId, Timestamp};
 
@@ -42,6 +43,8 @@ pub(super) struct Proposals {
     idle: u32,
     /// Bytes of entries that the owner has not applied yet.
     pub(super) backlog: u64,
+    /// Newest reading. Without one, deadlines are in log time.
+    clock: Option<DeadlineClock>,
 }
 
 /// Proposals of one member that a leader has accepted in its term.
@@ -63,6 +66,7 @@ impl Proposals {
             backoff: 0,
             idle: 0,
             backlog: 0,
+            clock: None,
         }
     }
 
@@ -142,10 +146,15 @@ fn weight(proposals: &[Proposal]) -> u64 {
 }
 
 impl Raft {
+    /// Sets the clock of deadlines for the next steps.
+    pub fn set_deadline_clock(&mut self, clock: DeadlineClock) {
+        self.proposals.clock = Some(clock);
+    }
+
     /// Returns the time of a step by the clock of deadlines. `now` is its log time.
     #[must_use]
     pub fn deadline_time(&self, now: Timestamp) -> Timestamp {
-        self.log_time(now)
+        self.proposals.clock.map_or_else(|| self.log_time(now), |clock| clock.now)
     }
 
     /// Whether new proposals get no number. This is so if the leader is the only member, because it proposes
@@ -184,10 +193,16 @@ impl Raft {
         if !self.proposals.may_send() && !is_check_due {
             return;
         }
-        self.proposals.replace_expired(self.log.time().max(now), &self.settings.noop_command);
+        let time = self.deadline_time(now);
+        self.proposals.replace_expired(time, &self.settings.noop_command);
+        // The time of an earlier leader may be ahead of this one's, and would extend the deadlines.
+        let term = Some(self.hard_state.term);
+        let has_leader_time = self.proposals.clock.is_none_or(|clock| clock.log_time_term == term);
         match (&self.state, self.leader) {
             (State::Leader(_), _) => self.append_own(now, outputs),
-            (_, Some(leader)) if self.is_booted() => self.forward(leader, outputs),
+            (_, Some(leader)) if self.is_booted() && has_leader_time => {
+                self.forward(leader, |deadline| now.after(deadline.since(time)), outputs);
+            }
             _ => {}
         }
     }
@@ -209,13 +224,18 @@ impl Raft {
     ///
     /// If there are none, sends a message without proposals. It arrives after those that were sent, and the
     /// leader answers if it lacks any. Sending these again at once would make a slow connection slower.
-    fn forward(&mut self, leader: MemberId, outputs: &mut Vec<Output>) {
+    fn forward(
+        &mut self,
+        leader: MemberId,
+        in_log_time: impl Fn(Timestamp) -> Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
         loop {
             let (first, proposals) = self.proposals.unsent(self.settings.message_bytes);
             self.proposals.sent += proposals.len();
             self.proposals.idle = 0;
             let Proposals { boot, applied_sequence, .. } = self.proposals;
-            let deadline = proposals.iter().filter_map(|proposal| proposal.deadline).min();
+            let deadline = proposals.iter().filter_map(|proposal| proposal.deadline).min().map(&in_log_time);
             let commands = proposals.into_iter().map(|proposal| Command(proposal.command)).collect();
             self.message_sender().send(
                 leader,

@@ -3,17 +3,22 @@
 //! ```text
 //!   wall clock of the first leader ──► its monotonic clock ──► heartbeats ──► clock of the next leader
 //! ```
-//! Log time must not jump when the leader changes, although the wall clocks of two machines may differ by
+//! Log time must not jump ahead when the leader changes, although the wall clocks of two machines may differ by
 //! hours. So each member remembers the newest log time that it has received, and the reading of its monotonic
-//! clock at that moment. A new leader continues from there. A member that was just started learns log time
-//! from the messages of its peers. The wall clock counts only if neither a new leader nor its voters know log
-//! time, because they were down. Keys then expire as if the cluster had run on.
+//! clock at that moment. A new leader continues from there.
 //!
-//! Two leaders in a row start from their wall clocks if the first reaches no majority. So the time of a leader
-//! is *provisional* until an entry of its term is applied. Before that, the next leader's time replaces it.
+//! That estimate is a lower bound, and follows the leader in both directions. A message that says less than
+//! expected was delayed, or the leader's clock has stopped for a while; a follower cannot tell which. If it kept
+//! its own estimate and the clock had stopped, keys would expire early once it leads, and a lock would have two
+//! holders. If the message was only delayed, the next one corrects the estimate.
+//!
+//! A member that was just started learns log time from the messages of its peers. The wall clock counts only if
+//! neither a new leader nor its voters know log time, because they were down. Keys then expire as if the cluster
+//! had run on.
 
 use std::time::Duration;
 
+use crate::raft::DeadlineClock;
 use crate::types::{Term, Timestamp};
 
 /// Reading of the machine's clocks.
@@ -25,16 +30,22 @@ pub struct ClockReading {
     pub running: Duration,
 }
 
-/// Maximum difference between the speeds of two clocks, as one part in this number.
-const DRIFT_DIVISOR: u32 = 1_000;
+impl ClockReading {
+    /// Returns the moment at which `timeout` ends, by the clock of [`LogClock::deadline_clock`].
+    pub(super) fn deadline(self, timeout: Duration) -> Timestamp {
+        Timestamp::default().after(self.running.saturating_add(timeout))
+    }
+}
 
 /// Log time as this member knows it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogClock {
     /// `None` until this process receives log time or leads.
     known: Option<Known>,
-    /// Term in which this process has last led or followed a leader.
+    /// Term in which this process has last led, or received the time of a leader.
     term: Option<Term>,
+    /// Newest log time that was received or read in `term`. A message with an earlier one was overtaken.
+    newest: Timestamp,
 }
 
 /// Log time at a reading of the monotonic clock.
@@ -42,8 +53,6 @@ pub(super) struct LogClock {
 struct Known {
     time: Timestamp,
     at: Duration,
-    /// Reading of the monotonic clock when a leader was last heard.
-    heard: Duration,
 }
 
 impl LogClock {
@@ -57,41 +66,53 @@ impl LogClock {
         self.known.map(|known| known.time.after(reading.running.saturating_sub(known.at)))
     }
 
+    /// Returns the clock for the deadlines of callers. It is monotonic, so corrections of log time move none.
+    pub(super) fn deadline_clock(&self, reading: ClockReading) -> DeadlineClock {
+        DeadlineClock { now: reading.deadline(Duration::ZERO), log_time_term: self.term }
+    }
+
     /// Sets log time, as the leader of `term`.
     pub(super) fn lead(&mut self, reading: ClockReading, term: Term, time: Timestamp) {
-        self.term = Some(term);
+        (self.term, self.newest) = (Some(term), time);
         if self.known(reading) != Some(time) {
             self.set(reading, time);
         }
     }
 
-    fn set(&mut self, ClockReading { running, .. }: ClockReading, time: Timestamp) {
-        self.known = Some(Known { time, at: running, heard: running });
-    }
-
-    /// Adopts log time from another member, if this one does not know it.
+    /// Adopts log time from another member, until this one has a leader. The earliest time counts: a peer that
+    /// was cut off may be ahead.
     pub(super) fn learn(&mut self, reading: ClockReading, time: Timestamp) {
-        if self.known.is_none() {
+        if self.term.is_none() && self.known(reading).is_none_or(|known| time < known) {
+            self.newest = time;
             self.set(reading, time);
         }
     }
 
-    /// Adopts `time` from the leader of `term`. `applied` is the term of the last entry that was applied before.
+    /// Adopts `time` from the leader of `term`.
     ///
-    /// An earlier time than expected usually comes from a message that was delayed, or from a process that was
-    /// paused. So log time goes back by no more than the clocks can have drifted apart, unless it is the
-    /// provisional time of another leader, or was only learned from a peer.
-    pub(super) fn follow(&mut self, reading: ClockReading, term: Term, time: Timestamp, applied: Term) {
-        let expected = self.known(reading);
-        let is_trusted = self.term.replace(term).is_some_and(|last| last == term || last == applied);
-        match &mut self.known {
-            Some(known) if is_trusted && expected > Some(time) => {
-                let drift = reading.running.saturating_sub(known.heard) / DRIFT_DIVISOR;
-                known.at += drift.min(expected.unwrap_or_default().since(time));
-                known.heard = reading.running;
-            }
-            _ => self.set(reading, time),
+    /// Log time is not set ahead until this member's log ends with an entry of that term: `has_entry`. Before
+    /// that, this member may have entries that the leader lacks, and may lead and commit them later.
+    pub(super) fn follow(&mut self, reading: ClockReading, term: Term, time: Timestamp, has_entry: bool) {
+        let is_overtaken = self.term.replace(term) == Some(term) && time < self.newest;
+        if is_overtaken {
+            return;
         }
+        self.newest = time;
+        if has_entry || self.known(reading).is_none_or(|known| time < known) {
+            self.set(reading, time);
+        }
+    }
+
+    /// Takes account of an applied entry with this time. A snapshot brings entries without a leader's time.
+    pub(super) fn note_applied(&mut self, reading: ClockReading, time: Timestamp) {
+        if time > self.newest && self.known(reading).is_some_and(|known| time < known) {
+            self.set(reading, time);
+        }
+        self.newest = self.newest.max(time);
+    }
+
+    fn set(&mut self, reading: ClockReading, time: Timestamp) {
+        self.known = Some(Known { time, at: reading.running });
     }
 }
 
@@ -105,6 +126,13 @@ mod tests {
         ClockReading { wall: Timestamp::new(wall), running: Duration::from_millis(running) }
     }
 
+    /// Returns a clock that has received the time 50,000 from its leader, at the reading 1,000.
+    fn following() -> LogClock {
+        let mut clock = LogClock::default();
+        clock.follow(reading(0, 1_000), TERM, Timestamp::new(50_000), true);
+        clock
+    }
+
     #[test]
     fn the_wall_clock_counts_only_until_log_time_is_known() {
         let mut clock = LogClock::default();
@@ -112,43 +140,54 @@ mod tests {
         assert_eq!(clock.known(reading(5_000, 10)), None);
         clock.learn(reading(5_000, 10), Timestamp::new(300));
         assert_eq!(clock.now(reading(9_000_000, 17)), Timestamp::new(307));
-        clock.learn(reading(1, 20), Timestamp::new(9_000));
-        assert_eq!(clock.now(reading(1, 20)), Timestamp::new(310));
         clock.lead(reading(1, 20), TERM, Timestamp::new(305));
         assert_eq!(clock.now(reading(1, 25)), Timestamp::new(310));
     }
 
     #[test]
-    fn a_delayed_heartbeat_does_not_set_log_time_back() {
+    fn the_earliest_time_of_the_peers_counts_until_there_is_a_leader() {
         let mut clock = LogClock::default();
-        clock.follow(reading(0, 1_000), TERM, Timestamp::new(50_000), TERM);
-        // This member was paused for ten minutes, and receives a heartbeat from the first second.
-        clock.follow(reading(0, 601_000), TERM, Timestamp::new(51_000), TERM);
-        assert_eq!(clock.now(reading(0, 601_000)), Timestamp::new(649_400));
-        clock.follow(reading(0, 602_000), TERM, Timestamp::new(651_000), TERM);
-        assert_eq!(clock.now(reading(0, 602_000)), Timestamp::new(651_000));
-    }
-
-    #[test]
-    fn only_the_first_message_of_a_leader_replaces_the_time_of_a_peer() {
-        let (mut clock, applied) = (LogClock::default(), Term::new(1));
-        clock.learn(reading(0, 0), Timestamp::new(9_000));
-        clock.follow(reading(0, 0), TERM, Timestamp::new(500), applied);
+        [700, 300, 9_000].into_iter().for_each(|time| clock.learn(reading(0, 0), Timestamp::new(time)));
+        assert_eq!(clock.now(reading(0, 0)), Timestamp::new(300));
+        clock.follow(reading(0, 0), TERM, Timestamp::new(500), true);
+        clock.learn(reading(0, 0), Timestamp::new(100));
         assert_eq!(clock.now(reading(0, 0)), Timestamp::new(500));
-        // This message is late, so log time goes back only by the drift.
-        clock.follow(reading(0, 1_000), TERM, Timestamp::new(600), applied);
-        assert_eq!(clock.now(reading(0, 1_000)), Timestamp::new(1_499));
     }
 
     #[test]
-    fn a_fast_clock_is_corrected() {
-        let mut clock = LogClock::default();
-        const BEATS: u64 = 864_000;
-        // For a day, the leader's clock counts 10,000 ms for each 10,001 ms of this one.
-        for beat in 0..BEATS {
-            clock.follow(reading(0, beat * 100 + beat / 100), TERM, Timestamp::new(beat * 100), TERM);
-        }
-        let ahead = clock.now(reading(0, BEATS * 100 + BEATS / 100)).since(Timestamp::new(BEATS * 100));
-        assert!(ahead <= Duration::from_millis(2), "{ahead:?}");
+    fn log_time_follows_the_leader_in_both_directions() {
+        let mut clock = following();
+        // The leader's clock has stopped for eight seconds, or this message is so late.
+        clock.follow(reading(0, 9_100), TERM, Timestamp::new(50_100), true);
+        assert_eq!(clock.now(reading(0, 9_150)), Timestamp::new(50_150));
+        clock.follow(reading(0, 9_200), TERM, Timestamp::new(58_200), true);
+        assert_eq!(clock.now(reading(0, 9_200)), Timestamp::new(58_200));
+    }
+
+    #[test]
+    fn an_overtaken_message_does_not_count_but_the_first_of_a_new_leader_does() {
+        let mut clock = following();
+        clock.follow(reading(0, 2_000), TERM, Timestamp::new(49_000), true);
+        assert_eq!(clock.now(reading(0, 2_000)), Timestamp::new(51_000));
+        clock.follow(reading(0, 2_000), Term::new(3), Timestamp::new(49_000), false);
+        assert_eq!(clock.now(reading(0, 2_000)), Timestamp::new(49_000));
+    }
+
+    #[test]
+    fn a_new_leader_sets_log_time_ahead_only_with_an_entry() {
+        let mut clock = following();
+        clock.follow(reading(0, 2_000), Term::new(3), Timestamp::new(90_000), false);
+        assert_eq!(clock.now(reading(0, 2_000)), Timestamp::new(51_000));
+        clock.follow(reading(0, 2_000), Term::new(3), Timestamp::new(90_000), true);
+        assert_eq!(clock.now(reading(0, 2_000)), Timestamp::new(90_000));
+    }
+
+    #[test]
+    fn a_snapshot_that_is_newer_than_the_last_heartbeat_limits_log_time() {
+        let mut clock = following();
+        clock.note_applied(reading(0, 9_000), Timestamp::new(49_000));
+        assert_eq!(clock.now(reading(0, 9_000)), Timestamp::new(58_000));
+        clock.note_applied(reading(0, 9_000), Timestamp::new(50_500));
+        assert_eq!(clock.now(reading(0, 9_000)), Timestamp::new(50_500));
     }
 }

@@ -32,15 +32,14 @@ impl LeaderTime {
 impl Replica {
     /// Handles one input, and appends the resulting outputs.
     pub fn step(&mut self, reading: ClockReading, input: Input, outputs: &mut dyn Outputs) {
-        let now = self.clock.now(reading);
-        self.snapshots.set_time(reading.running);
+        let now = self.read_clocks(reading);
         match input {
             Input::Tick => self.tick(now, outputs),
             Input::Campaign => self.step_raft(now, raft::Input::Campaign, outputs),
             Input::Receive(envelope) => {
-                let (leader_time, applied) = (LeaderTime::of(&envelope), self.raft.applied().term);
+                let leader_time = LeaderTime::of(&envelope);
                 self.receive(now, envelope, outputs);
-                self.follow_log_time(reading, leader_time, applied);
+                self.follow_log_time(reading, leader_time);
             }
             Input::Connected(member) => self.step_raft(now, raft::Input::Connected(member), outputs),
             Input::Disconnected(member) => self.step_raft(now, raft::Input::Disconnected(member), outputs),
@@ -48,9 +47,8 @@ impl Replica {
                 self.propose(now, vec![(Some(token), command.into())], outputs);
             }
             Input::ProposeAll(all) => {
-                let time = self.raft.log_time(now);
                 let limited = all.into_iter().map(|Proposal { token, command, timeout }| {
-                    (Some(token), raft::Proposal { command, deadline: Some(time.after(timeout)) })
+                    (Some(token), raft::Proposal { command, deadline: Some(reading.deadline(timeout)) })
                 });
                 self.propose(now, limited.collect(), outputs);
             }
@@ -79,6 +77,7 @@ impl Replica {
         if self.raft.role() == raft::Role::Leader {
             self.continue_log_time(reading);
         } else {
+            self.clock.note_applied(reading, self.replicated.time);
             for token in self.proposals.take_unnumbered() {
                 answer(Some(token), Answer::Unknown, outputs);
             }
@@ -88,8 +87,7 @@ impl Replica {
     /// Starts a sync of new log appends, and maintains the log. The owner calls this when no more inputs
     /// wait.
     pub fn flush(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
-        let now = self.clock.now(reading);
-        self.snapshots.set_time(reading.running);
+        let now = self.read_clocks(reading);
         self.retry_blocked(now, outputs);
         if !self.settings.defers_syncs || self.writes.has_mark() {
             outputs.extend(self.begin_sync().map(Output::Sync));
@@ -112,16 +110,23 @@ impl Replica {
         Some(SyncJob { sequence, syncer: wal.syncer(), messages })
     }
 
-    /// Adopts the log time of a message, if this member follows its sender. `applied` is the term of the last
-    /// entry that was applied before the message.
-    fn follow_log_time(&mut self, reading: ClockReading, leader_time: Option<LeaderTime>, applied: Term) {
+    /// Passes a reading of the clocks to the parts that need it. Returns log time.
+    fn read_clocks(&mut self, reading: ClockReading) -> Timestamp {
+        self.snapshots.set_time(reading.running);
+        self.raft.set_deadline_clock(self.clock.deadline_clock(reading));
+        self.clock.now(reading)
+    }
+
+    /// Adopts the log time of a message, if this member follows its sender.
+    fn follow_log_time(&mut self, reading: ClockReading, leader_time: Option<LeaderTime>) {
         let Some(LeaderTime { leader, term, time }) = leader_time else { return };
         if self.raft.leader() != Some(leader) || self.raft.hard_state().term != term {
             return;
         }
+        let has_entry = self.raft.last().term == term;
         // A leader with version 1 of the protocol sends its own clock, which may be behind log time. Entries that
         // are not committed do not count: this leader may not have them.
-        self.clock.follow(reading, term, time.max(self.replicated.time), applied);
+        self.clock.follow(reading, term, time.max(self.replicated.time), has_entry);
     }
 
     /// Continues log time as the leader, from the newest entry if that is later than the known time.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::replicas::Replicas;
 use spinney::MemberId;
 use spinney::internals::raft::{Envelope, Message, Role};
-use spinney::internals::replica::{Input, Settings};
+use spinney::internals::replica::{Answer, Input, Settings};
 
 const FIRST: MemberId = MemberId::new(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -61,16 +61,34 @@ fn members_forget_the_time_of_a_leader_that_committed_nothing() {
     assert_eq!([FIRST, second, third, learner].map(|member| ahead_ms(&replicas, member)), [0; 4]);
 }
 
-/// With an earlier time, the member's calls would get deadlines that have passed already.
+/// Otherwise log time would jump ahead with the next leader, and a lock could have two holders.
 #[test]
-fn late_messages_of_a_new_leader_do_not_set_back_the_time_of_a_paused_member() {
+fn followers_go_back_with_a_leader_whose_clock_has_stopped() {
+    let (mut replicas, [second, third]) = three_voters();
+    for _ in 0..16 {
+        replicas.suspend(FIRST, 250);
+        replicas.pass(20);
+    }
+    assert_eq!([FIRST, second, third].map(|member| ahead_ms(&replicas, member)), [-4_000; 3]);
+    elect(&mut replicas, second, |_| false);
+    assert_eq!([FIRST, second, third].map(|member| ahead_ms(&replicas, member)), [-4_000; 3]);
+}
+
+/// The messages set the member's log time back by more than the timeout of the write.
+#[test]
+fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {
     let (mut replicas, [second, _]) = three_voters();
     let late = elect(&mut replicas, second, |envelope| envelope.to == FIRST);
-    replicas.pass_without_network(1_000);
+    replicas.skip(100_000);
     late.into_iter().filter(is_append).for_each(|append| replicas.step(FIRST, Input::Receive(append)));
     assert_eq!(replicas.member(FIRST).replica.raft().leader(), Some(second));
-    // Clocks may drift apart by a thousandth.
-    assert!((-20..=0).contains(&ahead_ms(&replicas, FIRST)), "{} ms", ahead_ms(&replicas, FIRST));
+    assert_eq!(ahead_ms(&replicas, FIRST), -100_000);
+
+    let token = replicas.write_together(FIRST, 1)[0];
+    replicas.pass(100);
+    assert_eq!(ahead_ms(&replicas, FIRST), 0);
+    let answer = &replicas.member(FIRST).answers[&token];
+    assert!(matches!(answer, Answer::Written { .. }), "{answer:?}");
 }
 
 /// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.

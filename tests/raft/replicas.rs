@@ -35,6 +35,8 @@ pub(crate) struct Member {
     pub(crate) syncs: VecDeque<SyncJob>,
     /// Error of the member's wall clock.
     pub(crate) wall_ahead: Duration,
+    /// Time for which the member's monotonic clock has stopped.
+    stopped: Duration,
 }
 
 /// Members, and the messages between them.
@@ -97,6 +99,7 @@ impl Replicas {
             stalls: false,
             syncs: VecDeque::new(),
             wall_ahead: Duration::ZERO,
+            stopped: Duration::ZERO,
         };
         self.members.insert(member, it);
     }
@@ -194,7 +197,18 @@ impl Replicas {
     /// Returns the present reading of a member's clocks.
     pub(crate) fn reading(&self, member: MemberId) -> ClockReading {
         let wall = self.now().after(self.members[&member].wall_ahead);
-        ClockReading { wall, running: Duration::from_millis(self.now) }
+        ClockReading { wall, running: Duration::from_millis(self.now) - self.members[&member].stopped }
+    }
+
+    /// Lets time pass without ticks.
+    pub(crate) fn skip(&mut self, pause_ms: u64) {
+        self.now += pause_ms;
+    }
+
+    /// Lets time pass without ticks, while the monotonic clock of `member` stops.
+    pub(crate) fn suspend(&mut self, member: MemberId, pause_ms: u64) {
+        self.skip(pause_ms);
+        self.member(member).stopped += Duration::from_millis(pause_ms);
     }
 
     fn run(&mut self, member: MemberId) {
