@@ -46,8 +46,8 @@ pub(super) struct Clients {
     answered_at: BTreeSet<LogIndex>,
     /// Commands that no other call has, with the position at which each took effect.
     unique: BTreeMap<Arc<[u8]>, Option<LogIndex>>,
-    /// Log time after which each of them must not take effect.
-    limits: BTreeMap<Arc<[u8]>, u64>,
+    /// True time after which no leader may append each of them.
+    limits: BTreeMap<Arc<[u8]>, Time>,
     /// Newest log position in an answer, and newest tree index in an answer.
     floor: LogIndex,
     index_floor: u64,
@@ -187,7 +187,9 @@ impl World {
         let timeout = SECOND + self.clients.random.exponential(3 * SECOND);
         let input = match &request {
             Request::Write { .. } => {
-                self.limit(place, &encoded, timeout);
+                if self.clients.unique.contains_key(&encoded) {
+                    self.clients.limits.insert(Arc::clone(&encoded), self.now + timeout);
+                }
                 let timeout = Duration::from_micros(timeout);
                 Input::ProposeAll(vec![Proposal { token, command: Arc::clone(&encoded), timeout }])
             }
@@ -199,16 +201,6 @@ impl World {
         self.after(timeout, Event::GiveUp(token));
         self.step(place, input);
         token
-    }
-
-    /// Records the log time after which a write must not take effect.
-    fn limit(&mut self, place: Place, encoded: &Arc<[u8]>, timeout: Time) {
-        let machine = &self.machines[place.0];
-        let Some(replica) = &machine.replica else { return };
-        if self.clients.unique.contains_key(encoded) {
-            let until = replica.log_time(machine.clock_reading(self.now)).get() + timeout / MS;
-            self.clients.limits.insert(Arc::clone(encoded), until);
-        }
     }
 
     /// Whether the call with this token has no answer yet.
@@ -419,14 +411,9 @@ impl World {
                 });
             }
             // Later entries may have been written by callers that knew of the failure.
-            let limit = self.clients.limits.get(bytes).copied().unwrap_or(u64::MAX);
-            self.require(entry.time.get() <= limit, || {
-                format!(
-                    "a write took effect at {:?}, {} ms after its time",
-                    entry.id,
-                    entry.time.get() - limit
-                )
-            });
+            if let Some(&limit) = self.clients.limits.get(bytes) {
+                self.check_appended_by(entry, limit);
+            }
             self.require(!self.clients.refused.contains(bytes), || {
                 format!("a call that was refused took effect at {:?}", entry.id)
             });

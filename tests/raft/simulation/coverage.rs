@@ -33,6 +33,7 @@ const OFTEN: &[&str] = &[
     "all machines lost power at once",
     "a leader was cut off after its election or at a membership change",
     "members were connected in a chain",
+    "the clocks of a machine stopped",
     "missed ticks came all at once",
     "a cluster recovered while clients made calls",
     "a leader answered a read by lease",

@@ -93,6 +93,10 @@ pub struct Machine {
     pub last_old_connection: u64,
     /// Time until which the process is paused.
     pub paused_until: Time,
+    /// Time until which the clocks are stopped.
+    suspended_until: Time,
+    /// Total time for which the clocks have stopped, up to `suspended_until`.
+    pub suspended: Time,
     /// Number of ticks that come at once after the pause.
     pub burst: u64,
     /// Ticks of this process.
@@ -146,6 +150,8 @@ impl Machine {
             newest: BTreeMap::new(),
             last_old_connection: 0,
             paused_until: 0,
+            suspended_until: 0,
+            suspended: 0,
             burst: 0,
             ticks: 0,
             no_vote_until: 0,
@@ -187,7 +193,7 @@ impl Machine {
     /// Returns a reading of the clocks.
     #[must_use]
     pub fn clock_reading(&self, now: Time) -> ClockReading {
-        let running = now / MS * self.speed / 1_000;
+        let running = (now.max(self.suspended_until) - self.suspended) / MS * self.speed / 1_000;
         let wall = (EPOCH_MS + running).saturating_add_signed(self.wall_ms);
         ClockReading { wall: Timestamp::new(wall), running: Duration::from_millis(running) }
     }
@@ -201,6 +207,13 @@ impl Machine {
     /// Pauses the process at least until this time. A longer pause stays as it is.
     pub fn pause(&mut self, until: Time) {
         self.paused_until = self.paused_until.max(until);
+    }
+
+    /// Pauses the process and stops the clocks, from `now` at least until `until`.
+    pub fn suspend(&mut self, now: Time, until: Time) {
+        self.suspended += until.saturating_sub(now.max(self.suspended_until));
+        self.suspended_until = self.suspended_until.max(until);
+        self.pause(until);
     }
 
     /// Starts a process.

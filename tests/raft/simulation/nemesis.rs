@@ -39,6 +39,7 @@ impl World {
             Fault::PowerLoss => self.cut_power(),
             Fault::Blackout => self.black_out(),
             Fault::Pause => self.pause(),
+            Fault::Suspend => self.suspend(),
             Fault::WallStep => self.step_wall(),
             Fault::FailedSync => self.fail_sync(),
             Fault::FullDisk => self.fill_disk(),
@@ -177,15 +178,34 @@ impl World {
         true
     }
 
-    /// Pauses a process, often the leader's.
-    fn pause(&mut self) -> bool {
+    /// Returns any machine, often the leader's.
+    fn likely_leader(&mut self) -> Place {
         let leader = self.leaders.values().next_back().and_then(|member| self.places.get(member)).copied();
-        let place = match leader {
+        match leader {
             Some(place) if self.faults.one_in(2) => place,
             _ => self.any_place(),
-        };
+        }
+    }
+
+    fn pause(&mut self) -> bool {
+        let place = self.likely_leader();
         let until = self.now + self.faults.exponential(SECOND);
         self.machines[place.0].pause(until);
+        true
+    }
+
+    /// Pauses a machine with its clocks, often so briefly that no election follows. Leases assume that this
+    /// never happens.
+    fn suspend(&mut self) -> bool {
+        let place = self.likely_leader();
+        let mean = *self.faults.pick(&[50 * MS, SECOND]);
+        let lasts = self.faults.exponential(mean);
+        let machine = &mut self.machines[place.0];
+        if machine.settings.raft.lease.is_some() {
+            return false;
+        }
+        machine.suspend(self.now, self.now + lasts);
+        self.coverage.reach("the clocks of a machine stopped");
         true
     }
 

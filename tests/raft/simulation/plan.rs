@@ -76,6 +76,8 @@ faults! {
     Drift = "drift" in "clock",
     /// Wall clocks are set.
     WallStep = "wall" in "clock",
+    /// Machines are paused, and their clocks stop meanwhile.
+    Suspend = "suspend" in "clock",
     /// Missed ticks come all at once.
     Burst = "burst" in "clock",
     /// Some syncs take long.

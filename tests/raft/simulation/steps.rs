@@ -196,6 +196,7 @@ impl World {
                     let member = self.machines[place.0].member();
                     self.require_ok(noted.map_err(|what| format!("{member}: {what}")));
                 }
+                entries.iter().for_each(|entry| self.check_entry_time(entry));
                 self.applied(&entries);
             }
             Output::Installed(_) => {
