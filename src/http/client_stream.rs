@@ -4,13 +4,14 @@
 //! - **Invalid heads** get a response with a reason, not only a status.
 //! - **An unread body** is discarded before the connection closes. Otherwise the system resets the
 //!   connection, and the client reports a broken pipe instead of the response.
+//! - **A large head** reserves its memory, and a read is small, so that hyper's buffer stays small.
 //! - **While a response waits for events**, the stream detects that the client has closed its sending side;
 //!   see [`WaitingBody`](super::waiting::WaitingBody).
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
 use super::limits::Limits;
+use super::memory::{FORM_EXPANSION, Pool, Reservation, SMALL_BYTES_MAX};
+use super::pieces::{PIECE_BYTES, wake_after_other_tasks};
 use super::request_line::RequestLine;
 use super::write_timeout::WriteTimeout;
 
@@ -31,6 +34,9 @@ const LINGER_BYTES_MAX: usize = 64 << 20;
 
 /// Number of bytes that the stream reads before hyper asks for them.
 const READ_AHEAD_BYTES: usize = 1024;
+
+/// Input that makes any head invalid, and ends it.
+const INVALID_HEAD_END: &[u8] = b"\0\r\n\r\n";
 
 /// A TCP stream, with or without TLS.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
@@ -71,6 +77,10 @@ pub(super) struct ConnectionState {
     /// Whether the connection has to be reset, so that the client does not take its end for the end of the
     /// response.
     is_aborted: AtomicBool,
+    /// Bytes of a streamed response that hyper has got since the last flush.
+    unsent: AtomicUsize,
+    /// Whether a request had a wrong password.
+    had_wrong_password: AtomicBool,
 }
 
 impl ConnectionState {
@@ -95,6 +105,23 @@ impl ConnectionState {
         self.is_aborted.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn add_unsent(&self, bytes: usize) {
+        self.unsent.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether a streamed response has to wait for a flush.
+    pub(super) fn is_congested(&self) -> bool {
+        self.unsent.load(Ordering::Relaxed) >= PIECE_BYTES
+    }
+
+    pub(super) fn set_wrong_password(&self) {
+        self.had_wrong_password.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn had_wrong_password(&self) -> bool {
+        self.had_wrong_password.load(Ordering::Relaxed)
+    }
+
     fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
@@ -114,6 +141,7 @@ pub(super) struct ClientStream<S: Transport> {
     stream: WriteTimeout<S>,
     state: Arc<ConnectionState>,
     limits: Arc<Limits>,
+    head: HeadMemory,
     /// Parser of the current request line.
     line: RequestLine,
     /// Number of requests before the current head; `None` between requests.
@@ -130,12 +158,42 @@ pub(super) struct ClientStream<S: Transport> {
     discarded: usize,
 }
 
+/// Memory of the heads of a connection.
+struct HeadMemory {
+    pool: Pool,
+    /// Memory of the largest head so far. hyper keeps its buffer for as long as the connection lives.
+    reservation: Reservation,
+    /// Number of requests before the head that is being read, and its size so far.
+    request: u64,
+    bytes: usize,
+    /// Whether the pool was empty. The connection closes after the error response.
+    is_refused: bool,
+}
+
+impl HeadMemory {
+    /// Counts `bytes` of the head that follows `request` requests. Returns whether there is memory for them.
+    fn add(&mut self, request: u64, bytes: usize) -> bool {
+        self.bytes = bytes + if request == self.request { self.bytes } else { 0 };
+        self.request = request;
+        self.is_refused |= self.bytes > SMALL_BYTES_MAX
+            && self.pool.grow(&mut self.reservation, self.bytes.saturating_mul(FORM_EXPANSION)).is_err();
+        !self.is_refused
+    }
+}
+
 impl<S: Transport> ClientStream<S> {
-    pub(super) fn new(stream: S, state: Arc<ConnectionState>, limits: Arc<Limits>) -> Self {
+    pub(super) fn new(stream: S, state: Arc<ConnectionState>, limits: Arc<Limits>, heads: Pool) -> Self {
         Self {
             stream: WriteTimeout::new(stream, limits.write_timeout),
             state,
             limits,
+            head: HeadMemory {
+                pool: heads,
+                reservation: Reservation::default(),
+                request: 0,
+                bytes: 0,
+                is_refused: false,
+            },
             line: RequestLine::default(),
             requests_before: None,
             received: Vec::new(),
@@ -144,6 +202,18 @@ impl<S: Transport> ClientStream<S> {
             linger_deadline: None,
             discarded: 0,
         }
+    }
+
+    /// Reads at most [`SMALL_BYTES_MAX`] bytes. hyper doubles its buffer whenever a read fills it.
+    fn poll_socket(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if buffer.remaining() <= SMALL_BYTES_MAX {
+            return Pin::new(&mut self.stream).poll_read(context, buffer);
+        }
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(SMALL_BYTES_MAX));
+        ready!(Pin::new(&mut self.stream).poll_read(context, &mut part))?;
+        let count = part.filled().len();
+        buffer.advance(count);
+        Poll::Ready(Ok(()))
     }
 
     /// Moves received bytes to `buffer`, as many as fit.
@@ -157,7 +227,7 @@ impl<S: Transport> ClientStream<S> {
     /// by one with a reason, and returns `true`. Such a response has no request: hyper could not parse one.
     fn replace_error(&mut self, output: &[u8]) -> bool {
         if self.requests_before == Some(self.state.requests())
-            && let Some(response) = error_response(output, &self.limits)
+            && let Some(response) = error_response(output, &self.limits, self.head.is_refused)
         {
             self.error_response = response;
             self.has_failed = true;
@@ -221,8 +291,11 @@ impl<S: Transport> ClientStream<S> {
 }
 
 /// Returns the replacement for an error response of hyper, by its status.
-fn error_response(output: &[u8], limits: &Limits) -> Option<Vec<u8>> {
+fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Vec<u8>> {
     let reason = match output.get(9..12)? {
+        b"400" if is_refused => {
+            "503 Service Unavailable: other requests with large heads use all buffers; try again later\n".to_owned()
+        }
         b"400" => "400 Bad Request".to_owned(),
         b"414" => "414 URI Too Long: a path with its query takes up to 65534 bytes; send longer parameters as a form, in the body of the \
                    request\n"
@@ -250,8 +323,16 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
         let this = &mut *self;
         let before = buffer.filled().len();
         if this.received.is_empty() {
-            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            ready!(this.poll_socket(context, buffer))?;
         } else {
+            this.fill(buffer);
+        }
+        if !this.state.is_body_unread()
+            && !this.head.add(this.state.requests(), buffer.filled().len() - before)
+        {
+            // hyper then writes an error after the responses that it still has, and this stream replaces the error.
+            buffer.set_filled(before);
+            this.received = INVALID_HEAD_END.to_vec();
             this.fill(buffer);
         }
         if this.line != RequestLine::Finished {
@@ -298,7 +379,13 @@ impl<S: Transport> AsyncWrite for ClientStream<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_error_response(context))?;
         self.detect_half_close(context);
-        Pin::new(&mut self.stream).poll_flush(context)
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        // hyper flushes the stream only after it has written all that it has.
+        if self.state.is_congested() {
+            wake_after_other_tasks(context);
+        }
+        self.state.unsent.store(0, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -2,15 +2,18 @@
 //!
 //! ```text
 //!   worker ─► TLS, if configured ─► ClientStream ─► hyper ─► handler ─► response
-//!                                                               └─► WaitingBody, for a watch
+//!                                                               ├─► WaitingBody, for a watch
+//!                                                               └─► PacedBody, for a stream
 //! ```
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
+use axum::http::header::AUTHORIZATION;
 use axum::http::{Request, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -25,6 +28,9 @@ use super::certificate_user::CertificateUser;
 use super::client_stream::{ClientStream, ConnectionState, Transport};
 use super::limits::Limits;
 use super::listener::{AcceptedConnection, Protocol};
+use super::memory::Pool;
+use super::pacing::PacedBody;
+use super::passwords::Client;
 use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
@@ -39,6 +45,11 @@ pub(super) trait Handler: Send + Sync + 'static {
     /// request does not reach [`handle`](Self::handle).
     fn refuse_host(&self, _: &Request<Body>) -> Option<ApiResponse> {
         None
+    }
+
+    /// Waits until the threads that requests have started hold no handle of the store.
+    fn threads_ended(&self) -> impl Future<Output = ()> + Send {
+        async {}
     }
 }
 
@@ -57,13 +68,20 @@ impl Shutdown {
 pub(super) struct ServerContext<H> {
     pub(super) handler: Arc<H>,
     pub(super) limits: Arc<Limits>,
+    /// Memory for large heads.
+    pub(super) heads: Pool,
     pub(super) stopped: watch::Receiver<bool>,
 }
 
 impl<H> Clone for ServerContext<H> {
     fn clone(&self) -> Self {
-        let Self { handler, limits, stopped } = self;
-        Self { handler: Arc::clone(handler), limits: Arc::clone(limits), stopped: stopped.clone() }
+        let Self { handler, limits, heads, stopped } = self;
+        Self {
+            handler: Arc::clone(handler),
+            limits: Arc::clone(limits),
+            heads: heads.clone(),
+            stopped: stopped.clone(),
+        }
     }
 }
 
@@ -78,22 +96,22 @@ pub(super) async fn serve<H: Handler>(
     context: ServerContext<H>,
     busy_poll: Option<Arc<BusyPoll>>,
 ) {
-    let AcceptedConnection { stream, protocol, _permit } = connection;
+    let AcceptedConnection { stream, address, protocol, _permit } = connection;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     match protocol {
-        Protocol::Tcp => serve_http(stream, None, context, busy_poll).await,
+        Protocol::Tcp => serve_http(stream, address, None, context, busy_poll).await,
         #[cfg(feature = "tls")]
         Protocol::Tls(tls) => {
             if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
-                serve_http(stream, user, context, busy_poll).await;
+                serve_http(stream, address, user, context, busy_poll).await;
             }
         }
         #[cfg(feature = "tls")]
         Protocol::Either(tls) => {
             if !tls::begins_with_tls(&stream, &context).await {
-                serve_http(stream, None, context, busy_poll).await;
+                serve_http(stream, address, None, context, busy_poll).await;
             } else if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
-                serve_http(stream, user, context, busy_poll).await;
+                serve_http(stream, address, user, context, busy_poll).await;
             }
         }
     }
@@ -101,13 +119,14 @@ pub(super) async fn serve<H: Handler>(
 
 async fn serve_http<S: Transport, H: Handler>(
     stream: S,
+    address: IpAddr,
     user: Option<CertificateUser>,
     context: ServerContext<H>,
     busy_poll: Option<Arc<BusyPoll>>,
 ) {
-    let ServerContext { handler, limits, mut stopped } = context;
+    let ServerContext { handler, limits, heads, mut stopped } = context;
     let (state, shutdown) = (Arc::<ConnectionState>::default(), Shutdown(stopped.clone()));
-    let stream = TokioIo::new(ClientStream::new(stream, Arc::clone(&state), Arc::clone(&limits)));
+    let stream = TokioIo::new(ClientStream::new(stream, Arc::clone(&state), Arc::clone(&limits), heads));
     let busy_poll = busy_poll.map(|busy_poll| (busy_poll.new_connection(), busy_poll));
     let service = service_fn(move |request: Request<Incoming>| {
         let (handler, busy_poll) = (Arc::clone(&handler), busy_poll.clone());
@@ -124,13 +143,19 @@ async fn serve_http<S: Transport, H: Handler>(
             if let Some(user) = user {
                 request.extensions_mut().insert(user);
             }
+            if request.headers().contains_key(AUTHORIZATION) {
+                request.extensions_mut().insert(Client { address, connection: Arc::clone(&state) });
+            }
             let mut response = handler.handle(request, load).await;
             if let (Load::SingleClient, Some((_, busy_poll))) = (load, busy_poll) {
                 busy_poll.on_response();
             }
             if response.extensions_mut().remove::<Waits>().is_some() {
-                response =
-                    response.map(|body| Body::new(WaitingBody::new(body, state, shutdown, is_chunked)));
+                response = response
+                    .map(|body| Body::new(WaitingBody::new(body, Arc::clone(&state), shutdown, is_chunked)));
+            }
+            if response.body().size_hint().exact().is_none() {
+                response = response.map(|body| Body::new(PacedBody { body, connection: state }));
             }
             Ok::<_, Infallible>(response)
         }

@@ -12,8 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::encode::EncodedEventCache;
 use super::error::ApiError;
 use super::limits::Limits;
+use super::memory::MemoryBudget;
 use super::metrics::RequestMetrics;
-use super::own_thread::run_on_own_thread;
+use super::own_thread::{Threads, run_on_own_thread};
 use super::passwords::Passwords;
 use super::request_body::{self, BodyError};
 use super::stats::Stats;
@@ -60,6 +61,8 @@ pub(super) struct ApiContext {
     stats: Stats,
     request_metrics: RequestMetrics,
     passwords: Passwords,
+    memory: MemoryBudget,
+    threads: Threads,
     event_cache: Arc<EncodedEventCache>,
     watch_permits: Arc<Semaphore>,
     backup_permits: Arc<Semaphore>,
@@ -82,6 +85,8 @@ impl ApiContext {
             stats: Stats::default(),
             request_metrics: RequestMetrics::new(),
             passwords: Passwords::new(),
+            memory: MemoryBudget::new(&limits),
+            threads: Threads::new(),
             event_cache: Arc::default(),
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
@@ -113,6 +118,14 @@ impl ApiContext {
 
     pub(super) fn passwords(&self) -> &Passwords {
         &self.passwords
+    }
+
+    pub(super) fn memory(&self) -> &MemoryBudget {
+        &self.memory
+    }
+
+    pub(super) fn threads(&self) -> &Threads {
+        &self.threads
     }
 
     pub(super) fn event_cache(&self) -> Arc<EncodedEventCache> {

@@ -2,10 +2,12 @@
 
 use std::io::Write;
 use std::sync::Arc;
+use std::vec;
 
 use axum::body::Bytes;
 use parking_lot::Mutex;
 
+use super::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
 use super::{json, key_encoding};
 use crate::event::{Action, Change};
 use crate::node::Node;
@@ -16,31 +18,85 @@ use crate::types::{Index, Timestamp};
 pub(super) struct EncodedEventCache(Mutex<Option<(Arc<Change>, Bytes)>>);
 
 impl EncodedEventCache {
-    pub(super) fn encode(&self, change: &Arc<Change>) -> Bytes {
+    /// Returns the whole JSON of a change. `None` if its values are large: a slow watch would keep a copy.
+    pub(super) fn encode(&self, change: &Arc<Change>) -> Option<Bytes> {
+        if value_bytes(change) > PIECE_BYTES {
+            return None;
+        }
         let mut last = self.0.lock();
         if let Some((encoded, json)) = &*last
             && Arc::ptr_eq(encoded, change)
         {
-            return json.clone();
+            return Some(json.clone());
         }
-        let json = Bytes::from(self::change(change));
+        let json = Bytes::from(self::change(change).concat(usize::MAX));
         *last = Some((Arc::clone(change), json.clone()));
-        json
+        Some(json)
     }
 }
 
 /// Encodes a change as the writer and the watchers receive it. TTLs are those at the time of the change.
-pub(super) fn change(change: &Change) -> Vec<u8> {
-    let now = change.time;
-    let mut out = Vec::with_capacity(256 + change.node.value().len());
-    write!(out, r#"{{"action":"{}","node":"#, change.action).expect("writing to a vector succeeds");
-    node(&mut out, &change.node, !change.action.is_removal(), now);
-    if let Some(previous) = &change.prev_node {
-        out.extend_from_slice(br#","prevNode":"#);
-        node(&mut out, previous, true, now);
+pub(super) fn change(change: &Change) -> Pieces<LineEnd> {
+    let mut out = Output::for_values(value_bytes(change));
+    begin_change(&mut out, change);
+    Pieces::new(out, LineEnd)
+}
+
+/// Encoder of the end of an object, and of its line.
+pub(super) struct LineEnd;
+
+impl Encoder for LineEnd {
+    fn step(&mut self, out: &mut Output) -> bool {
+        out.text().extend_from_slice(b"}\n");
+        false
     }
-    out.extend_from_slice(b"}\n");
-    out
+}
+
+/// Encodes `{"NAME":INDEX,"changes":[…]}`. With `has_times`, each change has a field `time`.
+pub(super) fn changes(
+    name: &str,
+    index: Index,
+    changes: Vec<Arc<Change>>,
+    has_times: bool,
+) -> Pieces<Changes> {
+    let mut out = Output::for_values(0);
+    write!(out.text(), r#"{{"{name}":{index},"changes":["#).expect("writing to a vector succeeds");
+    Pieces::new(out, Changes { changes: changes.into_iter(), has_times })
+}
+
+/// Encoder of the elements of a list of changes, and of the end of the response.
+pub(super) struct Changes {
+    changes: vec::IntoIter<Arc<Change>>,
+    has_times: bool,
+}
+
+impl Encoder for Changes {
+    fn step(&mut self, out: &mut Output) -> bool {
+        if let Some(change) = self.changes.next() {
+            begin_change(out, &change);
+            if self.has_times {
+                json::string(field(out.text(), "time"), change.time.to_string().as_bytes());
+            }
+            out.text().push(b'}');
+        }
+        let has_more = self.changes.len() > 0;
+        out.text().extend_from_slice(if has_more { b"," } else { b"]}\n" });
+        has_more
+    }
+}
+
+/// Adds a change without its closing brace.
+fn begin_change(out: &mut Output, change: &Change) {
+    write!(out.text(), r#"{{"action":"{}","node":"#, change.action).expect("writing to a vector succeeds");
+    node(out, &change.node, !change.action.is_removal(), change.time);
+    if let Some(previous) = &change.prev_node {
+        out.text().extend_from_slice(br#","prevNode":"#);
+        node(out, previous, true, change.time);
+    }
+}
+
+fn value_bytes(change: &Change) -> usize {
+    change.node.value().len() + change.prev_node.as_ref().map_or(0, |previous| previous.value().len())
 }
 
 /// Encodes the response to a write with `noValueOnSuccess`.
@@ -49,28 +105,29 @@ pub(super) fn action_only(action: Action) -> Vec<u8> {
 }
 
 /// Adds `node` without its children. A removed file has no value.
-fn node(out: &mut Vec<u8>, node: &Node, with_value: bool, now: Timestamp) {
-    begin_node(out, node);
-    if !node.is_dir() && with_value {
-        json::string(field(out, "value"), node.value());
-    }
-    deadline(out, node, now);
-    end_node(out, node);
+fn node(out: &mut Output, node: &Node, with_value: bool, now: Timestamp) {
+    begin_node(out, node, with_value, now);
+    end_node(out.text(), node);
 }
 
-/// Adds the fields of `node` that etcd writes first.
-pub(super) fn begin_node(out: &mut Vec<u8>, node: &Node) {
-    out.push(b'{');
+/// Adds the fields of `node` that etcd writes before the children.
+pub(super) fn begin_node(out: &mut Output, node: &Node, with_value: bool, now: Timestamp) {
+    let text = out.text();
+    text.push(b'{');
     if !node.key().is_root() {
-        json::string(field(out, "key"), &key_encoding::to_wire(node.key()));
+        json::string(field(text, "key"), &key_encoding::to_wire(node.key()));
     }
     if node.is_dir() {
-        field(out, "dir").extend_from_slice(b"true");
+        field(text, "dir").extend_from_slice(b"true");
+    } else if with_value {
+        field(text, "value");
+        out.value(node);
     }
+    deadline(out.text(), node, now);
 }
 
 /// Adds the expiration time and the TTL of `node`, if it has a deadline.
-pub(super) fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
+fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
     let Some(deadline) = node.deadline() else { return };
     let out = field(out, "expiration");
     write!(out, "\"{deadline}\"").expect("writing to a vector succeeds");

@@ -4,6 +4,8 @@ use axum::http::StatusCode;
 
 use super::json;
 use super::key_encoding;
+use super::memory::BuffersFull;
+use super::own_thread::NoThread;
 use super::request_body::BodyError;
 use super::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::error::Error;
@@ -70,7 +72,20 @@ impl ApiError {
 
 impl From<BodyError> for ApiError {
     fn from(error: BodyError) -> Self {
-        Self::bad_request(210, error.to_string()).with_status(error.status())
+        let code = if matches!(error, BodyError::BuffersFull) { 300 } else { 210 };
+        Self::bad_request(code, error.to_string()).with_status(error.status())
+    }
+}
+
+impl From<BuffersFull> for ApiError {
+    fn from(error: BuffersFull) -> Self {
+        Self::bad_request(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
+    }
+}
+
+impl From<NoThread> for ApiError {
+    fn from(error: NoThread) -> Self {
+        Self::bad_request(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
     }
 }
 

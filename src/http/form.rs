@@ -1,8 +1,12 @@
 //! Parameters of a request, from its form and its query. Parsing and errors are Go's.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use super::url;
+
+/// Maximum number of parameters of a request. Each takes 48 bytes, even if it is one byte long.
+const PARAMETERS_MAX: usize = 10_000;
 
 /// Names and values: those of the form, then those of the query. The first value of a name counts.
 #[derive(Debug, Default)]
@@ -37,6 +41,9 @@ fn parse_pairs<'a>(text: &'a [u8], pairs: &mut Vec<Parameter<'a>>) -> Result<(),
     for piece in text.split(|&byte| byte == b'&').filter(|piece| !piece.is_empty()) {
         if piece.contains(&b';') {
             return Err(b"invalid semicolon separator in query".to_vec());
+        }
+        if pairs.len() == PARAMETERS_MAX {
+            return Err(format!("a request may have at most {PARAMETERS_MAX} parameters").into_bytes());
         }
         let end = piece.iter().position(|&byte| byte == b'=').unwrap_or(piece.len());
         let value = piece.get(end + 1..).unwrap_or_default();
@@ -112,7 +119,7 @@ fn check_media_type(media_type: &str) -> Result<(), &'static str> {
 /// Checks parameters, each of which follows a semicolon.
 fn check_media_parameters(text: &str) -> Result<(), &'static str> {
     const INVALID: &str = "mime: invalid media parameter";
-    let mut names = Vec::new();
+    let mut names = BTreeSet::new();
     let mut rest = text;
     // A semicolon at the end is ignored.
     while !matches!(rest.trim(), "" | ";") {
@@ -125,11 +132,9 @@ fn check_media_parameters(text: &str) -> Result<(), &'static str> {
         if name.is_empty() || value.is_empty() {
             return Err(INVALID);
         }
-        let name = name.to_ascii_lowercase();
-        if names.contains(&name) {
+        if !names.insert(name.to_ascii_lowercase()) {
             return Err("mime: duplicate parameter name");
         }
-        names.push(name);
         rest = after;
     }
     Ok(())

@@ -17,6 +17,9 @@ pub(super) enum JsonValue {
 /// Maximum depth of nested values.
 const DEPTH_MAX: usize = 1_000;
 
+/// Maximum number of values in a text. Each takes up to 128 bytes, even if it is two bytes long.
+const VALUES_MAX: usize = 100_000;
+
 /// A value that can be set from JSON, like one that Go's `json.Unmarshal` writes to.
 pub(super) trait FromJson {
     /// Sets this value. Fields that `json` lacks keep their values.
@@ -43,7 +46,7 @@ impl JsonValue {
     ///
     /// Go's message for the first syntax error.
     pub(super) fn parse(text: &[u8]) -> Result<Self, String> {
-        let mut reader = Reader { text, at: 0, depth: 0 };
+        let mut reader = Reader { text, at: 0, depth: 0, values: 0 };
         let value = reader.value()?;
         match reader.skip_whitespace() {
             None => Ok(value),
@@ -57,7 +60,7 @@ impl JsonValue {
     ///
     /// Go's message for the first syntax error.
     pub(super) fn parse_first(text: &[u8]) -> Result<Self, String> {
-        Reader { text, at: 0, depth: 0 }.value()
+        Reader { text, at: 0, depth: 0, values: 0 }.value()
     }
 
     /// Returns Go's name for the kind of this value.
@@ -146,6 +149,8 @@ struct Reader<'a> {
     text: &'a [u8],
     at: usize,
     depth: usize,
+    /// Number of values so far.
+    values: usize,
 }
 
 const VALUE: &str = "looking for beginning of value";
@@ -177,6 +182,10 @@ impl Reader<'_> {
     }
 
     fn value(&mut self) -> Result<JsonValue, String> {
+        self.values += 1;
+        if self.values > VALUES_MAX {
+            return Err(format!("the JSON has more than {VALUES_MAX} values"));
+        }
         match self.next_token()? {
             b'{' => self.nested(Self::object),
             b'[' => self.nested(Self::list),

@@ -23,6 +23,10 @@ pub struct Limits {
     pub body_bytes: usize,
     /// Maximum size of a request's head in bytes. The request line is also limited to 64 KiB. Default: 1 MiB.
     pub head_bytes: usize,
+    /// Maximum memory of all large requests and responses together, in bytes. Beyond it, they wait for a third of
+    /// `body_timeout`, and then get status 503. Requests and responses of up to 16 KiB, and watches, are not counted:
+    /// `connections` and `waits` bound them. A single request that needs more is served alone. Default: 256 MiB.
+    pub buffer_bytes: usize,
     /// Maximum number of headers of a request. Default: 100.
     pub headers: usize,
     /// Maximum time until the head of the next request is received, including the time for which a keep-alive
@@ -44,6 +48,7 @@ impl Default for Limits {
             waits: 20_000,
             body_bytes: 10 << 20,
             head_bytes: 1 << 20,
+            buffer_bytes: 256 << 20,
             headers: 100,
             head_timeout: Duration::from_secs(5 * 60),
             body_timeout: Duration::from_secs(30),

@@ -1,7 +1,7 @@
 //! Listeners: they accept connections, with or without TLS, and assign them to workers.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +64,7 @@ pub(super) struct BoundListener {
 /// dropped.
 pub(super) struct AcceptedConnection {
     pub(super) stream: std::net::TcpStream,
+    pub(super) address: IpAddr,
     pub(super) protocol: Protocol,
     pub(super) _permit: OwnedSemaphorePermit,
 }
@@ -106,7 +107,12 @@ impl AcceptedConnection {
     /// Creates a connection without TLS and with a permit of its own.
     pub(super) fn for_test(stream: std::net::TcpStream) -> Self {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore has a permit");
-        Self { stream, protocol: Protocol::Tcp, _permit: permit }
+        Self {
+            stream,
+            address: std::net::Ipv4Addr::LOCALHOST.into(),
+            protocol: Protocol::Tcp,
+            _permit: permit,
+        }
     }
 }
 
@@ -140,12 +146,12 @@ async fn accept(
             biased;
             () = wait_for_stop(&mut stopped) => return,
             (accepted, permit) = accepted => match accepted {
-                Ok((stream, _)) => {
+                Ok((stream, client)) => {
                     set_options(&stream);
                     // A connection that cannot be moved to another runtime is closed.
                     if let Ok(stream) = stream.into_std() {
-                        let protocol = listener.protocol.clone();
-                        workers.assign(AcceptedConnection { stream, protocol, _permit: permit });
+                        let (address, protocol) = (client.ip(), listener.protocol.clone());
+                        workers.assign(AcceptedConnection { stream, address, protocol, _permit: permit });
                     }
                 }
                 Err(error) if is_connection_error(&error) => {}

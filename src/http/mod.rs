@@ -44,12 +44,15 @@ mod keys;
 mod limits;
 mod listener;
 mod members;
+mod memory;
 mod metrics;
 #[cfg(feature = "client")]
 mod outgoing;
 mod own_thread;
+mod pacing;
 mod passwords;
 mod peer_urls;
+mod pieces;
 #[cfg(feature = "cli")]
 mod proxy;
 mod request_body;
@@ -68,6 +71,7 @@ mod store_metrics;
 #[cfg(feature = "tls")]
 mod tls;
 mod transaction;
+mod turns;
 mod url;
 mod waiting;
 mod wake_batch;

@@ -1,9 +1,18 @@
-//! Password hashes, and a cache of successful verifications.
+//! Password hashes, a cache of verifications, and fair queues for them.
 //!
-//! Argon2 needs tens of milliseconds and 19 MiB for each verification, by design. So a correct password is
-//! cached until the record of its user changes. The cache has a keyed hash of the password, not the password.
+//! Argon2 needs tens of milliseconds and 19 MiB for each verification, by design. So its result is cached until the
+//! record of the user changes. The cache has a keyed hash of the password, not the password.
+//!
+//! ```text
+//!   not cached ─► queue of the source ─► queue of the address ─► queue of the user ─► cached now? ─► Argon2
+//! ```
+//! A request keeps its turn in each queue while it waits in the next one. So a flood of wrong passwords waits in the
+//! queue of its source, and only one of them at a time is ahead of the requests of other sources. Requests with one
+//! password pass the queue of their user one by one, so only the first needs Argon2.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
@@ -11,29 +20,83 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier, generate_salt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::client_stream::ConnectionState;
+use super::own_thread::run_on_own_thread;
+use super::turns::Turns;
 use crate::types::Index;
 
 /// Maximum number of passwords that are hashed at the same time.
 const HASHING_MAX: usize = 2;
 
-/// Maximum number of users in the cache.
+/// Maximum number of correct passwords in the cache, and of wrong ones.
 const CACHED_MAX: usize = 10_000;
 
 /// Hashes and verifies passwords.
 pub(super) struct Passwords {
     /// Random key of the fingerprints. It never leaves this process.
     key: [u8; 32],
-    /// By user.
-    cache: Mutex<HashMap<String, Verified>>,
-    hashing_permits: Semaphore,
+    cache: Mutex<Cache>,
+    sources: Turns<Source>,
+    addresses: Turns<Option<IpAddr>>,
+    users: Turns<String>,
+    hashing_permits: Arc<Semaphore>,
 }
 
-/// A successful verification.
-struct Verified {
+/// Request extension with the sender of a password. The router of another application has none.
+#[derive(Clone, Debug)]
+pub(super) struct Client {
+    pub(super) address: IpAddr,
+    pub(super) connection: Arc<ConnectionState>,
+}
+
+/// Password of a user, as the registry has it.
+#[derive(Clone, Copy)]
+pub(super) struct Stored<'a> {
+    pub(super) user: &'a str,
     /// Version of the user's record.
-    modified: Index,
-    /// Keyed hash of the password. The comparison takes constant time.
-    fingerprint: blake3::Hash,
+    pub(super) modified: Index,
+    pub(super) hash: &'a str,
+}
+
+/// All that tells requests apart before their passwords are verified.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Source {
+    address: Option<IpAddr>,
+    user: String,
+    had_wrong_password: bool,
+}
+
+/// Fingerprints of verified passwords. Their comparison takes constant time. Wrong passwords cannot evict correct
+/// ones.
+#[derive(Default)]
+struct Cache {
+    /// By user.
+    correct: HashMap<String, blake3::Hash>,
+    wrong: HashSet<blake3::Hash>,
+}
+
+impl Cache {
+    fn get(&self, user: &str, fingerprint: blake3::Hash) -> Option<bool> {
+        if self.correct.get(user) == Some(&fingerprint) {
+            return Some(true);
+        }
+        self.wrong.contains(&fingerprint).then_some(false)
+    }
+
+    /// Adds a result. A full cache is emptied: each active client comes back with one more verification.
+    fn insert(&mut self, user: &str, fingerprint: blake3::Hash, is_correct: bool) {
+        if is_correct {
+            if self.correct.len() >= CACHED_MAX {
+                self.correct.clear();
+            }
+            self.correct.insert(user.to_owned(), fingerprint);
+        } else {
+            if self.wrong.len() >= CACHED_MAX {
+                self.wrong.clear();
+            }
+            self.wrong.insert(fingerprint);
+        }
+    }
 }
 
 impl Passwords {
@@ -42,7 +105,14 @@ impl Passwords {
         for half in key.chunks_exact_mut(16) {
             half.copy_from_slice(&generate_salt());
         }
-        Self { key, cache: Mutex::default(), hashing_permits: Semaphore::new(HASHING_MAX) }
+        Self {
+            key,
+            cache: Mutex::default(),
+            sources: Turns::new(),
+            addresses: Turns::new(),
+            users: Turns::new(),
+            hashing_permits: Arc::new(Semaphore::new(HASHING_MAX)),
+        }
     }
 
     /// Hashes a new password.
@@ -56,82 +126,154 @@ impl Passwords {
         .await
     }
 
-    /// Verifies the password of `user`. `modified` is the version of the record that has `hash`.
-    pub(super) async fn verify(&self, user: &str, modified: Index, hash: &str, password: &[u8]) -> bool {
-        let fingerprint = blake3::keyed_hash(&self.key, password);
-        if self.is_cached(user, modified, fingerprint) {
-            return true;
-        }
-        let (hash, password) = (hash.to_owned(), password.to_vec());
-        let is_correct = self
-            .run_blocking(move || {
+    /// Whether `password` is the stored one.
+    pub(super) async fn verify(&self, client: Option<&Client>, stored: Stored<'_>, password: &[u8]) -> bool {
+        let argon2 = || {
+            let (hash, password) = (stored.hash.to_owned(), password.to_vec());
+            self.run_blocking(move || {
                 PasswordHash::new(&hash)
                     .is_ok_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok())
             })
-            .await;
-        if is_correct {
-            self.add_to_cache(user, Verified { modified, fingerprint });
+        };
+        let fingerprint = self.fingerprint(stored, password);
+        let is_correct = match self.cached(stored.user, fingerprint) {
+            Some(is_correct) => is_correct,
+            // The box keeps the rare case out of the future of each request.
+            None => Box::pin(self.verify_in_turn(client, stored.user, fingerprint, argon2)).await,
+        };
+        if !is_correct && let Some(client) = client {
+            client.connection.set_wrong_password();
         }
         is_correct
     }
 
-    fn is_cached(&self, user: &str, modified: Index, fingerprint: blake3::Hash) -> bool {
-        let cache = self.cache.lock();
-        cache
-            .get(user)
-            .is_some_and(|verified| verified.modified == modified && verified.fingerprint == fingerprint)
-    }
-
-    fn add_to_cache(&self, user: &str, verified: Verified) {
-        let mut cache = self.cache.lock();
-        if cache.len() >= CACHED_MAX {
-            // Each active user comes back with one more verification.
-            cache.clear();
+    /// Waits in the queues, then calls `verify` unless the cache has the result by then.
+    async fn verify_in_turn<F: Future<Output = bool>>(
+        &self,
+        client: Option<&Client>,
+        user: &str,
+        fingerprint: blake3::Hash,
+        verify: impl FnOnce() -> F,
+    ) -> bool {
+        let address = client.map(|client| client.address);
+        let had_wrong_password = client.is_some_and(|client| client.connection.had_wrong_password());
+        let _source = self.sources.wait(Source { address, user: user.to_owned(), had_wrong_password }).await;
+        // The rest of a burst leaves here, and does not wait for other sources again.
+        if let Some(is_correct) = self.cached(user, fingerprint) {
+            return is_correct;
         }
-        cache.insert(user.to_owned(), verified);
+        let _address = self.addresses.wait(address).await;
+        let _user = self.users.wait(user.to_owned()).await;
+        if let Some(is_correct) = self.cached(user, fingerprint) {
+            return is_correct;
+        }
+        let is_correct = verify().await;
+        self.cache.lock().insert(user, fingerprint, is_correct);
+        is_correct
     }
 
-    /// Runs `hash` on a blocking thread, with a permit.
-    async fn run_blocking<T: Send + 'static>(&self, hash: impl FnOnce() -> T + Send + 'static) -> T {
-        let _permit = self.hashing_permits.acquire().await.expect("the semaphore is never closed");
-        tokio::task::spawn_blocking(hash).await.expect("hashing does not panic, and nothing cancels it")
+    fn cached(&self, user: &str, fingerprint: blake3::Hash) -> Option<bool> {
+        self.cache.lock().get(user, fingerprint)
+    }
+
+    /// Returns a keyed hash of a password, its user, and the version of the record.
+    fn fingerprint(&self, stored: Stored<'_>, password: &[u8]) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new_keyed(&self.key);
+        hasher.update(&stored.modified.get().to_le_bytes()).update(&stored.user.len().to_le_bytes());
+        hasher.update(stored.user.as_bytes()).update(password).finalize()
+    }
+
+    /// Runs `hash` on another thread. The thread has the permit, so a cancelled request does not free it early.
+    async fn run_blocking<T: Send + 'static>(&self, hash: impl Fn() -> T + Clone + Send + 'static) -> T {
+        let permit = Arc::new(Arc::clone(&self.hashing_permits).acquire_owned().await);
+        run_on_own_thread(move || {
+            let _permit = &permit;
+            hash()
+        })
+        .await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::task::{JoinSet, yield_now};
+
     use super::*;
 
-    fn block_on<T>(future: impl Future<Output = T>) -> T {
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
+    fn stored(modified: u64, hash: &str) -> Stored<'_> {
+        Stored { user: "u", modified: Index::new(modified), hash }
     }
 
-    #[test]
-    fn a_correct_password_is_cached_until_the_record_changes() {
+    #[tokio::test]
+    async fn a_result_is_cached_until_the_record_changes() {
         let passwords = Passwords::new();
-        block_on(async {
-            let hash = passwords.hash("right".to_owned()).await;
-            let verify = |modified, password: &'static [u8]| {
-                passwords.verify("u", Index::new(modified), &hash, password)
-            };
-            assert!(!verify(1, b"wrong").await);
-            assert!(passwords.cache.lock().is_empty(), "a wrong password is not cached");
-            assert!(verify(1, b"right").await);
-            assert!(passwords.cache.lock().contains_key("u"));
-            assert!(verify(1, b"right").await);
-            assert!(!verify(1, b"wrong").await);
-
-            // After a change of the password, the cached one is of an older version.
-            let new_hash = passwords.hash("new".to_owned()).await;
-            let verify = |password: &'static [u8]| passwords.verify("u", Index::new(2), &new_hash, password);
-            assert!(!verify(b"right").await);
-            assert!(verify(b"new").await);
-        });
+        let (hash, new_hash) =
+            (passwords.hash("right".to_owned()).await, passwords.hash("new".to_owned()).await);
+        // The second round has a hash that matches nothing, so its results come from the cache.
+        for hash in [&*hash, ""] {
+            assert!(!passwords.verify(None, stored(1, hash), b"new").await);
+            assert!(passwords.verify(None, stored(1, hash), b"right").await);
+        }
+        assert!(!passwords.verify(None, Stored { user: "v", ..stored(1, "") }, b"right").await);
+        assert!(!passwords.verify(None, stored(2, &new_hash), b"right").await);
+        assert!(passwords.verify(None, stored(2, &new_hash), b"new").await);
     }
 
-    #[test]
-    fn an_invalid_hash_matches_no_password() {
-        assert!(!block_on(Passwords::new().verify("u", Index::new(1), "", b"")));
-        assert!(!block_on(Passwords::new().verify("u", Index::new(1), "right", b"right")));
+    #[tokio::test]
+    async fn an_invalid_hash_matches_no_password() {
+        assert!(!Passwords::new().verify(None, stored(1, ""), b"").await);
+        assert!(!Passwords::new().verify(None, stored(1, "right"), b"right").await);
+    }
+
+    /// Last byte of the address, whether the connection had a wrong password, user and password.
+    type Attempt = (u8, bool, String, String);
+
+    /// Lets the attempts arrive together, in order. Returns the passwords that were hashed, in order.
+    async fn hashed(attempts: impl IntoIterator<Item = Attempt>) -> Vec<String> {
+        let (passwords, hashed) = (Arc::new(Passwords::new()), Arc::new(Mutex::new(Vec::new())));
+        let (mut tasks, gate) = (JoinSet::new(), Arc::new(Semaphore::new(0)));
+        for (address, had_wrong_password, user, password) in attempts {
+            let (passwords, hashed, gate) = (Arc::clone(&passwords), Arc::clone(&hashed), Arc::clone(&gate));
+            let client = Client { address: [10, 0, 0, address].into(), connection: Arc::default() };
+            if had_wrong_password {
+                client.connection.set_wrong_password();
+            }
+            tasks.spawn(async move {
+                let fingerprint =
+                    passwords.fingerprint(Stored { user: &user, ..stored(1, "") }, password.as_bytes());
+                let verify = || async {
+                    let _permit = gate.acquire().await;
+                    hashed.lock().push(password.clone());
+                    password == "right"
+                };
+                let is_correct = passwords.verify_in_turn(Some(&client), &user, fingerprint, verify).await;
+                assert_eq!(is_correct, password == "right");
+            });
+            yield_now().await;
+        }
+        gate.add_permits(1);
+        tasks.join_all().await;
+        hashed.lock().clone()
+    }
+
+    #[tokio::test]
+    async fn a_burst_with_one_password_is_verified_once() {
+        for password in ["right", "outdated"] {
+            let burst = (0..100).map(|n| (n % 7, false, "root".to_owned(), password.to_owned()));
+            assert_eq!(hashed(burst).await, [password]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_wrong_passwords_does_not_delay_other_sources() {
+        for (address, user, flood_had_wrong_password, flood_users) in
+            [(2, "u0", false, 1), (1, "anna", false, 1), (1, "u0", true, 1), (2, "u0", false, 100)]
+        {
+            let flood = (0..100)
+                .map(|n| (1, flood_had_wrong_password, format!("u{}", n % flood_users), n.to_string()));
+            let hashed = hashed(flood.chain([(address, false, user.to_owned(), "right".to_owned())])).await;
+            let position = hashed.iter().position(|password| password == "right").unwrap();
+            assert!(position <= 2, "{address} {user}: {position}");
+        }
     }
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::StatusCode;
 use http_body::Body as _;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
 use super::limits::Limits;
+use super::memory::BuffersFull;
 
 /// Maximum size of an unread body that is discarded, as in Go, and maximum time to receive it.
 const DISCARDED_BYTES_MAX: usize = 256 << 10;
@@ -20,6 +21,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum BodyError {
     TooLarge { limit: usize },
     TooSlow { limit: Duration },
+    BuffersFull,
     Aborted(String),
 }
 
@@ -27,6 +29,7 @@ impl BodyError {
     pub(super) fn status(&self) -> StatusCode {
         match self {
             Self::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::BuffersFull => StatusCode::SERVICE_UNAVAILABLE,
             Self::TooSlow { .. } | Self::Aborted(_) => StatusCode::BAD_REQUEST,
         }
     }
@@ -44,6 +47,7 @@ impl fmt::Display for BodyError {
             Self::TooSlow { limit } => {
                 write!(f, "the body took longer than {limit:?} (setting `body_timeout`)")
             }
+            Self::BuffersFull => BuffersFull.fmt(f),
             Self::Aborted(message) => f.write_str(message),
         }
     }
@@ -52,16 +56,31 @@ impl fmt::Display for BodyError {
 /// Reads a whole body. A `Content-Length` above the limit is refused at once, so a client that sends
 /// `Expect: 100-continue` never sends the body.
 pub(super) async fn read(body: &mut Body, limits: &Limits) -> Result<Bytes, BodyError> {
-    let too_large = || BodyError::TooLarge { limit: limits.body_bytes };
-    if body.size_hint().lower() > limits.body_bytes as u64 {
-        return Err(too_large());
+    let read = timeout(limits.body_timeout, collect(body, limits.body_bytes)).await;
+    read.unwrap_or(Err(BodyError::TooSlow { limit: limits.body_timeout }))
+}
+
+/// Copies the frames into one buffer. A kept frame would keep the whole buffer of its read, even for one byte.
+async fn collect(body: &mut Body, limit: usize) -> Result<Bytes, BodyError> {
+    let announced = usize::try_from(body.size_hint().lower()).ok().filter(|length| *length <= limit);
+    let announced = announced.ok_or(BodyError::TooLarge { limit })?;
+    let mut all = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| match error.into_inner() {
+            error if error.is::<BuffersFull>() => BodyError::BuffersFull,
+            error => BodyError::Aborted(error.to_string()),
+        })?;
+        let Ok(data) = frame.into_data() else { continue };
+        if data.len() > limit - all.len() {
+            return Err(BodyError::TooLarge { limit });
+        }
+        if all.is_empty() && body.is_end_stream() {
+            return Ok(data);
+        }
+        all.reserve(announced.saturating_sub(all.len()));
+        all.extend_from_slice(&data);
     }
-    match timeout(limits.body_timeout, Limited::new(body, limits.body_bytes).collect()).await {
-        Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(BodyError::Aborted(error.to_string())),
-        Err(_) => Err(BodyError::TooSlow { limit: limits.body_timeout }),
-    }
+    Ok(all.into())
 }
 
 /// Discards the rest of a body that the handler has not read. Returns whether the connection can serve another

@@ -11,6 +11,7 @@ use super::connection::Handler;
 use super::context::ApiContext;
 use super::cors::Cors;
 use super::hosts::HostWhitelist;
+use super::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use super::response::{self, ApiResponse};
 use super::route::Route;
 use super::{auth, keys, members, request_body, settings, snapshot, status, store_metrics, transaction, url};
@@ -43,7 +44,9 @@ impl Handler for ApiRouter {
         };
         let route = Route::of(&parts.method, &path);
         let is_open = route.is_open_to_all_pages();
-        let mut response = if is_unlisted && !is_open {
+        let expansion = if matches!(route, Route::Keys(_)) { FORM_EXPANSION } else { JSON_EXPANSION };
+        let account = context.memory().meter(&mut body, expansion);
+        let response = if is_unlisted && !is_open {
             let message =
                 "web pages of other sites may use this path only if setting `cors` lists them by name";
             response::message(StatusCode::FORBIDDEN, context.name_settings(message))
@@ -55,7 +58,11 @@ impl Handler for ApiRouter {
         } else {
             dispatch(context, &parts, route, &mut body, load).await
         };
-        if !request_body::discard(body, context.limits()).await {
+        let is_reusable = request_body::discard(body, context.limits()).await;
+        let response = context.memory().admit(&parts.method, account, response).await;
+        let mut response =
+            response.unwrap_or_else(|full| context.name_settings_in(full.into()).into_response());
+        if !is_reusable {
             response.headers_mut().insert(CONNECTION, CLOSE);
         }
         if is_open || *cors != Cors::Any {
@@ -70,6 +77,10 @@ impl Handler for ApiRouter {
             self.hosts.refusal(request, || self.context.name_settings("setting `host_whitelist`"))?;
         self.context.request_metrics().count(request.method(), refusal.status());
         Some(refusal)
+    }
+
+    async fn threads_ended(&self) {
+        self.context.threads().ended().await;
     }
 }
 

@@ -20,6 +20,7 @@ use super::cors::Cors;
 use super::hosts::HostWhitelist;
 use super::limits::Limits;
 use super::listener::{self, BoundListener, Listener, Protocol};
+use super::memory::Pool;
 use super::router::ApiRouter;
 use super::workers::{Worker, WorkerPool};
 use crate::store::Store;
@@ -281,6 +282,11 @@ pub(super) fn start_threads<H: Handler>(
     let shared = Arc::default();
     for (runtime, worker) in runtimes.into_iter().zip(workers) {
         let serving = worker.run(context.clone(), Some(BusyPoll::new(&shared)));
+        let handler = Arc::clone(&context.handler);
+        let serving = async move {
+            serving.await;
+            handler.threads_ended().await;
+        };
         threads.push(spawn("spinney-http", move || runtime.run(serving))?);
     }
     Ok(Running { stop: Stopper(stop), threads, addresses })
@@ -312,7 +318,12 @@ impl<H: Handler> BoundServer<H> {
     ) -> io::Result<Self> {
         let listeners = listeners.into_iter().map(Listener::bind).collect::<io::Result<Vec<_>>>()?;
         let (pool, workers) = WorkerPool::new(workers);
-        let context = ServerContext { handler: Arc::new(handler), limits: Arc::new(limits), stopped };
+        let context = ServerContext {
+            handler: Arc::new(handler),
+            heads: Pool::for_heads(&limits),
+            limits: Arc::new(limits),
+            stopped,
+        };
         Ok(Self { listeners, context, workers, pool })
     }
 
@@ -356,7 +367,7 @@ impl ThreadRuntime {
         self.0.as_ref().expect("the runtime is there until `run` ends")
     }
 
-    /// Runs `serving` on this thread, then waits for the blocking tasks that it has left.
+    /// Runs `serving` on this thread.
     fn run(mut self, serving: impl Future<Output = ()>) {
         self.get().block_on(serving);
         drop(self.0.take());

@@ -16,7 +16,6 @@ use axum::http::request::Parts;
 use axum::http::{Method, Response};
 use http_body::{Body as HttpBody, Frame};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::task::spawn_blocking;
 
 use super::auth;
 use super::context::ApiContext;
@@ -48,13 +47,13 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     let permit = context.backup_permit()?;
     let (sender, mut pieces) = channel(PIECES_MAX);
     let (store, index) = (context.store().clone(), context.store().index());
-    spawn_blocking(move || {
+    context.threads().start(move || {
         let _permit = permit;
         // If the error cannot be sent, the client notices that the end of the backup is missing.
         if let Err(error) = store.backup(PieceWriter(&sender)) {
             let _ = sender.blocking_send(Err(io::Error::other(error)));
         }
-    });
+    })?;
     // An error before the first piece can still become an error response.
     let first = match pieces.recv().await {
         Some(Ok(piece)) => piece,

@@ -206,6 +206,12 @@ impl Handler for Clients {
             None => self.0.hosts.refusal(request, || "--host-whitelist".to_owned()),
         }
     }
+
+    async fn threads_ended(&self) {
+        if let Some(router) = self.0.router.get() {
+            router.threads_ended().await;
+        }
+    }
 }
 
 /// Handler of the listeners for metrics. As in etcd, it accepts all hosts: monitoring asks each address.

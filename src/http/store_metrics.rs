@@ -44,6 +44,8 @@ pub(super) async fn handle(context: &ApiContext) -> ApiResponse {
         text.gauge("spinney_peers_nonsense", help, bad_messages);
         text.counter("spinney_peer_bad_messages_total", help, bad_messages);
     }
+    let help = "Memory that large request bodies and responses have reserved.";
+    text.gauge("spinney_http_buffer_bytes", help, context.memory().reserved_bytes());
     write_etcd_names(&mut text, context, &status);
     write_etcd_requests(&mut text, context.request_metrics().counts());
     metrics::response(context.request_metrics(), text)

@@ -44,6 +44,8 @@ pub(super) struct WaitingBody {
     /// Timer of the next probe; `None` before the first one.
     next_probe: Option<Pin<Box<Sleep>>>,
     probes_sent: usize,
+    /// Whether a part of an event was sent, but not its end. A space could then land in a value.
+    is_within_event: bool,
 }
 
 impl WaitingBody {
@@ -54,7 +56,15 @@ impl WaitingBody {
         is_chunked: bool,
     ) -> Self {
         connection.set_waiting(true);
-        Self { body, connection, shutdown, is_chunked, next_probe: None, probes_sent: 0 }
+        Self {
+            body,
+            connection,
+            shutdown,
+            is_chunked,
+            next_probe: None,
+            probes_sent: 0,
+            is_within_event: false,
+        }
     }
 
     /// Ready when a probe is due.
@@ -92,7 +102,12 @@ impl HttpBody for WaitingBody {
             // The client takes a regular end of the connection for the end of the response.
             self.connection.abort();
         }
-        if polled.is_pending() && self.poll_probe(context).is_ready() {
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && let Some(last) = frame.data_ref().and_then(|data| data.iter().rfind(|byte| **byte != b' '))
+        {
+            self.is_within_event = *last != b'\n';
+        }
+        if polled.is_pending() && !self.is_within_event && self.poll_probe(context).is_ready() {
             return Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(b" ")))));
         }
         polled

@@ -6,10 +6,11 @@ use axum::http::{HeaderMap, Method};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::record::{GUEST, User, names};
+use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{Registry, Versioned};
 use crate::http::certificate_user::{CertificateUser, X_SPINNEY_USER};
 use crate::http::context::ApiContext;
+use crate::http::passwords::Stored;
 
 /// Credentials of a request, from its `Authorization` header.
 enum RequestCredentials {
@@ -20,6 +21,44 @@ enum RequestCredentials {
     },
     /// The header is not valid Basic authentication.
     Malformed,
+}
+
+/// Sender of a request, while authentication is enabled.
+enum Principal {
+    Guest,
+    User(User),
+    /// The credentials are wrong, so the request does not even have the rights of a guest.
+    Refused,
+}
+
+impl Principal {
+    async fn of(context: &ApiContext, parts: &Parts) -> Self {
+        match credentials(&parts.headers) {
+            RequestCredentials::Malformed => Self::Refused,
+            RequestCredentials::Absent => {
+                certificate_user(&Registry(context.store()), parts).map_or(Self::Guest, Self::User)
+            }
+            RequestCredentials::User { name, password } => {
+                authenticate(context, parts, &name, &password).await.map_or(Self::Refused, Self::User)
+            }
+        }
+    }
+
+    /// Reads the roles that exist, one at a time.
+    fn roles(&self, registry: &Registry<'_>) -> impl Iterator<Item = Role> {
+        let (guest, granted) = match self {
+            Self::Guest => (Some(GUEST), &[][..]),
+            Self::User(user) => (None, names(&user.roles)),
+            Self::Refused => (None, &[][..]),
+        };
+        let names = guest.into_iter().chain(granted.iter().map(String::as_str));
+        names.filter_map(|name| registry.role(name.as_bytes())).map(|role| role.record)
+    }
+
+    /// Whether a recursive request needs a pattern with `*`. As in etcd, `recursive` is ignored for guests.
+    fn checks_recursion(&self) -> bool {
+        !matches!(self, Self::Guest)
+    }
 }
 
 /// Whether a request may access the key at `path`, the decoded path after `/v2/keys`.
@@ -34,40 +73,40 @@ pub(in crate::http) async fn may_access(
         return true;
     }
     let write = parts.method != Method::GET && parts.method != Method::HEAD;
-    match credentials(&parts.headers) {
-        RequestCredentials::Malformed => false,
-        RequestCredentials::Absent => match certificate_user(&registry, parts) {
-            Some(user) => has_access(&registry, &user, path, write, recursive),
-            // As in etcd, `recursive` is ignored for guests.
-            None => {
-                registry.role(GUEST.as_bytes()).is_some_and(|role| role.record.allows(path, write, false))
-            }
-        },
-        RequestCredentials::User { name, password } => {
-            let user = authenticate(context, &name, &password).await;
-            user.is_some_and(|user| has_access(&registry, &user, path, write, recursive))
-        }
-    }
-}
-
-/// Whether a role of `user` allows access to the key at `path`.
-fn has_access(registry: &Registry<'_>, user: &User, path: &[u8], write: bool, recursive: bool) -> bool {
-    let mut roles = names(&user.roles).iter().filter_map(|role| registry.role(role.as_bytes()));
-    roles.any(|role| role.record.allows(path, write, recursive))
+    let principal = Principal::of(context, parts).await;
+    let recursive = recursive && principal.checks_recursion();
+    principal.roles(&registry).any(|role| role.allows(path, write, recursive))
 }
 
 /// Whether a request comes from a user with the role `root`. Always true while auth is disabled.
 pub(in crate::http) async fn is_root(context: &ApiContext, parts: &Parts) -> bool {
-    let registry = Registry(context.store());
-    if !registry.is_enabled() {
-        return true;
+    !Registry(context.store()).is_enabled()
+        || matches!(Principal::of(context, parts).await, Principal::User(user) if user.is_root())
+}
+
+/// Write permissions of a request that names many keys. The roles are read once.
+pub(in crate::http) struct WriteRights {
+    roles: Vec<Role>,
+    checks_recursion: bool,
+}
+
+impl WriteRights {
+    /// Returns the permissions of a request, or `None` if it may write no key at all.
+    pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
+        let registry = Registry(context.store());
+        if !registry.is_enabled() {
+            return Some(Self { roles: vec![Role::for_all_keys(ROOT)], checks_recursion: false });
+        }
+        let principal = Principal::of(context, parts).await;
+        let may_write = |role: &Role| !names(&role.permissions.kv.write).is_empty();
+        let roles: Vec<_> = principal.roles(&registry).filter(may_write).collect();
+        (!roles.is_empty()).then(|| Self { roles, checks_recursion: principal.checks_recursion() })
     }
-    let user = match credentials(&parts.headers) {
-        RequestCredentials::Malformed => None,
-        RequestCredentials::Absent => certificate_user(&registry, parts),
-        RequestCredentials::User { name, password } => authenticate(context, &name, &password).await,
-    };
-    user.is_some_and(|user| user.is_root())
+
+    /// Whether the request may write the key at `path`, which begins with a slash.
+    pub(in crate::http) fn allow(&self, path: &[u8], recursive: bool) -> bool {
+        self.roles.iter().any(|role| role.allows(path, true, recursive && self.checks_recursion))
+    }
 }
 
 /// Returns the user that the client's certificate names. etcd also accepts the names of the authorities that have
@@ -87,9 +126,10 @@ fn certificate_user(registry: &Registry<'_>, parts: &Parts) -> Option<User> {
 }
 
 /// Returns the user called `name` if the password is correct.
-async fn authenticate(context: &ApiContext, name: &[u8], password: &[u8]) -> Option<User> {
+async fn authenticate(context: &ApiContext, parts: &Parts, name: &[u8], password: &[u8]) -> Option<User> {
     let Versioned { record, modified } = Registry(context.store()).user(name)?;
-    let is_correct = context.passwords().verify(&record.user, modified, &record.password, password).await;
+    let stored = Stored { user: &record.user, modified, hash: &record.password };
+    let is_correct = context.passwords().verify(parts.extensions.get(), stored, password).await;
     is_correct.then_some(record)
 }
 

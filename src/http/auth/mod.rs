@@ -23,7 +23,7 @@ use super::context::ApiContext;
 use super::go_json::{FromJson, JsonValue};
 use super::request_body::BodyError;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-pub(super) use access::{is_root, may_access};
+pub(super) use access::{WriteRights, is_root, may_access};
 use failure::Failure;
 
 /// Maximum number of attempts to change a record that other requests change at the same time.
@@ -100,11 +100,13 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
 ///
 /// # Errors
 ///
-/// Status 400 for invalid JSON, and 413 for a body that is too large.
+/// Status 400 for invalid JSON, 413 for a body that is too large, and 503 while all buffers are in use.
 async fn read_json<T: FromJson + Default>(context: &ApiContext, body: &mut Body) -> Result<T, Failure> {
     let invalid = || Failure::new(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
     let body = context.read_body(body).await.map_err(|error| match error {
-        BodyError::TooLarge { .. } => Failure::new(error.status(), context.name_settings(&error.to_string())),
+        BodyError::TooLarge { .. } | BodyError::BuffersFull => {
+            Failure::new(error.status(), context.name_settings(&error.to_string()))
+        }
         _ => invalid(),
     })?;
     // etcd ignores everything after the first value.

@@ -276,7 +276,9 @@ fn grant_patterns(present: &Names, grant: &Names, kind: &str) -> Result<Names, F
 /// Revoking a pattern that the role lacks is no error.
 fn revoke_patterns(present: &Names, revoke: &Names) -> Names {
     let mut all: BTreeSet<&String> = names(present).iter().collect();
-    all.retain(|pattern| !names(revoke).contains(pattern));
+    for pattern in names(revoke) {
+        all.remove(pattern);
+    }
     Some(all.into_iter().cloned().collect())
 }
 

@@ -7,32 +7,20 @@
 //! ```
 //! Parameters and permissions are those of `/v2/keys`. A revert needs the permission to read, too.
 
-use std::io;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::vec;
-
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use http_body::{Body as HttpBody, Frame};
-use tokio::task::spawn_blocking;
 
 use super::listing::{self, Scope};
 use super::request::{KeysRequest, parse_key};
 use super::{parse, success};
-use crate::event::Change;
 use crate::http::context::ApiContext;
 use crate::http::error::ApiError;
 use crate::http::form::Parameters;
 use crate::http::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::{auth, encode, json, key_encoding, transaction};
+use crate::http::{auth, encode, key_encoding};
 use crate::key::Key;
 use crate::types::Index;
-
-/// Size in bytes of the pieces in which a history is sent.
-const PIECE_BYTES: usize = 32 << 10;
 
 /// Handles a request for the history of the key at `path`.
 pub(in crate::http) async fn read(context: &ApiContext, parts: &Parts, path: &[u8]) -> ApiResponse {
@@ -74,7 +62,7 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
         Some(index) => read_at(context, key, scope, index).await,
         None => {
             let (oldest, changes) = context.store().recorded_changes(&key, scope.recursive);
-            let body = Body::new(HistoryBody::new(oldest, changes));
+            let body = encode::changes("oldest", oldest, changes, true);
             Ok(success(context, StatusCode::OK, body, context.store().index()))
         }
     }
@@ -88,10 +76,9 @@ async fn read_at(
     index: Index,
 ) -> Result<ApiResponse, ApiError> {
     let (store, wanted) = (context.store().clone(), key.clone());
-    let found = spawn_blocking(move || store.get_at(&wanted, index)).await;
-    let found = found.expect("reading the history does not panic, and nothing cancels it")?;
+    let found = context.threads().run(move || store.get_at(&wanted, index)).await??;
     let found = found.ok_or_else(|| ApiError::new(100, key_encoding::to_wire(&key), index))?;
-    let body = listing::body(found, scope, context.store().now()).await;
+    let body = listing::encode(found, scope, context.store().now());
     Ok(success(context, StatusCode::OK, body, index))
 }
 
@@ -107,11 +94,10 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
         }
     }
     let (store, key) = (context.store().clone(), parse_key(path)?);
-    let changes = spawn_blocking(move || store.revert(&key, index).wait()).await;
-    let changes = changes.expect("a revert does not panic, and nothing cancels it");
+    let changes = context.threads().run(move || store.revert(&key, index).wait()).await?;
     let changes = changes.inspect_err(|error| context.stats().count_failed_proposal(error))?;
     let index = changes.last().map_or_else(|| context.store().index(), |change| change.index());
-    let body = transaction::encode_response(index.get(), &changes);
+    let body = encode::changes("index", index, changes, false);
     Ok(success(context, StatusCode::OK, body, index))
 }
 
@@ -123,45 +109,4 @@ fn index(parts: &Parts) -> Result<Option<Index>, ApiError> {
     let index = str::from_utf8(index).ok().and_then(|index| index.parse().ok());
     let index = index.ok_or_else(|| ApiError::bad_request(203, "invalid value for \"index\""))?;
     Ok(Some(Index::new(index)))
-}
-
-/// Response body with changes. Each piece is encoded when the client can receive it.
-struct HistoryBody {
-    /// Text before the next change.
-    begun: Vec<u8>,
-    /// Changes that are not sent yet. `None` at the end.
-    changes: Option<vec::IntoIter<Arc<Change>>>,
-}
-
-impl HistoryBody {
-    fn new(oldest: Index, changes: Vec<Arc<Change>>) -> Self {
-        let begun = format!("{{\"oldest\":{oldest},\"changes\":[").into_bytes();
-        Self { begun, changes: Some(changes.into_iter()) }
-    }
-}
-
-impl HttpBody for HistoryBody {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let mut out = std::mem::take(&mut self.begun);
-        while let Some(changes) = &mut self.changes
-            && out.len() < PIECE_BYTES
-        {
-            let Some(change) = changes.next() else {
-                out.extend_from_slice(b"]}\n");
-                self.changes = None;
-                break;
-            };
-            if out.last() != Some(&b'[') {
-                out.push(b',');
-            }
-            let encoded = encode::change(&change);
-            out.extend_from_slice(encoded.strip_suffix(b"}\n").expect("a change is an object in one line"));
-            json::string(encode::field(&mut out, "time"), change.time.to_string().as_bytes());
-            out.push(b'}');
-        }
-        Poll::Ready((!out.is_empty()).then(|| Ok(Frame::data(out.into()))))
-    }
 }

@@ -2,31 +2,15 @@
 //! costs the memory of a piece, and of the nodes at the time of the read.
 
 use std::borrow::Cow;
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 use std::vec;
 
-use axum::body::{Body, Bytes};
-use http_body::{Body as HttpBody, Frame};
-use tokio::task::{JoinHandle, spawn_blocking};
-
-use crate::http::encode::{begin_node, deadline, end_node, field};
-use crate::http::{json, key_encoding};
+use crate::http::encode::{begin_node, end_node, field};
+use crate::http::key_encoding;
+use crate::http::pieces::{Encoder, Output, Pieces};
 use crate::node::Node;
 use crate::types::Timestamp;
 
-/// Maximum size in bytes of a body that is sent at once, with a `Content-Length`.
-const WHOLE_BYTES_MAX: usize = 256 << 10;
-
-/// Size in bytes of the pieces of a larger body.
-const PIECE_BYTES: usize = 32 << 10;
-
-/// Maximum number of entries of a directory that is encoded on the thread of the connection. Larger ones are
-/// encoded on a blocking thread.
-const ASYNC_ENTRIES_MAX: usize = 500;
-
-/// Number of children that are copied from a directory at a time.
+/// Number of children that one step looks at, or copies from a directory.
 const CHILDREN_BATCH: usize = 64;
 
 /// Which nodes below a directory are in a response.
@@ -42,218 +26,165 @@ impl Scope {
     fn includes(self, child: &Node) -> bool {
         !child.is_hidden() || self.hidden && !key_encoding::is_own(child.key())
     }
-
-    fn children(self, directory: &Node) -> impl Iterator<Item = &Node> {
-        directory
-            .entries()
-            .into_iter()
-            .flat_map(|entries| entries.iter())
-            .filter(move |child| self.includes(child))
-    }
 }
 
 /// Encodes the response to a read of `found`.
-pub(super) async fn body(found: Node, scope: Scope, now: Timestamp) -> Body {
-    let is_short = match found.entries() {
-        Some(entries) => !scope.recursive && entries.len() <= ASYNC_ENTRIES_MAX,
-        None => found.value().len() <= PIECE_BYTES,
-    };
-    let mut out = Vec::with_capacity(160 + found.value().len().min(WHOLE_BYTES_MAX));
-    let mut listing = Listing::begin(&found, scope, now, &mut out);
-    if is_short {
-        listing.write(&mut out, usize::MAX);
-        return out.into();
-    }
-    let encoded = spawn_blocking(move || listing.write_piece(out, WHOLE_BYTES_MAX)).await;
-    match encoded.expect("encoding does not panic, and nothing cancels it") {
-        (out, None) => out.into(),
-        (out, listing) => Body::new(ListingBody { piece: Some(out.into()), state: State::from(listing) }),
-    }
+pub(super) fn encode(found: Node, scope: Scope, now: Timestamp) -> Pieces<Listing> {
+    let mut out = Output::for_values(found.value().len());
+    out.text().extend_from_slice(br#"{"action":"get","node":"#);
+    let mut listing = Listing { open: Vec::new(), scope, now };
+    listing.add(&mut out, found, true);
+    Pieces::new(out, listing)
 }
 
-/// Encoder of a response that can stop after each piece.
-struct Listing {
-    /// The node that is being encoded, after its parent directories.
-    open: Vec<Open>,
+/// Encoder of the nodes below a directory, and of the end of the response.
+pub(super) struct Listing {
+    /// The directory that is being encoded, after its parents.
+    open: Vec<Directory>,
     scope: Scope,
     now: Timestamp,
 }
 
-/// A node whose first fields are encoded.
-enum Open {
-    Directory { directory: Node, children: Children, is_first: bool },
-    File { file: Node, written: usize },
+impl Listing {
+    /// Encodes a node. A directory with `lists` is only begun, and pushed to `open`.
+    fn add(&mut self, out: &mut Output, node: Node, lists: bool) {
+        begin_node(out, &node, true, self.now);
+        if lists && node.entries().is_some_and(|entries| !entries.is_empty()) {
+            self.open.push(Directory::new(node));
+        } else {
+            end_node(out.text(), &node);
+        }
+    }
 }
 
-impl Listing {
-    fn begin(found: &Node, scope: Scope, now: Timestamp, out: &mut Vec<u8>) -> Self {
-        let mut listing = Self { open: Vec::new(), scope, now };
-        out.extend_from_slice(br#"{"action":"get","node":"#);
-        listing.add(out, found, true);
-        listing
-    }
-
-    /// Encodes until `out` has at least `length` bytes. Returns whether a rest is left.
-    fn write(&mut self, out: &mut Vec<u8>, length: usize) -> bool {
-        while out.len() < length {
-            match self.open.last_mut() {
-                None => {
-                    out.extend_from_slice(if self.scope.hidden { b",\"hidden\":true}\n" } else { b"}\n" });
-                    return false;
+impl Encoder for Listing {
+    fn step(&mut self, out: &mut Output) -> bool {
+        let Some(directory) = self.open.last_mut() else {
+            out.text().extend_from_slice(if self.scope.hidden { b",\"hidden\":true}\n" } else { b"}\n" });
+            return false;
+        };
+        match directory.next(self.scope) {
+            Next::Later => {}
+            Next::Child(child) => {
+                if std::mem::replace(&mut directory.has_listed, true) {
+                    out.text().push(b',');
+                } else {
+                    field(out.text(), "nodes").push(b'[');
                 }
-                Some(Open::Directory { directory, children, is_first }) => match children.next(directory) {
-                    Some(child) => {
-                        if !std::mem::replace(is_first, false) {
-                            out.push(b',');
-                        }
-                        self.add(out, &child, self.scope.recursive);
-                    }
-                    None => {
-                        out.push(b']');
-                        end_node(out, directory);
-                        self.open.pop();
-                    }
-                },
-                Some(Open::File { file, written }) => {
-                    let (part, rest) = json::split(&file.value()[*written..], PIECE_BYTES);
-                    json::part_of_string(out, part);
-                    *written += part.len();
-                    if rest.is_empty() {
-                        out.push(b'"');
-                        deadline(out, file, self.now);
-                        end_node(out, file);
-                        self.open.pop();
-                    }
+                self.add(out, child, self.scope.recursive);
+            }
+            Next::End => {
+                if directory.has_listed {
+                    out.text().push(b']');
                 }
+                end_node(out.text(), &directory.node);
+                self.open.pop();
             }
         }
         true
     }
-
-    /// Encodes a node. A directory with `lists` and a long value are only begun, and pushed to `open`.
-    fn add(&mut self, out: &mut Vec<u8>, node: &Node, lists: bool) {
-        begin_node(out, node);
-        if !node.is_dir() {
-            let value = field(out, "value");
-            if node.value().len() > PIECE_BYTES {
-                value.push(b'"');
-                return self.open.push(Open::File { file: node.clone(), written: 0 });
-            }
-            json::string(value, node.value());
-        }
-        deadline(out, node, self.now);
-        if lists && self.scope.children(node).next().is_some() {
-            field(out, "nodes").push(b'[');
-            let (directory, children) = (node.clone(), Children::of(node, self.scope));
-            return self.open.push(Open::Directory { directory, children, is_first: true });
-        }
-        end_node(out, node);
-    }
-
-    /// Encodes the next piece. Returns `self` if a rest is left.
-    fn write_piece(mut self, mut out: Vec<u8>, length: usize) -> (Vec<u8>, Option<Self>) {
-        let has_more = self.write(&mut out, length);
-        (out, has_more.then_some(self))
-    }
 }
 
-/// Visible children of a directory that are not yet encoded, in the order of their names on the wire.
-struct Children {
-    /// Copies of the next children.
+/// Cursor over the children of a directory, in the order of their names on the wire.
+///
+/// The tree has that order, except for names that are not UTF-8. A first pass collects those, and the second pass
+/// merges them with the others.
+struct Directory {
+    node: Node,
+    /// Number of children that the first pass has seen.
+    scanned: usize,
+    /// Children with such names. After the first pass they are sorted, and the next one is the last.
+    encoded: Vec<Node>,
+    /// Number of children that the second pass has seen.
+    copied: usize,
+    /// Copies of the next children with other names.
     batch: vec::IntoIter<Node>,
-    /// Position in the directory after `batch`, with children that are not included.
-    position: usize,
-    scope: Scope,
+    /// Whether the output has a child.
+    has_listed: bool,
 }
 
-impl Children {
-    fn of(directory: &Node, scope: Scope) -> Self {
-        let mut all = Vec::new();
-        // The tree has the same order, unless a name is not UTF-8.
-        if scope.children(directory).any(|child| matches!(key_encoding::to_wire(child.name()), Cow::Owned(_)))
-        {
-            all.extend(scope.children(directory).cloned());
-            all.sort_by_cached_key(|child| key_encoding::to_wire(child.name()).into_owned());
-        }
-        let position = if all.is_empty() { 0 } else { usize::MAX };
-        Self { batch: all.into_iter(), position, scope }
+/// Result of a step in a directory.
+enum Next {
+    Child(Node),
+    /// The step has done its share of work without reaching a child.
+    Later,
+    End,
+}
+
+impl Directory {
+    fn new(node: Node) -> Self {
+        let batch = vec::IntoIter::default();
+        Self { node, scanned: 0, encoded: Vec::new(), copied: 0, batch, has_listed: false }
     }
 
-    fn next(&mut self, directory: &Node) -> Option<Node> {
-        let entries = directory.entries()?;
-        while self.batch.len() == 0 && self.position < entries.len() {
-            let next = entries.iter_from(self.position).take(CHILDREN_BATCH);
-            self.batch =
-                next.filter(|child| self.scope.includes(child)).cloned().collect::<Vec<_>>().into_iter();
-            self.position += CHILDREN_BATCH;
-        }
-        self.batch.next()
-    }
-}
-
-/// Response body that is sent in pieces.
-struct ListingBody {
-    /// The first piece, which is encoded already.
-    piece: Option<Bytes>,
-    state: State,
-}
-
-enum State {
-    Idle(Listing),
-    Encoding(JoinHandle<(Vec<u8>, Option<Listing>)>),
-    Finished,
-}
-
-impl From<Option<Listing>> for State {
-    fn from(listing: Option<Listing>) -> Self {
-        listing.map_or(Self::Finished, Self::Idle)
-    }
-}
-
-impl HttpBody for ListingBody {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        if let Some(piece) = self.piece.take() {
-            return Poll::Ready(Some(Ok(Frame::data(piece))));
-        }
-        let mut encoding = match std::mem::replace(&mut self.state, State::Finished) {
-            State::Idle(listing) => {
-                let out = Vec::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
-                spawn_blocking(move || listing.write_piece(out, PIECE_BYTES))
-            }
-            State::Encoding(encoding) => encoding,
-            State::Finished => return Poll::Ready(None),
+    fn next(&mut self, scope: Scope) -> Next {
+        let Some(entries) = self.node.entries() else { return Next::End };
+        let batch_at = |position, is_encoded| {
+            let batch = entries.iter_from(position).take(CHILDREN_BATCH);
+            let batch = batch.filter(move |child| matches!(wire_name(child), Cow::Owned(_)) == is_encoded);
+            batch.filter(move |child| scope.includes(child)).cloned()
         };
-        let polled = Pin::new(&mut encoding).poll(context);
-        if polled.is_pending() {
-            self.state = State::Encoding(encoding);
+        if self.scanned < entries.len() {
+            self.encoded.extend(batch_at(self.scanned, true));
+            self.scanned += CHILDREN_BATCH;
+            if self.scanned < entries.len() {
+                return Next::Later;
+            }
+            self.encoded.sort_by_cached_key(|child| std::cmp::Reverse(wire_name(child).into_owned()));
         }
-        let (piece, listing) = ready!(polled)?;
-        self.state = State::from(listing);
-        Poll::Ready(Some(Ok(Frame::data(piece.into()))))
+        if self.batch.len() == 0 && self.copied < entries.len() {
+            self.batch = batch_at(self.copied, false).collect::<Vec<_>>().into_iter();
+            self.copied += CHILDREN_BATCH;
+            if self.batch.len() == 0 {
+                return Next::Later;
+            }
+        }
+        let plain = self.batch.as_slice().first();
+        let encoded =
+            self.encoded.pop_if(|encoded| plain.is_none_or(|plain| wire_name(encoded) < wire_name(plain)));
+        encoded.or_else(|| self.batch.next()).map_or(Next::End, Next::Child)
     }
+}
+
+fn wire_name(node: &Node) -> Cow<'_, [u8]> {
+    key_encoding::to_wire(node.name())
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::http::pieces::PIECE_BYTES;
     use crate::store::Store;
 
     /// Encodes a response in pieces of this size.
     fn encode_in_pieces(node: &Node, scope: Scope, piece: usize) -> String {
-        let mut out = Vec::new();
-        let mut listing = Some(Listing::begin(node, scope, Timestamp::default(), &mut out));
-        while let Some(rest) = listing {
-            let next;
-            (next, listing) = rest.write_piece(Vec::new(), piece);
-            out.extend(next);
+        String::from_utf8(encode(node.clone(), scope, Timestamp::default()).concat(piece)).unwrap()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn children_are_in_the_order_of_their_names_on_the_wire(
+            names in prop::collection::btree_set(prop::collection::vec(prop::sample::select(&b"_ab\0\xff"[..]), 1..5), 0..200),
+        ) {
+            let store = Store::in_memory();
+            store.set("/_hidden", "").unwrap();
+            for name in &names {
+                store.set(key_encoding::to_tree(&[b"/", &name[..]].concat()), "").unwrap();
+            }
+            let (mut directory, mut listed) = (Directory::new(store.view().root().clone()), Vec::new());
+            loop {
+                match directory.next(Scope { recursive: false, hidden: false }) {
+                    Next::Child(child) => listed.push(wire_name(&child).into_owned()),
+                    Next::Later => {}
+                    Next::End => break,
+                }
+            }
+            prop_assert_eq!(listed, Vec::from_iter(names.into_iter().filter(|name| name[0] != b'_')));
         }
-        String::from_utf8(out).unwrap()
     }
 
     #[test]

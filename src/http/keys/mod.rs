@@ -26,7 +26,7 @@ use super::form::{self, Parameters};
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM};
 use super::stats::RequestKind;
 use super::waiting::Waits;
-use super::{auth, encode};
+use super::{auth, encode, memory};
 use crate::event::Action;
 use crate::store::ReadResult;
 use crate::tree::{Command, Condition, PutMode};
@@ -68,7 +68,7 @@ async fn parse(
     path: &[u8],
     body: &mut Body,
 ) -> Result<KeysRequest, ApiError> {
-    let form = read_form(context, parts, body).await?;
+    let form = read_form(context, parts, path, body).await?;
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::bad_request(210, cause))?;
     let parameters = RequestParameters::parse(&parts.method, &parameters)?;
@@ -79,13 +79,22 @@ async fn parse(
 }
 
 /// Reads the body if it is a form. Other bodies are ignored, as in etcd.
-async fn read_form(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Bytes, ApiError> {
+async fn read_form(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    body: &mut Body,
+) -> Result<Bytes, ApiError> {
     if parts.method != Method::PUT && parts.method != Method::POST {
         return Ok(Bytes::new());
     }
     let content_type = parts.headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
     if !form::is_form(content_type).map_err(|cause| ApiError::bad_request(210, cause))? {
         return Ok(Bytes::new());
+    }
+    // A client without rights gets no buffers. For other requests, invalid parameters come first, as in etcd.
+    if !memory::is_small(body) && !auth::may_access(context, parts, path, false).await {
+        return Err(ApiError::unauthorized());
     }
     Ok(context.read_body(body).await?)
 }
@@ -98,7 +107,7 @@ async fn execute(context: &ApiContext, request: KeysRequest, load: Load) -> Resu
             }
             let ReadResult { node, index, now } = context.store().read(&key);
             context.stats().count(RequestKind::Get, node.is_ok());
-            let body = listing::body(node?, scope, now).await;
+            let body = listing::encode(node?, scope, now);
             Ok(success(context, StatusCode::OK, body, index))
         }
         KeysRequest::Watch(params) => watch(context, params),
@@ -138,10 +147,10 @@ async fn write(
     })?;
     let is_created =
         change.action == Action::Create || change.action == Action::Set && change.prev_node.is_none();
-    let body = if no_value && !change.action.is_removal() {
-        encode::action_only(change.action)
+    let body: Body = if no_value && !change.action.is_removal() {
+        encode::action_only(change.action).into()
     } else {
-        encode::change(&change)
+        encode::change(&change).into()
     };
     let status = if is_created { StatusCode::CREATED } else { StatusCode::OK };
     Ok(success(context, status, body, change.index()))

@@ -12,9 +12,10 @@ use http_body::{Body, Frame};
 use super::request::WatchParams;
 use crate::event::{Change, Event};
 use crate::http::context::WatchPermit;
-use crate::http::encode::EncodedEventCache;
+use crate::http::encode::{self, EncodedEventCache, LineEnd};
 use crate::http::error::ApiError;
 use crate::http::key_encoding;
+use crate::http::pieces::{PIECE_BYTES, Pieces};
 use crate::http::waiting::connection_aborted;
 use crate::store::Store;
 use crate::types::Index;
@@ -60,7 +61,7 @@ pub(super) fn start(
     Ok(WatchStart::Open(WatchBody {
         watch,
         past,
-        duplicate: None,
+        large: None,
         stream,
         is_finished: false,
         event_cache,
@@ -115,12 +116,12 @@ fn matches_past(change: &Change, params: &WatchParams) -> bool {
 /// ends the watch.
 pub(super) struct WatchBody {
     watch: Watch,
-    /// Changes from the history that are still to be sent.
+    /// Changes that are sent before the next event: those from the history, and a duplicate.
     past: VecDeque<Arc<Change>>,
-    /// Event that is to be sent a second time.
-    duplicate: Option<Bytes>,
+    /// Rest of a large change that is being sent.
+    large: Option<Pieces<LineEnd>>,
     stream: bool,
-    /// Whether the last event was sent.
+    /// Whether the last event was received.
     is_finished: bool,
     event_cache: Arc<EncodedEventCache>,
     _permit: WatchPermit,
@@ -138,20 +139,20 @@ impl Body for WatchBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.is_finished && self.duplicate.is_none()
+        self.is_finished && self.large.is_none()
     }
 }
 
 impl WatchBody {
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
-        if let Some(event) = self.duplicate.take() {
-            return Poll::Ready(Some(Ok(event)));
+        if let Some(large) = self.large.take() {
+            return Poll::Ready(Some(Ok(self.next_piece(large))));
         }
         if self.is_finished {
             return Poll::Ready(None);
         }
         if let Some(change) = self.past.pop_front() {
-            return Poll::Ready(Some(Ok(self.event_cache.encode(&change))));
+            return Poll::Ready(Some(Ok(self.encode_change(&change))));
         }
         self.watch.poll_recv(context).map(|event| match event {
             Some(event) => Some(Ok(self.encode(&event))),
@@ -161,16 +162,26 @@ impl WatchBody {
         })
     }
 
+    /// Returns the JSON of a change, or its first piece.
+    fn encode_change(&mut self, change: &Arc<Change>) -> Bytes {
+        self.event_cache.encode(change).unwrap_or_else(|| self.next_piece(encode::change(change)))
+    }
+
+    fn next_piece(&mut self, mut large: Pieces<LineEnd>) -> Bytes {
+        let piece = large.next(PIECE_BYTES);
+        self.large = (!large.is_finished()).then_some(large);
+        piece.into()
+    }
+
     fn encode(&mut self, event: &Event) -> Bytes {
         match event {
             Event::Change(change) => {
-                let encoded = self.event_cache.encode(change);
                 self.is_finished = !self.stream;
                 // etcd sends the removal of the watched key to a stream twice.
                 if self.stream && change.action.is_removal() && change.key() == self.watch.key() {
-                    self.duplicate = Some(encoded.clone());
+                    self.past.push_back(Arc::clone(change));
                 }
-                encoded
+                self.encode_change(change)
             }
             Event::Resync(resync) => {
                 self.is_finished = true;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::error::Error;
 use crate::http::context::ApiContext;
+use crate::http::response::ApiResponse;
 #[cfg(feature = "cluster")]
 use crate::net::{RejectedConnections, Rejection};
 use crate::store::Store;
@@ -90,14 +91,24 @@ fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::Memb
     MemberEntry { id: member.id, name: member.name, peer_urls, client_urls, lag: member.lag }
 }
 
-/// Changes the membership. Returns the id of an added member.
+/// Result of a change of the membership, with the id of an added member.
+type Changed = Result<Option<MemberId>, Error>;
+
+/// Changes the membership.
 ///
 /// # Errors
 ///
-/// [`Error::Alone`] for a store without a cluster, and the errors of [`Cluster`](crate::Cluster).
+/// The outer error is status 503, if no thread can be started. The inner one is [`Error::Alone`] for a store without a
+/// cluster, or an error of [`Cluster`](crate::Cluster).
 #[cfg(feature = "cluster")]
-pub(super) async fn change_members(store: &Store, change: MemberChange) -> Result<Option<MemberId>, Error> {
-    let cluster = store.cluster().ok_or(Error::Alone)?.failing_fast();
+pub(super) async fn change_members(
+    context: &ApiContext,
+    change: MemberChange,
+) -> Result<Changed, ApiResponse> {
+    use axum::http::StatusCode;
+
+    let Some(cluster) = context.store().cluster() else { return Ok(Err(Error::Alone)) };
+    let cluster = cluster.failing_fast();
     let change = move || match change {
         MemberChange::Add { peer_urls } => cluster.add("", addresses(&peer_urls)).map(Some),
         MemberChange::Remove(member) => cluster.remove(member).map(|()| None),
@@ -107,14 +118,15 @@ pub(super) async fn change_members(store: &Store, change: MemberChange) -> Resul
         MemberChange::Transfer(successor) => cluster.transfer(successor).map(|()| None),
     };
     // These calls block until the change is complete.
-    let changed = tokio::task::spawn_blocking(change).await;
-    changed.expect("a membership change does not panic, and nothing cancels it")
+    let changed = context.threads().run(change).await;
+    changed
+        .map_err(|error| crate::http::response::message(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
 #[cfg(not(feature = "cluster"))]
 #[allow(clippy::unused_async, reason = "the same signature as with the feature `cluster`")]
-pub(super) async fn change_members(_: &Store, _: MemberChange) -> Result<Option<MemberId>, Error> {
-    Err(Error::Alone)
+pub(super) async fn change_members(_: &ApiContext, _: MemberChange) -> Result<Changed, ApiResponse> {
+    Ok(Err(Error::Alone))
 }
 
 /// Number of rejected connections and of bad messages at the port for members. `None` without a cluster.

@@ -31,8 +31,8 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
             // As in etcd, this response lacks the cluster's id.
             return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
         }
-        Method::POST => add(context, parts, body).await,
-        _ => change(context, parts, path, body).await,
+        Method::POST => add(context, parts, body).await.unwrap_or_else(|error| error),
+        _ => change(context, parts, path, body).await.unwrap_or_else(|error| error),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
@@ -64,56 +64,57 @@ fn list(context: &ApiContext, path: &[u8]) -> ApiResponse {
     response::json(StatusCode::OK, out)
 }
 
-async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> ApiResponse {
-    let peer_urls = match read_peer_urls(context, parts, body).await {
-        Ok(urls) => urls,
-        Err(response) => return response,
-    };
+async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<ApiResponse, ApiResponse> {
+    let peer_urls = read_peer_urls(context, parts, body).await?;
     let members = Membership::of(context).members;
     if members.iter().any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
-        return url_exists();
+        return Err(url_exists());
     }
-    match change_members(context.store(), MemberChange::Add { peer_urls: peer_urls.clone() }).await {
+    match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() }).await? {
         Ok(Some(id)) => {
             let added =
                 MemberEntry { id, name: String::new(), peer_urls, client_urls: Vec::new(), lag: None };
             let mut out = Vec::new();
             write_member(&mut out, &added);
             out.push(b'\n');
-            response::json(StatusCode::CREATED, out)
+            Ok(response::json(StatusCode::CREATED, out))
         }
-        Ok(None) => response::message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"),
-        Err(error) => error_response(context, &error, MemberId::default()),
+        Ok(None) => Err(response::message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")),
+        Err(error) => Err(error_response(context, &error, MemberId::default())),
     }
 }
 
 /// Removes a member or changes its URLs.
-async fn change(context: &ApiContext, parts: &Parts, path: &[u8], body: &mut Body) -> ApiResponse {
+async fn change(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    body: &mut Body,
+) -> Result<ApiResponse, ApiResponse> {
     let name = path.strip_prefix(b"/").unwrap_or_default();
     if name.is_empty() {
-        return response::method_not_allowed();
+        return Err(response::method_not_allowed());
     }
     let id = str::from_utf8(name).ok().and_then(|name| u64::from_str_radix(name, 16).ok());
     let Some(id) = id.filter(|_| !name.starts_with(b"+")) else {
-        return response::message(StatusCode::NOT_FOUND, [b"No such member: ", name].concat());
+        return Err(response::message(StatusCode::NOT_FOUND, [b"No such member: ", name].concat()));
     };
     let member = MemberId::new(id);
     let change = if parts.method == Method::PUT {
-        match read_peer_urls(context, parts, body).await {
-            Ok(peer_urls) => MemberChange::Update { member, peer_urls },
-            Err(response) => return response,
-        }
+        MemberChange::Update { member, peer_urls: read_peer_urls(context, parts, body).await? }
     } else {
         MemberChange::Remove(member)
     };
     if Membership::of(context).member(member).is_none() {
-        return no_such_member(member);
+        return Err(no_such_member(member));
     }
-    match change_members(context.store(), change).await {
-        Ok(_) => no_content(),
+    match change_members(context, change).await? {
+        Ok(_) => Ok(no_content()),
         // The member has these URLs already.
-        Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => no_content(),
-        Err(error) => error_response(context, &error, member),
+        Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => {
+            Ok(no_content())
+        }
+        Err(error) => Err(error_response(context, &error, member)),
     }
 }
 

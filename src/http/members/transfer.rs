@@ -55,7 +55,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
         member.ok_or_else(|| response::message(StatusCode::NOT_FOUND, format!("No such member: {name}")))
     };
     let successor = request.member.map(find).transpose()?;
-    match change_members(context.store(), MemberChange::Transfer(successor)).await {
+    match change_members(context, MemberChange::Transfer(successor)).await? {
         // The member is the leader already.
         Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader")),
         Err(error) => Err(error_response(context, &error, successor.unwrap_or_default())),

@@ -1,0 +1,179 @@
+//! JSON that is encoded in pieces, while the client receives it.
+//!
+//! ```text
+//!   Encoder ─ step ─► Output: text │ large value │ text │ … ─► Pieces ─► PiecesBody
+//! ```
+//! An encoder adds one node or change per step. A large value is not copied: the output refers to its node, and
+//! escapes it part by part. So a slow client costs the memory of a piece, whatever it reads. A piece is short work,
+//! so the thread of the connection encodes it, and serves other connections in between.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes};
+use http_body::{Body as HttpBody, Frame};
+
+use super::json;
+use super::memory::SMALL_BYTES_MAX;
+use crate::node::Node;
+
+/// Size of a piece in bytes. It ends after the step or the part that reaches this size.
+pub(super) const PIECE_BYTES: usize = 32 << 10;
+
+/// Size of the parts of a large value in bytes. Escapes can make a part six times as long.
+const PART_BYTES: usize = 4 << 10;
+
+/// Maximum number of steps per piece. Steps that skip hidden nodes add no bytes.
+const STEPS_MAX: usize = 1_024;
+
+/// Source of a JSON text.
+pub(super) trait Encoder {
+    /// Adds the next item to `out`, with bounded work. Returns whether more follows.
+    fn step(&mut self, out: &mut Output) -> bool;
+}
+
+/// Encoded JSON that is not sent yet.
+#[derive(Default)]
+pub(super) struct Output {
+    /// Text before the first large value.
+    ready: Vec<u8>,
+    large: VecDeque<LargeValue>,
+}
+
+/// Value that is still to be escaped, and the text after it.
+struct LargeValue {
+    file: Node,
+    written: usize,
+    after: Vec<u8>,
+}
+
+impl Output {
+    /// Creates an output for about `values` bytes of values, and the fields around them.
+    pub(super) fn for_values(values: usize) -> Self {
+        Self { ready: Vec::with_capacity(256 + values.min(SMALL_BYTES_MAX)), large: VecDeque::new() }
+    }
+
+    /// Returns the text at the end of the output.
+    pub(super) fn text(&mut self) -> &mut Vec<u8> {
+        self.large.back_mut().map_or(&mut self.ready, |large| &mut large.after)
+    }
+
+    /// Adds the value of `file` as a string.
+    pub(super) fn value(&mut self, file: &Node) {
+        if file.value().len() <= PART_BYTES {
+            return json::string(self.text(), file.value());
+        }
+        self.text().push(b'"');
+        self.large.push_back(LargeValue { file: file.clone(), written: 0, after: vec![b'"'] });
+    }
+
+    /// Escapes the next part of the first large value. Returns `false` if there is none.
+    fn write_part(&mut self) -> bool {
+        let Some(LargeValue { file, written, after }) = self.large.front_mut() else { return false };
+        let (part, rest) = json::split(&file.value()[*written..], PART_BYTES);
+        json::part_of_string(&mut self.ready, part);
+        *written += part.len();
+        if rest.is_empty() {
+            self.ready.append(after);
+            self.large.pop_front();
+        }
+        true
+    }
+}
+
+/// Pieces of a JSON text.
+pub(super) struct Pieces<E> {
+    /// `None` after the last step.
+    encoder: Option<E>,
+    out: Output,
+}
+
+impl<E: Encoder> Pieces<E> {
+    /// Creates the text that begins with `out` and continues with the steps of `encoder`.
+    pub(super) fn new(out: Output, encoder: E) -> Self {
+        Self { encoder: Some(encoder), out }
+    }
+
+    /// Returns the next piece, of about `length` bytes. It can be empty before the end.
+    pub(super) fn next(&mut self, length: usize) -> Vec<u8> {
+        self.fill(length);
+        std::mem::take(&mut self.out.ready)
+    }
+
+    /// Whether all pieces were returned.
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_encoded() && self.out.ready.is_empty()
+    }
+
+    fn is_encoded(&self) -> bool {
+        self.encoder.is_none() && self.out.large.is_empty()
+    }
+
+    fn fill(&mut self, length: usize) {
+        let mut steps = 0;
+        while self.out.ready.len() < length && steps < STEPS_MAX {
+            if self.out.write_part() {
+                continue;
+            }
+            let Some(encoder) = &mut self.encoder else { return };
+            if !encoder.step(&mut self.out) {
+                self.encoder = None;
+            }
+            steps += 1;
+        }
+    }
+
+    /// Returns the whole text, in pieces of `length` bytes.
+    pub(super) fn concat(mut self, length: usize) -> Vec<u8> {
+        let mut all = self.next(length);
+        while !self.is_finished() {
+            all.append(&mut self.next(length));
+        }
+        all
+    }
+}
+
+impl<E: Encoder + Unpin + Send + 'static> From<Pieces<E>> for Body {
+    /// Creates a complete body, which has a `Content-Length`, if the text is small.
+    fn from(mut pieces: Pieces<E>) -> Self {
+        pieces.fill(SMALL_BYTES_MAX);
+        if pieces.is_encoded() { pieces.out.ready.into() } else { Self::new(PiecesBody(pieces)) }
+    }
+}
+
+/// Response body that encodes a piece when it is polled.
+struct PiecesBody<E>(Pieces<E>);
+
+impl<E: Encoder + Unpin> HttpBody for PiecesBody<E> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.0.is_finished() {
+            return Poll::Ready(None);
+        }
+        let ready = &mut self.0.out.ready;
+        ready.reserve_exact((PIECE_BYTES + 2 * PART_BYTES).saturating_sub(ready.len()));
+        self.0.fill(PIECE_BYTES);
+        if self.0.out.ready.len() < PIECE_BYTES && !self.0.is_encoded() {
+            wake_after_other_tasks(context);
+            return Poll::Pending;
+        }
+        Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.0.out.ready).into()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_finished()
+    }
+}
+
+/// Wakes the task after the runtime has looked for I/O and has run other tasks. A plain wake would let a long response
+/// delay the requests that arrive meanwhile.
+pub(super) fn wake_after_other_tasks(context: &mut Context<'_>) {
+    let _ = pin!(tokio::task::yield_now()).poll(context);
+}

@@ -1,0 +1,80 @@
+//! Mutual exclusion by key, in the order of arrival.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// One queue for each key. A queue exists only while a task is in it.
+pub(super) struct Turns<K>(Mutex<HashMap<K, Queue>>);
+
+struct Queue {
+    permit: Arc<Semaphore>,
+    /// Number of tasks that wait or have the turn.
+    tasks: usize,
+}
+
+/// Place of a task in a queue. Dropping it gives the turn to the next task.
+pub(super) struct Turn<'a, K: Hash + Eq> {
+    turns: &'a Turns<K>,
+    key: K,
+    /// `None` while the task waits.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<K: Hash + Eq + Clone> Turns<K> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    /// Waits until the tasks that came earlier with the same key have had their turns.
+    pub(super) async fn wait(&self, key: K) -> Turn<'_, K> {
+        let permit = {
+            let mut queues = self.0.lock();
+            let empty = || Queue { permit: Arc::new(Semaphore::new(1)), tasks: 0 };
+            let queue = queues.entry(key.clone()).or_insert_with(empty);
+            queue.tasks += 1;
+            Arc::clone(&queue.permit)
+        };
+        // The place exists before the wait, so that a cancelled task leaves the queue, too.
+        let mut turn = Turn { turns: self, key, permit: None };
+        turn.permit = Some(permit.acquire_owned().await.expect("the semaphore is never closed"));
+        turn
+    }
+}
+
+impl<K: Hash + Eq> Drop for Turn<'_, K> {
+    fn drop(&mut self) {
+        drop(self.permit.take());
+        let mut queues = self.turns.0.lock();
+        let queue = queues.get_mut(&self.key).expect("a queue exists while a task is in it");
+        queue.tasks -= 1;
+        if queue.tasks == 0 {
+            queues.remove(&self.key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    #[test]
+    fn tasks_with_one_key_take_turns_and_leave_nothing_behind() {
+        let (turns, context) = (Turns::new(), &mut Context::from_waker(Waker::noop()));
+        let [mut first, mut cancelled, mut last, mut other] =
+            [1, 1, 1, 2].map(|key| Box::pin(turns.wait(key)));
+        let Poll::Ready(turn) = first.as_mut().poll(context) else { panic!("the queue is empty") };
+        assert!(cancelled.as_mut().poll(context).is_pending() && last.as_mut().poll(context).is_pending());
+        assert!(other.as_mut().poll(context).is_ready());
+        drop(turn);
+        assert!(last.as_mut().poll(context).is_pending());
+        drop(cancelled);
+        assert!(last.as_mut().poll(context).is_ready());
+        assert!(turns.0.lock().is_empty());
+    }
+}
