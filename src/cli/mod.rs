@@ -19,6 +19,7 @@ mod failure;
 mod output;
 mod signals;
 mod terminal;
+mod variables;
 
 #[cfg(feature = "cli")]
 mod proxy;
@@ -62,12 +63,18 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn execute(words: impl Iterator<Item = OsString>) -> Result<(), Failure> {
-    run_command(with_variables(serve::etcd_flags::define(Arguments::command())), words, Vec::new())
+    run_command(with_variables(program()), true, words, Vec::new())
+}
+
+/// Returns all commands with their flags.
+fn program() -> clap::Command {
+    serve::etcd_flags::define(Arguments::command())
 }
 
 /// Parses `words` and runs the command. A server logs `notes` when it starts.
 fn run_command(
     mut program: clap::Command,
+    reads_variables: bool,
     words: impl Iterator<Item = OsString>,
     mut notes: Vec<String>,
 ) -> Result<(), Failure> {
@@ -87,30 +94,37 @@ fn run_command(
             print_notes(&notes);
             Err(wrong_usage(&mut program, &path, &what))
         }
-        ParsedArguments::Run { path, words } => match program.try_get_matches_from_mut(words) {
-            Ok(matches) => {
-                if let Some(flags) = matches.subcommand_matches("serve") {
-                    if let Some(file) =
-                        flags.get_one::<PathBuf>("config_file").filter(|file| !file.as_os_str().is_empty())
-                    {
-                        return serve_with_config_file(&program, file);
-                    }
-                    notes.extend(serve::etcd_flags::review(flags)?);
-                    let serve = program.find_subcommand("serve");
-                    notes.extend(serve.map(serve::etcd_flags::unknown_variables).unwrap_or_default());
-                }
-                let arguments = Arguments::from_arg_matches(&matches);
-                dispatch(arguments.map_err(|error| Failure::plain(error.render()))?, &notes)
-            }
-            Err(error) => {
+        ParsedArguments::Run { path, words, switched_off } => {
+            let mut program = variables::switch_off(program, &switched_off);
+            let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
                 print_notes(&notes);
-                Err(parse_failure(&mut program, &path, &error))
+                parse_failure(&mut program, &path, &error)
+            })?;
+            if let Some(flags) = matches.subcommand_matches("serve") {
+                if let Some(file) =
+                    flags.get_one::<PathBuf>("config_file").filter(|file| !file.as_os_str().is_empty())
+                {
+                    return serve_with_config_file(file);
+                }
+                notes.extend(serve::etcd_flags::review(flags)?);
+                let serve = program.find_subcommand("serve");
+                notes.extend(serve.map(serve::etcd_flags::unknown_variables).unwrap_or_default());
             }
-        },
+            if reads_variables {
+                let switches = switched_off.iter().map(|name| format!("--{name}=false").into());
+                notes.extend(variables::shadowed(
+                    &self::program(),
+                    &path,
+                    &switches.chain(words).collect::<Vec<_>>(),
+                ));
+            }
+            let arguments = Arguments::from_arg_matches(&matches);
+            dispatch(arguments.map_err(|error| Failure::plain(error.render()))?, &notes)
+        }
     }
 }
 
-/// Prints the notes of a server that does not start. One of them names the file with the invalid setting.
+/// Prints the notes of a proxy, or of a server that does not start: one of them names the file with the invalid setting.
 fn print_notes(notes: &[String]) {
     for note in notes {
         // If stderr is closed, the exit code remains.
@@ -119,7 +133,9 @@ fn print_notes(notes: &[String]) {
 }
 
 /// Runs a server with the settings in `file`. Other flags and environment variables are ignored, as in etcd.
-fn serve_with_config_file(program: &clap::Command, file: &Path) -> Result<(), Failure> {
+fn serve_with_config_file(file: &Path) -> Result<(), Failure> {
+    let mut program = program();
+    program.build();
     let serve = program.find_subcommand("serve");
     let find = |name: &str| {
         let mut flags = serve.into_iter().flat_map(clap::Command::get_arguments);
@@ -130,9 +146,13 @@ fn serve_with_config_file(program: &clap::Command, file: &Path) -> Result<(), Fa
         0,
         format!("all settings come from {}; other flags and variables are ignored", file.display()),
     );
+    notes.extend(variables::beside_config_file(
+        serve.into_iter().flat_map(clap::Command::get_arguments),
+        &flags,
+    ));
     let without_variables = |serve: clap::Command| serve.mut_args(|arg| arg.env(Resettable::Reset));
-    let program = serve::etcd_flags::define(Arguments::command()).mut_subcommand("serve", without_variables);
-    run_command(program, std::iter::once("serve".into()).chain(flags), notes)
+    let program = self::program().mut_subcommand("serve", without_variables);
+    run_command(program, false, std::iter::once("serve".into()).chain(flags), notes)
 }
 
 /// Adapts environment variables to the rules of etcd and etcdctl: an empty one counts as unset. Removes
@@ -164,7 +184,10 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
     check_output_format(&command, &context.format)?;
     match command {
         Command::Serve(settings) => serve::run(&settings, notes),
-        Command::Proxy(proxy) => proxy::run(&context, &proxy),
+        Command::Proxy(proxy) => {
+            print_notes(notes);
+            proxy::run(&context, &proxy)
+        }
         Command::Get(get) => commands::read::get(&context, &get),
         Command::Ls(ls) => commands::read::ls(&context, &ls),
         Command::Tree(tree) => commands::tree::run(&context.prompting_on_terminal(), &tree),

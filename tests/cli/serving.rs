@@ -143,6 +143,63 @@ fn contradictory_and_unsupported_flags_are_rejected_with_a_reason() {
     }
 }
 
+/// Returns the log of a command that fails because of its URLs, after it has read its flags and `variables`.
+fn log_with_variables(words: &[&str], variables: &[(&str, &str)]) -> String {
+    let output =
+        spinney().args(words).arg("--listen-client-urls=nonsense").envs(variables.iter().copied()).run();
+    assert_eq!(output.status.code(), Some(1), "{words:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn a_variable_that_a_flag_overrides_is_reported_without_the_values() {
+    for (command, flag, variable, value, is_reported) in [
+        ("serve", "--peer-secret-file=old-secret", "ETCD_PEER_SECRET_FILE", "new-secret", true),
+        ("serve", "--peer-secret-file=old-secret", "ETCD_PEER_SECRET_FILE", "\"new-secret\"", true),
+        ("serve", "--peer-secret-file=", "ETCD_PEER_SECRET_FILE", "new-secret", true),
+        ("serve", "--peer-secret-file=old-secret", "ETCD_PEER_SECRET_FILE", "'old-secret'\r", false),
+        ("serve", "--peer-secret-file=old-secret", "ETCD_PEER_SECRET_FILE", "", false),
+        ("serve", "--initial-cluster-token=a", "ETCD_INITIAL_CLUSTER", "b=c", false),
+        ("serve", "-history=5", "ETCD_HISTORY", "6", true),
+        ("serve", "--snapshot-count=5", "ETCD_SNAPSHOT_COUNT", "6", true),
+        ("serve", "--force-new-cluster", "ETCD_FORCE_NEW_CLUSTER", "false", true),
+        ("serve", "--force-new-cluster", "ETCD_FORCE_NEW_CLUSTER", "1", false),
+        ("serve", "--force-new-cluster=false", "ETCD_FORCE_NEW_CLUSTER", "true", true),
+        ("proxy", "--proxy-dial-timeout=5", "ETCD_PROXY_DIAL_TIMEOUT", "6", true),
+        ("proxy", "--endpoints=http://old-secret:1", "ETCDCTL_ENDPOINTS", "http://new-secret:1", true),
+    ] {
+        let said = log_with_variables(&[command, flag], &[(variable, value)]);
+        assert_eq!(said.contains(&format!("note: {variable} is ignored: --")), is_reported, "{flag}: {said}");
+        assert!(!said.contains("old-secret") && !said.contains("new-secret"), "{said}");
+    }
+}
+
+#[test]
+fn a_switch_that_is_false_overrides_its_variable_and_earlier_flags() {
+    const REFUSED: &str = "--auto-tls is not supported";
+    for value in ["true", "\"true\""] {
+        let variables = [("ETCD_AUTO_TLS", value)];
+        assert!(log_with_variables(&["serve"], &variables).contains(REFUSED));
+        assert!(!log_with_variables(&["serve", "--auto-tls=false"], &variables).contains(REFUSED));
+    }
+    assert!(!log_with_variables(&["serve", "--auto-tls", "--auto-tls=false"], &[]).contains(REFUSED));
+    assert!(log_with_variables(&["serve", "--auto-tls=false", "--auto-tls"], &[]).contains(REFUSED));
+}
+
+#[test]
+fn variables_beside_a_config_file_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("etcd.yaml");
+    std::fs::write(&file, "name: n1\nlisten-client-urls: nonsense\n").unwrap();
+    let variables = [("ETCD_NAME", "n1"), ("ETCD_PREVIOUS_PEER_SECRET_FILE", "old-secret")];
+    let said = log_with_variables(&["serve", "--config-file", file.to_str().unwrap()], &variables);
+    assert!(
+        said.contains("ETCD_PREVIOUS_PEER_SECRET_FILE is ignored: set previous-peer-secret-file in"),
+        "{said}"
+    );
+    assert!(!said.contains("ETCD_NAME") && !said.contains("old-secret"), "{said}");
+}
+
 #[test]
 fn ignored_flags_are_logged() {
     let said = refused(&["--snapshot-count", "5000", "--enable-v2", "--listen-client-urls", "nonsense"]);

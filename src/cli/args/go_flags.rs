@@ -23,6 +23,8 @@ pub(crate) enum ParsedArguments {
         path: Vec<String>,
         /// The whole command line in clap's form.
         words: Vec<OsString>,
+        /// Names of the switches with the value `false`, for which clap has no form.
+        switched_off: Vec<String>,
     },
     /// Print the help of the command with these names. Without names, that of the program.
     Help(Vec<String>),
@@ -70,6 +72,7 @@ struct Reader<'a> {
     globals: Vec<OsString>,
     flags: Vec<OsString>,
     arguments: Vec<OsString>,
+    switched_off: Vec<String>,
     /// Whether all further words are arguments, as after `--`.
     only_arguments: bool,
     /// Whether the first word is `help`.
@@ -85,6 +88,7 @@ impl<'a> Reader<'a> {
             globals: Vec::new(),
             flags: Vec::new(),
             arguments: Vec::new(),
+            switched_off: Vec::new(),
             only_arguments: false,
             is_help: false,
         }
@@ -182,7 +186,13 @@ impl<'a> Reader<'a> {
             ArgAction::SetTrue => match flag.value.map(|value| value.to_string_lossy()) {
                 None => Some(name.into()),
                 Some(value) => match values::boolean(&value) {
-                    Some(on) => on.then(|| name.into()),
+                    Some(true) => Some(name.into()),
+                    Some(false) => {
+                        self.switched_off.extend(arg.get_long().map(str::to_owned));
+                        let words = if is_global { &mut self.globals } else { &mut self.flags };
+                        words.retain(|word| *word != *name);
+                        None
+                    }
                     None => {
                         let what =
                             format!("invalid boolean value \"{value}\" for -{}: parse error", flag.name);
@@ -232,7 +242,7 @@ impl<'a> Reader<'a> {
         words.append(&mut self.flags);
         words.push("--".into());
         words.append(&mut self.arguments);
-        ParsedArguments::Run { path: self.path, words }
+        ParsedArguments::Run { path: self.path, words, switched_off: self.switched_off }
     }
 }
 
