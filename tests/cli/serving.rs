@@ -66,7 +66,7 @@ fn kill_minus_9_loses_nothing() {
 
 #[test]
 fn contradictory_and_unsupported_flags_are_rejected_with_a_reason() {
-    let contradictions: [(&[&str], &str); 34] = [
+    let contradictions: [(&[&str], &str); 36] = [
         (&["--listen-client-urls", "localhost:2379"], "should begin with http:// or https://"),
         (&["--listen-client-urls", "http://localhost"], "should have a port"),
         (&["--listen-client-urls", "http://0.0.0.0:0"], "--advertise-client-urls"),
@@ -127,6 +127,8 @@ fn contradictory_and_unsupported_flags_are_rejected_with_a_reason() {
         (&["--initial-cluster-state", "maybe"], "possible values: new, existing"),
         (&["--discovery", "http://h"], "name the members with --initial-cluster"),
         (&["--force-new-cluster"], "--force-new-cluster: "),
+        (&["--listen-metrics-urls", "nonsense"], "--listen-metrics-urls \"nonsense\": should begin with"),
+        (&["--listen-metrics-urls", "https://localhost:0"], "in --listen-metrics-urls needs --cert-file"),
         (&["--wal-dir", "x"], "part of the data directory; use --data-dir"),
         (&["--cors", "nonsense"], "--cors"),
         (&["--data-dri", "x"], "did you mean --data-dir?"),

@@ -111,6 +111,9 @@ pub(crate) struct Serve {
     /// URLs that clients should use [default: --listen-client-urls]
     #[arg(long, env = "ETCD_ADVERTISE_CLIENT_URLS", value_name = "URLS", help_heading = "Clients")]
     pub(crate) advertise_client_urls: Option<String>,
+    /// More URLs to listen on, separated by commas, that serve only /health and /metrics
+    #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", help_heading = "Clients")]
+    pub(crate) listen_metrics_urls: Option<String>,
     /// Origins whose web pages may use the API, separated by commas, or * for all
     #[arg(long, env = "ETCD_CORS", value_name = "ORIGINS", default_value = "*", help_heading = "Clients")]
     pub(crate) cors: String,

@@ -18,6 +18,7 @@ pub(super) struct ServeConfig {
     pub(super) data_dir: PathBuf,
     pub(super) durability: Durability,
     pub(super) listen: Vec<Url>,
+    pub(super) listen_metrics: Vec<Url>,
     /// Value of `--advertise-client-urls`. Default: the URLs of the listeners.
     advertise: Option<Vec<String>>,
     pub(super) peers: Peers,
@@ -112,6 +113,13 @@ impl ServeConfig {
         };
         serve.limits.check()?;
         let (tls, mut warnings) = tls(&serve.tls, &listen)?;
+        let listen_metrics = match serve.listen_metrics_urls.as_deref() {
+            None | Some("") => Vec::new(),
+            Some(text) => urls("listen-metrics-urls", text)?,
+        };
+        if tls.is_none() && listen_metrics.iter().any(Url::is_tls) {
+            return Err("https:// in --listen-metrics-urls needs --cert-file and --key-file".to_owned());
+        }
         if let Some(why) = &peers.ignored {
             let path = data_dir.display();
             warnings.push(format!("ignored, because {path} already belongs to a member: {why}"));
@@ -121,6 +129,7 @@ impl ServeConfig {
             name,
             durability,
             listen,
+            listen_metrics,
             advertise: advertise.map(|urls| urls.iter().map(Url::to_string).collect()),
             peers,
             force_new_cluster: serve.force_new_cluster,

@@ -85,7 +85,6 @@ const FLAGS: &[Flag] = &[
     ("log-package-levels", true, Ignored(LOGGING)),
     ("debug", false, Ignored(LOGGING)),
     ("metrics", true, Ignored("/metrics is served with the API")),
-    ("listen-metrics-urls", true, Refused("/metrics is served with the API, at --listen-client-urls")),
     ("enable-pprof", false, Refused("the server has no profiler")),
     ("max-request-bytes", true, Ignored("it belongs to etcd's v3 API; use --value-bytes to limit values")),
     ("wal-dir", true, Refused("the log is part of the data directory; use --data-dir")),

@@ -96,12 +96,17 @@ impl fmt::Display for Url {
     }
 }
 
-/// Listens on all `urls`. URLs that differ only in their scheme share a socket.
+/// Listens for clients: see [`bind_flag`].
+pub(in crate::cli) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
+    bind_flag("listen-client-urls", urls)
+}
+
+/// Listens on all `urls`, the value of `flag`. URLs that differ only in their scheme share a socket.
 ///
 /// # Errors
 ///
 /// The first URL that cannot be bound, with the reason.
-pub(in crate::cli) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
+pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, String> {
     let mut listeners: Vec<Listener> = Vec::new();
     for url in urls {
         let bound = url.address().and_then(|address| {
@@ -115,7 +120,7 @@ pub(in crate::cli) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
         bound.map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse => {
                 format!(
-                    "cannot listen on {url}: another program uses the port; set another one with --listen-client-urls"
+                    "cannot listen on {url}: another program uses the port; set another one with --{flag}"
                 )
             }
             _ => format!("cannot listen on {url}: {error}"),

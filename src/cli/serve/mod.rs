@@ -32,12 +32,13 @@ use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
 use crate::cli::signals;
 use crate::error::Error;
-use crate::http::{Limits, Server};
+use crate::http::{Limits, Server, Startup};
 use crate::net::{NetError, Refusal, RejectedConnections, Rejection};
 use crate::store::{Cluster, Status, Store};
 use crate::wal::WalError;
 use config::ServeConfig;
 use descriptors::Descriptors;
+use listen::Listener;
 use service_manager::MoreTime;
 
 /// Runs the server until SIGTERM or SIGINT. Returns after the requests in progress. `notes` are logged first.
@@ -59,12 +60,27 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         log(&format!("warning: {warning}"));
     }
     let listeners = listen::bind(&config.listen).map_err(Failure::plain)?;
+    let for_metrics =
+        listen::bind_flag("listen-metrics-urls", &config.listen_metrics).map_err(Failure::plain)?;
     let client_urls = config.advertised(&listeners);
-    let urls: Vec<_> = listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
+    let urls = |listeners: &[Listener]| listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
+    let (urls, metrics_urls): (Vec<_>, Vec<_>) = (urls(&listeners), urls(&for_metrics));
     // Read the certificates before the data directory is created, so that an invalid file leaves nothing
     // behind.
-    let listeners = listeners.into_iter().map(|listener| listener.into_http(config.tls.as_ref()));
-    let listeners = listeners.collect::<io::Result<Vec<_>>>().map_err(|error| cannot_serve(&error))?;
+    let with_certificates = |listeners: Vec<Listener>| {
+        let listeners = listeners.into_iter().map(|listener| listener.into_http(config.tls.as_ref()));
+        listeners.collect::<io::Result<Vec<_>>>().map_err(|error| cannot_serve(&error))
+    };
+    let (listeners, for_metrics) = (with_certificates(listeners)?, with_certificates(for_metrics)?);
+    let tls = listeners.iter().chain(&for_metrics).filter_map(|listener| listener.protocol.tls().cloned());
+    let tls: Vec<_> = tls.collect();
+    let mut limits = descriptors.bound(Limits::default(), 1);
+    limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
+    let startup = Startup::begin(listeners, for_metrics, config.hosts.clone(), limits.clone());
+    let startup = startup.map_err(|error| cannot_serve(&error))?;
+    for url in metrics_urls {
+        log(&format!("member {} serves /health and /metrics on {url}", config.name));
+    }
     let store = open(serve, &config, &client_urls)?;
     let Status { index, files, warnings, .. } = store.status();
     for warning in warnings {
@@ -89,12 +105,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone());
     let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags);
-    let mut limits = descriptors.bound(Limits::default(), 1);
-    limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
-    let server = server.limits(limits);
-    let server = server.client_urls(client_urls).peer_urls(config.peers.urls.clone());
-    let tls: Vec<_> = listeners.iter().filter_map(|listener| listener.protocol.tls().cloned()).collect();
-    let server = listeners.into_iter().fold(server, Server::listen_at);
+    startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
     // The server's own threads handle connections. This thread waits for the end.
     let runtime = runtime(Builder::new_current_thread())?;
     let signal = runtime.block_on(async { until_signal() })?;
@@ -116,16 +127,16 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
             }
         });
         if is_ready {
-            let running = server.start().map_err(|error| cannot_serve(&error))?;
             for url in urls {
                 log(&format!("member {} serves clients on {url}", config.name));
             }
+            startup.ready();
             drop(more_time);
             service_manager::ready();
             runtime.block_on(end);
-            running.stop();
         }
     }
+    drop(startup);
     let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| ExitReason::of(&cluster)));
     let failure = store.status().problems.into_iter().find(|what| what.starts_with("nothing can be written"));
     drop(store);

@@ -2,9 +2,12 @@
 //! lines of their logs.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
-use super::cluster::{Cluster, spinney, url};
+use super::cluster::{Cluster, call, json, spinney, url};
+use crate::support::addresses::free_address;
 use crate::support::directory;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
@@ -49,6 +52,76 @@ fn a_member_without_a_majority_does_not_log_that_it_serves_clients() {
     assert!(!cluster.said(0)[before..].contains(SERVES), "{}", cluster.said(0));
     cluster.start(1, "new");
     wait_until("clients are served", || cluster.said(0)[before..].contains(SERVES));
+}
+
+/// Waits until the member at `address` tells monitoring that it is not healthy, because of `reason`, and has no leader.
+fn assert_alerts(address: SocketAddr, reason: &str) {
+    wait_until(format!("/health says: {reason}"), || {
+        call(address, "GET", "/health", None).is_ok_and(|reply| {
+            assert_eq!((reply.head.status, &json(&reply)["health"]), (503, &"false".into()));
+            reply.text().contains(reason)
+        })
+    });
+    let metrics = call(address, "GET", "/metrics", None).unwrap().text();
+    assert!(metrics.contains("\netcd_server_has_leader 0\n"), "{metrics}");
+}
+
+/// Sends a request for `/a`, and returns its connection.
+fn begin_read(address: SocketAddr) -> TcpStream {
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    connection.write_all(b"GET /v2/keys/a HTTP/1.0\r\n\r\n").unwrap();
+    connection
+}
+
+fn response_of(mut connection: TcpStream) -> String {
+    let mut response = String::new();
+    connection.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_without_a_majority_answers_monitoring_and_lets_clients_wait() {
+    let mut cluster = Cluster::of_three(&[]);
+    cluster.kill(0);
+    wait_until("the others write", || cluster.set(1, "/a", "newer"));
+    (1..3).for_each(|member| cluster.kill(member));
+    let clients = cluster.members[0].clients;
+    let metrics = free_address(&clients.ip().to_string());
+    cluster.start_with(0, "new", &["--listen-metrics-urls", &url(metrics)]);
+    assert_alerts(metrics, "has not caught up");
+    assert_eq!(call(metrics, "GET", "/v2/keys/a", None).unwrap().head.status, 404);
+    let waiting = begin_read(clients);
+    assert_alerts(clients, "has not caught up");
+    cluster.stop(0);
+    let response = response_of(waiting);
+    assert!(response.starts_with("HTTP/1.0 503") && response.contains("is stopping"), "{response}");
+
+    cluster.start_with(0, "new", &["--listen-metrics-urls", &url(metrics)]);
+    assert_alerts(metrics, "has not caught up");
+    let waiting = begin_read(clients);
+    cluster.start(1, "new");
+    let response = response_of(waiting);
+    assert!(response.contains("\"value\":\"newer\""), "{response}");
+    wait_until("it is healthy", || call(metrics, "GET", "/health", None).unwrap().head.status == 200);
+    let keys = call(metrics, "GET", "/v2/keys/a", None).unwrap();
+    assert_eq!((keys.head.status, keys.text().as_str()), (404, "404 page not found\n"));
+}
+
+#[test]
+fn monitoring_gets_answers_before_the_store_is_open() {
+    // The member waits for its secret, as it would for a large directory.
+    let scratch = directory();
+    let secret = scratch.path().join("secret");
+    assert!(Command::new("mkfifo").arg(&secret).run().status.success());
+    let mut cluster = Cluster::prepared(1, &["--peer-secret-file", secret.to_str().unwrap()]);
+    cluster.start(0, "new");
+    assert_alerts(cluster.members[0].clients, "is opening its data directory");
+    let waiting = begin_read(cluster.members[0].clients);
+    fs::write(&secret, "a secret of many words").unwrap();
+    let response = response_of(waiting);
+    assert!(response.contains("Key not found"), "{response}");
 }
 
 #[test]
