@@ -3,6 +3,7 @@
 pub(super) mod config;
 pub(super) mod descriptors;
 pub(super) mod etcd_flags;
+mod force_new_cluster;
 pub(super) mod listen;
 mod peers;
 mod problem_log;
@@ -26,7 +27,6 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use crate::cli::args::Serve;
-use crate::cli::commands::recover::describe;
 use crate::cli::commands::reject_etcd_directory;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
@@ -310,7 +310,7 @@ fn log_rejection(rejected: &RejectedConnections) {
 fn open(serve: &Serve, config: &ServeConfig, client_urls: &[String]) -> Result<Store, Failure> {
     reject_etcd_directory(&config.data_dir)?;
     if config.force_new_cluster {
-        recover(&config.data_dir)?;
+        force_new_cluster::run(&config.data_dir, config.peers.membership.as_ref())?;
     }
     let mut builder = Store::builder().dir(&config.data_dir).durability(config.durability);
     builder = serve.limits.apply(builder, config.peers.membership.is_some());
@@ -318,24 +318,6 @@ fn open(serve: &Serve, config: &ServeConfig, client_urls: &[String]) -> Result<S
         builder = membership.build(builder, client_urls).map_err(Failure::plain)?;
     }
     builder.start().map_err(|error| Failure::plain(open_error(&config.data_dir, &error)))
-}
-
-/// Makes a new cluster of one member from the data directory at `path`, unless it is one already.
-fn recover(path: &Path) -> Result<(), Failure> {
-    const FLAG: &str = "--force-new-cluster";
-    let failed = |error: &Error| Failure::plain(format_args!("{FLAG}: {}", explain(error)));
-    match Store::recover_cluster(path) {
-        Ok(recovery) => {
-            describe(&recovery).iter().for_each(|line| log(&format!("{FLAG}: {line}")));
-            recovery.recover().map_err(|error| failed(&error))?;
-            log(&format!("{FLAG}: done; remove the flag before the next start"));
-        }
-        Err(Error::NothingToRecover { is_alone: true, .. }) => {
-            log(&format!("note: {FLAG} is ignored: {} is already a cluster of one member", path.display()));
-        }
-        Err(error) => return Err(failed(&error)),
-    }
-    Ok(())
 }
 
 /// Describes an error of the store with the names of the flags, and adds a hint.

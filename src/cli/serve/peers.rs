@@ -10,7 +10,7 @@ use super::listen::Url;
 use super::log;
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::hidden::without_password;
-use crate::net::PeerTls;
+use crate::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo};
 use crate::types::MemberId;
 
@@ -237,11 +237,17 @@ impl Membership {
         for address in &self.advertise {
             builder = builder.advertise(address.to_string());
         }
-        if let Some(path) = &self.secret_file {
-            builder = builder.secret(read_secret("peer-secret-file", path)?);
+        let [secret, previous] = self.secrets()?;
+        if previous.is_some() && previous == secret {
+            log(
+                "warning: --peer-secret-file and --previous-peer-secret-file have the same secret, so it does not change",
+            );
         }
-        if let Some(path) = &self.previous_secret_file {
-            builder = builder.previous_secret(read_secret("previous-peer-secret-file", path)?);
+        if let Some(secret) = secret {
+            builder = builder.secret(secret);
+        }
+        if let Some(previous) = previous {
+            builder = builder.previous_secret(previous);
         }
         if let Some(tls) = self.encryption.read()? {
             builder = builder.peer_tls(tls);
@@ -261,8 +267,29 @@ impl Membership {
     }
 }
 
-impl Membership {
-    /// Returns the present members if `--initial-cluster` has others. `local` is the id of this one.
+    /// Returns the secret and the TLS settings with which this member connects to others.
+    ///
+    /// # Errors
+    ///
+    /// A file with a secret or a certificate cannot be used.
+    pub(super) fn credentials(&self) -> Result<(Option<Secret>, Option<PeerTls>), String> {
+        let mut secrets = Vec::new();
+        for bytes in self.secrets()?.into_iter().flatten() {
+            secrets.push(Secret::new(&bytes).map_err(|error| error.to_string())?);
+        }
+        Ok((secrets.into_iter().reduce(Secret::with_previous), self.encryption.read()?))
+    }
+
+    /// Reads the secret and the previous one.
+    fn secrets(&self) -> Result<[Option<Vec<u8>>; 2], String> {
+        let read = |flag, path: Option<&Path>| path.map(|path| read_secret(flag, path)).transpose();
+        Ok([
+            read("peer-secret-file", self.secret_file.as_deref())?,
+            read("previous-peer-secret-file", self.previous_secret_file.as_deref())?,
+        ])
+    }
+
+    /// Returns the current members if `--initial-cluster` has others. `local` is the id of this one.
     pub(super) fn differing(&self, local: MemberId, members: &[MemberInfo]) -> Option<String> {
         let FirstStart::Bootstrap(initial) = &self.first_start else { return None };
         let name = |member: &MemberInfo| match member.name.as_str() {

@@ -74,3 +74,57 @@ fn serve_with_force_new_cluster_recovers_once() {
     cluster.wait_until_well();
     assert!(cluster.value(2, "/round/0").is_some() && cluster.value(2, "/a").is_some());
 }
+
+#[test]
+#[ignore = "long"]
+fn force_new_cluster_is_refused_while_a_majority_answers() {
+    let scratch = crate::support::directory();
+    let secret = scratch.path().join("secret");
+    std::fs::write(&secret, "a secret of many words").unwrap();
+    let mut cluster = Cluster::of_three(&["--peer-secret-file", secret.to_str().unwrap(), "--peer-auto-tls"]);
+    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    cluster.stop(2);
+    for (stopped, running) in [(0, "n1, n2;"), (1, "n2;")] {
+        cluster.start_with(2, "new", &["--force-new-cluster"]);
+        assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
+        let why = format!("which has a majority with this member and {running} remove the flag");
+        assert!(cluster.said(2).contains(&why), "{}", cluster.said(2));
+        cluster.stop(stopped);
+    }
+    cluster.start(1, "new");
+    cluster.start(2, "new");
+    cluster.wait_until_well();
+    assert_eq!(cluster.listed(2).len(), 3, "the directory is unchanged");
+}
+
+#[test]
+#[ignore = "long"]
+fn force_new_cluster_works_while_a_minority_answers() {
+    let mut cluster = Cluster::prepared(4, &[]);
+    cluster.bootstrap();
+    (0..4).for_each(|member| cluster.wait_until_whole(member));
+    (1..4).for_each(|member| cluster.kill(member));
+    cluster.start_with(3, "new", &["--force-new-cluster"]);
+    wait_until("the member leads alone", || cluster.is_well(3));
+    assert_eq!(cluster.listed(3).len(), 1);
+}
+
+#[test]
+fn a_restore_after_a_recovery_has_new_indexes() {
+    let mut cluster = Cluster::of_three(&[]);
+    let backup = cluster.data(0).with_extension("snap");
+    let endpoint = super::cluster::url(cluster.members[0].clients);
+    let saved = spinney().args(["--endpoints", &endpoint, "snapshot", "save"]).arg(&backup).run();
+    assert!(saved.status.success(), "{saved:?}");
+    (0..3).for_each(|member| cluster.kill(member));
+    let next_index = |said: &str| said.trim_end().rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+    let mut before = next_index(&recover(&cluster, 0, &["--yes"]).1);
+    for name in ["first", "second"] {
+        let directory = backup.with_file_name(name);
+        let restored =
+            spinney().args(["snapshot", "restore"]).arg(&backup).arg("--data-dir").arg(directory).run();
+        let next = next_index(&String::from_utf8(restored.stdout).unwrap());
+        assert!(next >= before + 1_000, "{next} after {before}");
+        before = next;
+    }
+}
