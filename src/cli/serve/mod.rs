@@ -5,6 +5,7 @@ pub(super) mod descriptors;
 pub(super) mod etcd_flags;
 mod force_new_cluster;
 pub(super) mod listen;
+mod own_address;
 mod peers;
 mod problem_log;
 mod ready;
@@ -315,7 +316,7 @@ fn open(serve: &Serve, config: &ServeConfig, client_urls: &[String]) -> Result<S
     let mut builder = Store::builder().dir(&config.data_dir).durability(config.durability);
     builder = serve.limits.apply(builder, config.peers.membership.is_some());
     if let Some(membership) = &config.peers.membership {
-        builder = membership.build(builder, client_urls).map_err(Failure::plain)?;
+        builder = membership.build(builder, &config.data_dir, client_urls).map_err(Failure::plain)?;
     }
     builder.start().map_err(|error| Failure::plain(open_error(&config.data_dir, &error)))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::config::Tls;
 use super::listen::Url;
-use super::log;
+use super::{log, own_address};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::hidden::without_password;
 use crate::net::{PeerTls, Secret};
@@ -31,6 +31,8 @@ pub(super) struct Membership {
     /// Never empty.
     listen: Vec<Address>,
     advertise: Vec<Address>,
+    /// Whether `advertise` comes from `--initial-advertise-peer-urls`, and not from `--initial-cluster`.
+    is_advertise_given: bool,
     first_start: FirstStart,
     token: String,
     secret_file: Option<PathBuf>,
@@ -130,6 +132,10 @@ impl Address {
         let url = Url::parse(&format!("http://{bare}"))?.to_string();
         Ok(Self(url.trim_start_matches("http://").to_owned()))
     }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
 }
 
 impl fmt::Display for Address {
@@ -207,6 +213,7 @@ impl Peers {
             name: serve.name.clone(),
             listen: listen(serve, &encryption)?,
             advertise: own,
+            is_advertise_given: serve.initial_advertise_peer_urls.is_some(),
             first_start,
             token: serve.initial_cluster_token.clone(),
             secret_file: serve.peer_secret_file.clone(),
@@ -226,7 +233,12 @@ impl Membership {
     /// # Errors
     ///
     /// A file with a secret or a certificate cannot be used.
-    pub(super) fn build(&self, builder: Builder, client_urls: &[String]) -> Result<Builder, String> {
+    pub(super) fn build(
+        &self,
+        builder: Builder,
+        data_dir: &Path,
+        client_urls: &[String],
+    ) -> Result<Builder, String> {
         let builder =
             builder.member(&self.name).listen(self.listen[0].to_string()).cluster_token(&self.token);
         let others = self.listen[1..].iter();
@@ -234,7 +246,13 @@ impl Membership {
         let builder =
             builder.heartbeat(self.heartbeat).election_timeout(self.election_min, self.election_min * 2);
         let mut builder = client_urls.iter().fold(builder, |builder, url| builder.client_url(url));
-        for address in &self.advertise {
+        let advertise = if self.is_advertise_given {
+            &self.advertise
+        } else {
+            let may_join = matches!(self.first_start, FirstStart::Join(_));
+            own_address::choose(&self.advertise, &self.listen, data_dir, may_join)
+        };
+        for address in advertise {
             builder = builder.advertise(address.to_string());
         }
         let [secret, previous] = self.secrets()?;
@@ -265,7 +283,6 @@ impl Membership {
             }
         })
     }
-}
 
     /// Returns the secret and the TLS settings with which this member connects to others.
     ///
@@ -366,7 +383,8 @@ fn own_addresses(
     let mut given = addresses("initial-advertise-peer-urls", text, encryption)?;
     listed.sort_unstable();
     given.sort_unstable();
-    if !listed.is_empty() && listed != given {
+    // A replacement may have the same --initial-cluster as the others, with the address of the lost member.
+    if serve.initial_cluster_state != ClusterState::Existing && !listed.is_empty() && listed != given {
         let listed = listed.iter().map(|address| encryption.url(address)).collect::<Vec<_>>().join(",");
         return Err(format!(
             "this member has the URL {listed} in --initial-cluster, but {text} in --initial-advertise-peer-urls"

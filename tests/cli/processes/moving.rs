@@ -88,3 +88,55 @@ fn a_member_that_restarts_with_a_new_address_publishes_it() {
     }
     assert!(cluster.set(2, "/a", "2"));
 }
+
+/// Gives a member a new address for its peers, and returns its URL.
+fn give_new_address(cluster: &mut Cluster, member: usize) -> String {
+    cluster.members[member].peers = free_address(&cluster.members[member].peers.ip().to_string());
+    url(cluster.members[member].peers)
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replacement_on_another_address_works_with_the_usual_initial_cluster() {
+    let mut cluster = Cluster::of_three(&[]);
+    assert!(cluster.set(0, "/a", "1"));
+    let usual = cluster.initial_cluster();
+    for has_flag in [true, false] {
+        cluster.wait_until_whole(2);
+        cluster.kill(2);
+        std::fs::remove_dir_all(cluster.data(2)).unwrap();
+        wait_until("the others have a leader", || cluster.is_well(0));
+        let new = give_new_address(&mut cluster, 2);
+        let flags = ["--initial-cluster", &usual, "--initial-advertise-peer-urls", &new];
+        let flags = &flags[..if has_flag { 4 } else { 2 }];
+        cluster.start_with(2, "existing", flags);
+        cluster.wait_until_whole(2);
+        assert_eq!(cluster.value(2, "/a").as_deref(), Some("1"));
+        assert!(peer_urls(&cluster, 2).contains(&new), "{}", cluster.said(2));
+    }
+    // It keeps the address at later starts, which publish their client URLs with it.
+    for state in ["existing", "new"] {
+        cluster.stop(2);
+        let advertised = format!("http://{state}.invalid:1");
+        cluster.start_with(2, state, &["--initial-cluster", &usual, "--advertise-client-urls", &advertised]);
+        wait_until("the member has published its addresses", || {
+            cluster.ask(0, "GET", "/v2/members", None).unwrap().text().contains(&advertised)
+        });
+        assert!(peer_urls(&cluster, 0).contains(&url(cluster.members[2].peers)), "{}", cluster.said(2));
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replacement_behind_a_port_forwarding_keeps_the_address_in_initial_cluster() {
+    let mut cluster = Cluster::linked(3, &[]);
+    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    let before = peer_urls(&cluster, 0);
+    cluster.kill(2);
+    std::fs::remove_dir_all(cluster.data(2)).unwrap();
+    wait_until("the others have a leader", || cluster.is_well(0));
+    cluster.start(2, "existing");
+    wait_until("the member has joined", || cluster.said(2).matches("serves members on").count() == 2);
+    assert!(!cluster.said(2).contains("this member advertises"), "{}", cluster.said(2));
+    wait_until("the addresses are as before", || peer_urls(&cluster, 0) == before);
+}
