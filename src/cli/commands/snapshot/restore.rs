@@ -16,6 +16,7 @@ use crate::cli::output::{after_change, count};
 use crate::cli::terminal;
 use crate::error::Error;
 use crate::http::key_encoding;
+use crate::locks::is_leased;
 use crate::node::{Children as Nodes, Node};
 use crate::store::{BackupInfo, Store};
 use crate::types::Timestamp;
@@ -83,7 +84,12 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
     })?;
     let mut saved = SavedKeys { time: view.time(), lifetimes: Lifetimes::new(), not_utf8: Vec::new() };
     let Some(wanted) = saved.document(&node) else {
-        return Err(Failure::plain(format_args!("{} had expired when it was saved", terminal::name(key))));
+        let why = if holds_only_leases(&node) {
+            "had only locks or registrations, which belong to running programs and are not restored"
+        } else {
+            "had expired when it was saved"
+        };
+        return Err(Failure::plain(format_args!("{} {why}", terminal::name(key))));
     };
     let mut backend = Backend::open(context, None)?;
     let source = Source::of_backup(path, wanted, saved.lifetimes);
@@ -96,6 +102,15 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
         format!("omitted {}: its name is not UTF-8; use --data-dir to restore it\n", terminal::quoted(key))
     });
     Err(Failure::plain(omitted.collect::<String>().trim_end()))
+}
+
+/// Whether `node` is the key of a lock or a lease, or a directory with such keys and no others. Their holders may be
+/// gone, and others may hold them now.
+fn holds_only_leases(node: &Node) -> bool {
+    match node.entries() {
+        Some(nodes) => Nodes::iter(nodes).next().is_some() && Nodes::iter(nodes).all(holds_only_leases),
+        None => is_leased(node),
+    }
 }
 
 /// Converts the nodes of a backup to the content of an import.
@@ -111,8 +126,8 @@ impl SavedKeys {
     /// Converts a node with all nodes below it, hidden ones included. Returns `None` for an expired or
     /// omitted node. The recursion is limited by the depth of keys.
     fn document(&mut self, node: &Node) -> Option<Document> {
-        // Only a restore to a data directory includes users and roles.
-        if key_encoding::is_own(node.key()) {
+        // Only a restore to a data directory includes users, roles and leased keys.
+        if key_encoding::is_own(node.key()) || holds_only_leases(node) {
             return None;
         }
         let key = key_encoding::to_wire(node.key());
