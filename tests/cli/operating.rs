@@ -44,3 +44,44 @@ fn a_url_with_another_scheme_is_corrected() {
         "{said}"
     );
 }
+
+/// Runs `tests/etcd_suites/run` with a `go` that builds `suite`, a shell script. Returns its exit code and output.
+#[cfg(target_os = "linux")]
+fn run_suite(suite: &str) -> (Option<i32>, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    std::fs::create_dir_all(root.join("src/go.etcd.io/etcd/tests/e2e")).unwrap();
+    std::fs::write(root.join("suite"), format!("#!/bin/sh\n{suite}\n")).unwrap();
+    // A function of bash, since a new program file may still be open for writing in the child of another test.
+    let go = r#"go() { install "$ETCD_GOPATH/suite" "$4"; }; export -f go; exec "$0" Test"#;
+    let mut shell = std::process::Command::new("bash");
+    shell.args(["-c", go, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/etcd_suites/run")]);
+    let output = shell.env("ETCD_GOPATH", root).env("SPINNEY", spinney().get_program()).run();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_script_for_the_suites_of_etcd_fails_without_tests() {
+    let (code, said) = run_suite("true");
+    assert!(code == Some(1) && said.contains("no test of etcd matches Test"), "{said}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_script_for_the_suites_of_etcd_ends_only_its_own_servers() {
+    let directory = tempfile::tempdir().unwrap();
+    let scratch = directory.path().display();
+    let other = crate::servers::Server::spinney(&["--name", "testname"]);
+    // The suite leaves a server running.
+    let (code, said) = run_suite(&format!(
+        r#"[ "$1" = -test.list ] && echo TestLeak && exit
+        "$2/etcd" --name testname --listen-client-urls http://127.0.0.1:0 --data-dir {scratch}/data >{scratch}/log 2>&1 &
+        for _ in $(seq 600); do grep -q published {scratch}/log && exit; sleep 0.05; done; exit 1"#
+    ));
+    assert!(code == Some(0) && said.contains("ok      TestLeak"), "{said}");
+    crate::support::wait_until("the server has released its directory", || {
+        spinney::Store::open(directory.path().join("data")).is_ok()
+    });
+    assert!(other.request("GET", "/health", "").contains("true"));
+}
