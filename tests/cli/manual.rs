@@ -175,7 +175,7 @@ impl<'a> Reader<'a> {
     fn start_cluster(&mut self, here: impl Fn(&str) -> String) {
         let start = steps("Start", here);
         let (members, _) = start.split_at(4);
-        assert!(members[3].0.contains("serve --name n3"), "{members:?}");
+        assert!(members[3].0.contains(" --name n3"), "{members:?}");
         members.iter().for_each(|step| self.follow(step));
         self.assert_logs();
     }
@@ -205,18 +205,29 @@ fn the_transcript_of_an_upgrade_is_correct() {
 
 #[test]
 #[ignore = "long"]
-fn the_secret_changes_as_described() {
+fn the_secret_changes_as_described_if_a_flag_names_it() {
+    change_the_secret(&["--peer-secret-file", "secret"], None);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_secret_changes_as_described_if_a_variable_names_it() {
+    change_the_secret(&[], Some(("ETCD_PEER_SECRET_FILE", "secret")));
+}
+
+fn change_the_secret(flags: &[&str], variable: Option<(&str, &str)>) {
     let (directory, host) = (directory(), own_host());
-    let here = |text: &str| text.replace(HOST, &host);
+    let serve = [&["spinney serve"], flags].concat().join(" ");
+    let here = |text: &str| text.replace(HOST, &host).replace("spinney serve", &serve);
     fs::write(directory.path().join("secret"), [7; 32]).unwrap();
     let mut reader = Reader::new(directory.path(), &host);
-    reader.variables.push(("ETCD_PEER_SECRET_FILE".to_owned(), "secret".to_owned()));
+    reader.variables.extend(variable.map(|(name, value)| (name.to_owned(), value.to_owned())));
     reader.start_cluster(here);
     let commands = steps("Start", here).into_iter().map(|(command, _)| command);
-    let commands: Vec<_> = commands.filter(|command| command.contains("serve --name")).take(3).collect();
+    let commands: Vec<_> = commands.filter(|command| command.starts_with("spinney serve")).take(3).collect();
     for step in &steps("Change the secret", here) {
         reader.follow(step);
-        if step.0.starts_with("head") {
+        if !step.0.starts_with("mv") && !step.0.starts_with("rm") {
             continue;
         }
         for command in &commands {
@@ -234,8 +245,8 @@ fn the_secret_changes_as_described() {
     }
     let words: Vec<_> = commands[0].split(' ').skip(1).collect();
     reader.servers.remove(0).interrupt();
-    let old = [("ETCD_PEER_SECRET_FILE".to_owned(), "secret".to_owned())];
-    let refused = Serving::start(&words, directory.path(), &old, reader.started);
+    fs::write(directory.path().join("secret"), [7; 32]).unwrap();
+    let refused = Serving::start(&words, directory.path(), &reader.variables, reader.started);
     wait_until("the old secret is refused", || refused.said().contains("the secrets differ"));
 }
 
