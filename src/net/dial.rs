@@ -1,4 +1,8 @@
 //! Dials a peer, and dials it again when the connection has ended.
+//!
+//! A cluster can have many learners that have ended for good. So the dialler of a learner ends after a few attempts,
+//! and [`Endpoint::redial_learner`](super::Endpoint::redial_learner) starts it again for one more. A learner that
+//! returns dials by itself.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -13,6 +17,9 @@ use super::peer::{ConnectionKind, Peer};
 use super::secret::Secret;
 use super::session;
 use super::settings::Settings;
+
+/// Number of attempts in a row to dial a learner. Together they take about a second.
+pub(super) const LEARNER_ATTEMPTS: u32 = 6;
 
 /// Exponential backoff with jitter. Half of each delay is random, so that members that lost each other at the
 /// same time do not dial each other at the same time.
@@ -86,7 +93,10 @@ fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKi
         }
         match dial(shared, peer, kind) {
             Ok((handshake, connection, _registered)) => {
-                peer.connection(kind).state.lock().dial_error = None;
+                let mut state = peer.connection(kind).state.lock();
+                state.dial_error = None;
+                state.attempts_left = state.attempts_left.map(|_| LEARNER_ATTEMPTS);
+                drop(state);
                 if session::run(shared, peer, kind, handshake, connection) {
                     backoff.reset();
                 } else {
@@ -98,7 +108,10 @@ fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKi
                 backoff.fail();
                 shared.counters.dial_failures.add(1);
                 shared.counters.note_error(format!("dialling member {}: {message}", peer.member));
-                peer.connection(kind).state.lock().dial_error = Some(message);
+                let mut state = peer.connection(kind).state.lock();
+                state.dial_error = Some(message);
+                state.attempts_left = state.attempts_left.map(|left| left.saturating_sub(1));
+                drop(state);
                 if kind == ConnectionKind::BulkOut {
                     peer.drop_bulk_messages(shared);
                     shared.notify_owner();
@@ -120,7 +133,7 @@ fn wait_until_needed(
     let mut state = connection.state.lock();
     loop {
         let is_idle = kind == ConnectionKind::BulkOut && state.queue.is_empty() && state.session.is_none();
-        if shared.stop.is_set() || state.addresses.is_empty() || is_idle {
+        if shared.stop.is_set() || state.addresses.is_empty() || is_idle || state.attempts_left == Some(0) {
             state.has_dialler = false;
             return false;
         }

@@ -1,6 +1,6 @@
 //! The endpoint: listens for other members, dials them, and sends and receives messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -111,11 +111,22 @@ impl Endpoint {
     /// the owner does not know yet that it was added. If only the addresses of a peer change, its session
     /// goes on, and the new addresses are used for the next connection.
     pub fn set_peers(&self, peers: &BTreeMap<MemberId, Vec<String>>) {
+        self.set_members(peers, &BTreeSet::new());
+    }
+
+    /// Does the same as [`set_peers`](Self::set_peers), for peers of which some are `learners`. After a few attempts,
+    /// these are dialled only by [`redial_learner`](Self::redial_learner).
+    pub fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
         let shared = &self.shared;
         let mut known = shared.peers.lock();
         for (&member, addresses) in peers.iter().filter(|(member, _)| **member != shared.local.member) {
             let peer = known.entry(member).or_insert_with(|| Arc::new(Peer::new(member, &shared.settings)));
             peer.is_listed.store(true, Ordering::Relaxed);
+            let mut state = peer.connection(ConnectionKind::Messages).state.lock();
+            let attempts_left = state.attempts_left.filter(|_| state.addresses == *addresses);
+            state.attempts_left =
+                learners.contains(&member).then(|| attempts_left.unwrap_or(dial::LEARNER_ATTEMPTS));
+            drop(state);
             self.set_addresses(peer, addresses);
         }
         for (member, peer) in known.iter().filter(|(member, _)| !peers.contains_key(member)) {
@@ -123,6 +134,26 @@ impl Endpoint {
             if peer.is_listed.swap(false, Ordering::Relaxed) {
                 self.set_addresses(peer, &[]);
                 peer.disconnect();
+            }
+        }
+        forget_unlisted(&mut known);
+    }
+
+    /// Dials the next learner whose dialler has given up, once. The owner calls this regularly.
+    pub fn redial_learner(&self) {
+        let shared = &self.shared;
+        let known = shared.peers.lock();
+        let last = MemberId::new(shared.redialled.load(Ordering::Relaxed));
+        let later = known.iter().filter(|(member, _)| **member > last);
+        for (member, peer) in later.chain(known.range(..=last)) {
+            let mut state = peer.connection(ConnectionKind::Messages).state.lock();
+            let has_given_up = state.attempts_left == Some(0) && !state.has_dialler;
+            if has_given_up && state.session.is_none() && !state.addresses.is_empty() && !shared.stop.is_set()
+            {
+                (state.attempts_left, state.has_dialler) = (Some(1), true);
+                drop(state);
+                shared.redialled.store(member.get(), Ordering::Relaxed);
+                return dial::start(shared, peer, ConnectionKind::Messages);
             }
         }
     }
@@ -214,8 +245,10 @@ impl Endpoint {
                 state.addresses = addresses.to_vec();
                 connection.dial_wake.notify_all();
             }
-            let wants_dialler =
-                kind == ConnectionKind::Messages && !addresses.is_empty() && !state.has_dialler;
+            let wants_dialler = kind == ConnectionKind::Messages
+                && !addresses.is_empty()
+                && !state.has_dialler
+                && state.attempts_left != Some(0);
             if wants_dialler && !self.shared.stop.is_set() {
                 state.has_dialler = true;
                 drop(state);
@@ -411,13 +444,21 @@ fn peer_or_unlisted_member(shared: &EndpointState, member: MemberId) -> Result<A
     if let Some(peer) = known.get(&member) {
         return Ok(Arc::clone(peer));
     }
-    let is_unlisted = |peer: &Peer| !peer.is_listed.load(Ordering::Relaxed);
-    // A peer without another reference has no session. It cannot get one while this lock is held.
-    known.retain(|_, peer| !is_unlisted(peer) || Arc::strong_count(peer) > 1);
+    forget_unlisted(&mut known);
     if known.values().filter(|peer| is_unlisted(peer)).count() >= shared.settings.unlisted_members_max {
         return Err(Refusal::Busy);
     }
     let peer = Arc::new(Peer::new(member, &shared.settings));
     known.insert(member, Arc::clone(&peer));
     Ok(peer)
+}
+
+/// Drops the members that are neither listed nor connected.
+fn forget_unlisted(known: &mut BTreeMap<MemberId, Arc<Peer>>) {
+    // A peer without another reference has no session. It cannot get one while the lock of `known` is held.
+    known.retain(|_, peer| !is_unlisted(peer) || Arc::strong_count(peer) > 1);
+}
+
+fn is_unlisted(peer: &Peer) -> bool {
+    !peer.is_listed.load(Ordering::Relaxed)
 }

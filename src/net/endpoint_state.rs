@@ -27,6 +27,8 @@ pub(super) struct EndpointState {
     pub(super) settings: Settings,
     /// Listed peers, and other members that have connected. The lock is never held while a thread waits.
     pub(super) peers: Mutex<BTreeMap<MemberId, Arc<Peer>>>,
+    /// Id of the learner that was dialled again last.
+    pub(super) redialled: AtomicU64,
     pub(super) counters: Counters,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) bulk_limiter: Mutex<RateLimiter>,
@@ -55,6 +57,7 @@ impl EndpointState {
             local,
             secret,
             peers: Mutex::default(),
+            redialled: AtomicU64::new(0),
             counters: Counters::default(),
             budget: MemoryBudget::new(settings.incoming_bytes_max),
             bulk_limiter: Mutex::new(RateLimiter::new(settings.bulk_bytes_per_second)),

@@ -206,6 +206,7 @@ impl<'a> DeadlineStream<'a> {
 /// Identity of the peer, and the MACs of the frames.
 #[derive(Debug)]
 pub(super) struct HandshakeResult {
+    pub(super) cluster: ClusterId,
     pub(super) member: MemberId,
     pub(super) boot: BootId,
     pub(super) purpose: Purpose,
@@ -402,11 +403,12 @@ fn result_of(
     challenge: &Challenge,
 ) -> HandshakeResult {
     let by_acceptor = numbered_by_acceptor(hello, challenge.from);
-    let (member, boot) = match side {
-        Side::Dialler => (challenge.from, challenge.boot),
-        Side::Acceptor => (hello.from, hello.boot),
+    let (cluster, member, boot) = match side {
+        Side::Dialler => (challenge.cluster, challenge.from, challenge.boot),
+        Side::Acceptor => (hello.cluster, hello.from, hello.boot),
     };
     HandshakeResult {
+        cluster,
         member,
         boot,
         purpose: hello.purpose,

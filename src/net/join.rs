@@ -15,6 +15,7 @@ use super::frame::{Decoder, Encoder, Kind};
 use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
 use super::secret::{FrameMac, Secret};
 use super::settings::Settings;
+use crate::types::ClusterId;
 
 /// Maximum size of a request and of a response: 1 MiB.
 pub const JOIN_BYTES_MAX: usize = 1 << 20;
@@ -44,10 +45,25 @@ pub fn join(
     secret: Option<&Secret>,
     settings: &Settings,
 ) -> Result<Vec<u8>, NetError> {
-    settings.check()?;
     if request.len() > JOIN_BYTES_MAX {
         return Err(NetError::TooLarge { bytes: request.len(), limit: JOIN_BYTES_MAX });
     }
+    ask(address, &|_| request, secret, settings).map(|(_, response)| response)
+}
+
+/// Does the same as [`join`], with the request that `request_for` chooses for the member's cluster. Returns that
+/// cluster, too.
+///
+/// # Errors
+///
+/// Those of [`join`].
+pub fn ask<'a>(
+    address: &str,
+    request_for: &dyn Fn(ClusterId) -> &'a [u8],
+    secret: Option<&Secret>,
+    settings: &Settings,
+) -> Result<(ClusterId, Vec<u8>), NetError> {
+    settings.check()?;
     let mut failed = None;
     for candidate in settings.resolver.resolve(address, settings.connect_timeout, settings.clock)? {
         let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
@@ -55,7 +71,7 @@ pub fn join(
             let socket = TcpStream::connect_timeout(&candidate, settings.connect_timeout)
                 .and_then(|socket| Connection::dialled(socket, address, settings.tls.as_ref()))
                 .map_err(|source| NetError::Io { action: "connect to the member", source })?;
-            ask(&socket, request, secret, settings)
+            ask_on(&socket, request_for, secret, settings)
         });
         let error = match response {
             // The member may have received the request.
@@ -94,15 +110,17 @@ pub fn is_family_unsupported(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EAFNOSUPPORT)
 }
 
-fn ask(
+fn ask_on<'a>(
     connection: &Connection,
-    request: &[u8],
+    request_for: &dyn Fn(ClusterId) -> &'a [u8],
     secret: Option<&Secret>,
     settings: &Settings,
-) -> Result<Vec<u8>, NetError> {
+) -> Result<(ClusterId, Vec<u8>), NetError> {
     let mut stream = DeadlineStream::new(connection, settings.handshake_timeout, settings.clock)?;
     let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
-    exchange(&mut stream, handshake, request, settings).map_err(|failure| match failure {
+    let cluster = handshake.cluster;
+    let response = exchange(&mut stream, handshake, request_for(cluster), settings);
+    response.map(|response| (cluster, response)).map_err(|failure| match failure {
         HandshakeError::Io(_) | HandshakeError::Invalid(_) => NetError::Unanswered,
         other => other.into(),
     })

@@ -40,6 +40,7 @@
 //! - After a new session with a peer has begun, the owner gets no event of an older one.
 //! - A connection is closed at the first invalid frame. No received bytes cause a panic.
 //! - Without a secret, an endpoint listens on loopback only, unless a setting allows more.
+//! - A learner that cannot be reached has no thread: such learners are dialled in turns (`dial`).
 //! - A stopped endpoint has no threads.
 //!
 //! # Security
@@ -78,7 +79,7 @@ pub use connection::PeerTls;
 pub use endpoint::{Endpoint, check};
 pub use error::{NetError, Refusal, RefusedConnection, SendError};
 pub use event::{Event, Frames, JoinRequest, SessionId};
-pub use join::{JOIN_BYTES_MAX, is_family_unsupported, join};
+pub use join::{JOIN_BYTES_MAX, ask, is_family_unsupported, join};
 pub use queue::Priority;
 pub use resolve::Resolver;
 pub use secret::Secret;

@@ -112,6 +112,9 @@ pub(super) struct ConnectionState {
     pub(super) addresses: Vec<String>,
     /// Whether a thread dials the peer.
     pub(super) has_dialler: bool,
+    /// Number of attempts to dial a learner that may still fail before its dialler ends. `None` for a voter, whose
+    /// dialler never gives up.
+    pub(super) attempts_left: Option<u32>,
     /// The last connection, if it was refused on either side.
     pub(super) refused: Option<RefusedConnection>,
     /// Address and reason, if the last attempt to dial the peer has failed.
@@ -134,6 +137,7 @@ impl Peer {
                 was_written: false,
                 addresses: Vec::new(),
                 has_dialler: false,
+                attempts_left: None,
                 refused: None,
                 dial_error: None,
             }),
