@@ -22,7 +22,8 @@ impl Store {
     /// ```
     #[must_use]
     pub fn cluster(&self) -> Option<Cluster> {
-        self.engine().cluster().map(|engine| Cluster { engine: Arc::clone(engine), fails_fast: false })
+        let engine = Arc::clone(self.engine().cluster()?);
+        Some(Cluster { engine, fails_fast: false, warning: self.engine().warning().map(str::to_owned) })
     }
 }
 
@@ -45,6 +46,8 @@ pub struct Cluster {
     pub(super) engine: Arc<ClusterEngine>,
     /// Whether requests fail early: the caller has a timeout of its own, and would miss the error otherwise.
     pub(super) fails_fast: bool,
+    /// Warning of the store: see [`Status::warnings`].
+    warning: Option<String>,
 }
 
 /// Member of a cluster, as this member sees it.
@@ -130,7 +133,7 @@ impl Cluster {
     /// ```
     #[must_use]
     pub fn status(&self) -> Status {
-        Status::of(&Engine::from(Arc::clone(&self.engine)))
+        Status::of(&Engine::from(Arc::clone(&self.engine)).with_warning(self.warning.clone()))
     }
 
     /// Returns the members, sorted by id.
@@ -205,6 +208,15 @@ impl Cluster {
         self.head().stopped == Some(StopReason::MustRejoin)
     }
 
+    /// Whether this member has stopped, because one of its [`peers`](super::Builder::peers) runs in another cluster.
+    /// Both clusters would accept writes and grant each lock. [`Status::problems`] names the peer and the way out.
+    ///
+    /// Do not empty the directory without a look: it may have the only copy of the data.
+    #[must_use]
+    pub fn has_found_other_cluster(&self) -> bool {
+        self.head().stopped == Some(StopReason::OtherCluster)
+    }
+
     /// Names of the initial members that this one waits for. Its directory was empty, so it takes part only
     /// when they have reported their state: see [`Builder::peers`](super::Builder::peers). Empty if this
     /// member takes part.
@@ -272,6 +284,14 @@ impl Cluster {
         self.engine.peer_tls()
     }
 
+    /// Publishes the URLs of a server for clients, unless [`Builder::client_url`](super::Builder::client_url) has set
+    /// any.
+    #[cfg(feature = "http")]
+    #[allow(dead_code, reason = "the server is about to use it")]
+    pub(crate) fn offer_client_urls(&self, urls: &[String]) {
+        self.engine.status().offer_client_urls(urls.to_vec());
+    }
+
     /// Makes changes of the members fail early, for callers that wait only a few seconds for an answer.
     #[cfg(feature = "http")]
     pub(crate) fn failing_fast(self) -> Self {
@@ -281,7 +301,8 @@ impl Cluster {
     /// Whether this member has applied everything that the cluster had committed when it was opened.
     #[cfg(feature = "cli")]
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.head().is_caught_up
+        let head = self.head();
+        head.is_caught_up && !head.is_checking_peers && !self.has_found_other_cluster()
     }
 
     /// Whether this member cannot catch up, because another one has seen a later boot of it. So the directory

@@ -8,7 +8,7 @@ use crate::hidden::Hidden;
 use crate::net::PeerTls;
 
 /// Settings of a cluster member. [`listen`](Self::listen) makes the store a member. A data directory keeps
-/// its identity: when it is opened again, `peers` and `join` are ignored.
+/// its identity: when it is opened again, `peers` and `join` do not change the members.
 impl Builder {
     /// Name of this member, unique in the cluster. Default: `default`.
     ///
@@ -28,7 +28,7 @@ impl Builder {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn member(mut self, name: impl Into<String>) -> Self {
-        self.cluster.name = name.into();
+        (self.cluster.name, self.cluster.is_named) = (name.into(), true);
         self
     }
 
@@ -82,6 +82,11 @@ impl Builder {
     /// If another member reports that this one was a member before, or that the members have changed, opening
     /// fails with [`Error::Forgotten`](crate::Error::Forgotten).
     ///
+    /// A majority cannot know that a member which is not running has data. So use
+    /// [`wait_for_peers`](Self::wait_for_peers) if one of them has run alone before. A member with data that finds one
+    /// of its peers in another cluster fails to open, or stops: see
+    /// [`Cluster::has_found_other_cluster`](super::Cluster::has_found_other_cluster).
+    ///
     /// While a member waits, its directory can still be opened with other `peers`, or without any, to start
     /// another cluster. This is refused if it has heard that the first cluster has started.
     pub fn peers<N: Into<String>, A: Into<String>>(
@@ -92,12 +97,49 @@ impl Builder {
         self
     }
 
+    /// Lets a member with an empty directory wait for its [`peers`](Self::peers), up to `timeout`. It joins their cluster
+    /// as soon as one of them has one, and begins a cluster only when all of them are running and new. Default: a
+    /// majority begins the cluster, and opening does not wait.
+    ///
+    /// So the same settings serve a new cluster, a store that has run alone and gets replicas, and a member that has
+    /// lost its disk. The members can start in any order. A directory with data never waits.
+    ///
+    /// After `timeout`, opening fails with [`Error::NotJoined`](crate::Error::NotJoined), which names the peers that
+    /// are missing.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    ///
+    /// let store = spinney::Store::builder()
+    ///     .dir("n2")
+    ///     .member("n2")
+    ///     .listen("127.0.0.1:7002")
+    ///     .peers([("n1", "127.0.0.1:7001"), ("n2", "127.0.0.1:7002"), ("n3", "127.0.0.1:7003")])
+    ///     .wait_for_peers(Duration::from_secs(600))
+    ///     .open()?;
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn wait_for_peers(mut self, timeout: Duration) -> Self {
+        self.cluster.peers_timeout = Some(timeout);
+        self
+    }
+
+    /// Adds an address at which the member `name` is dialled if its stored addresses fail, as those in
+    /// [`peers`](Self::peers) are.
+    #[cfg(feature = "cli")]
+    #[allow(dead_code, reason = "the program is about to use it")]
+    pub(crate) fn known_peer(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {
+        self.cluster.known_peers.push((name.into(), address.into()));
+        self
+    }
+
     /// Joins the cluster of the member at `address`. Any member of the cluster will do. The new member is a
     /// learner at first, and a voter when it has caught up. Can be called several times; the addresses are
     /// tried in order.
     ///
     /// If the cluster has a member with the same name, the new one replaces it. So a member that has lost its
-    /// disk can return.
+    /// disk can return. While that member is running, the new one is refused. A cluster has at most 128 members,
+    /// learners included. A member that never connects after it was added is removed again.
     ///
     /// If authentication is enabled in the cluster, a new member needs the cluster's
     /// [`secret`](Self::secret), or an administrator adds it first, by [`Cluster::add`](super::Cluster::add)

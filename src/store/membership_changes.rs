@@ -21,12 +21,19 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Denied`], and those of [`Cluster::remove`].
+    /// [`Error::InvalidSetting`] if the cluster has 128 members, [`Error::Denied`] if another member has one of the
+    /// addresses, and those of [`Cluster::remove`].
     pub fn add(
         &self,
         name: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<MemberId, Error> {
+        if let Some(reason) = self.head().why_no_more_members() {
+            return Err(Error::InvalidSetting {
+                setting: "member",
+                reason: format!("cannot be added: {reason}"),
+            });
+        }
         let contact = MemberAddresses {
             name: name.into(),
             peer_addresses: addresses.into_iter().map(Into::into).collect(),

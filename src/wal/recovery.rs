@@ -312,6 +312,20 @@ impl Recovery {
         if self.is_empty() { self.remove_segments() } else { Err(self.log_exists()) }
     }
 
+    /// Whether the log has neither an entry nor a snapshot. Its member may have heard of entries.
+    pub fn has_no_entries(&self) -> bool {
+        self.last().max(self.snapshot_mark().unwrap_or_default()) == EntryId::default()
+    }
+
+    /// Removes a log without entries, whose member has been replaced by a new one.
+    ///
+    /// # Errors
+    ///
+    /// [`WalError::LogExists`] if the log has entries, and errors of the disk.
+    pub fn discard_replaced(self) -> Result<(), WalError> {
+        if self.has_no_entries() { self.remove_segments() } else { Err(self.log_exists()) }
+    }
+
     /// Removes the segments of a log whose creation was interrupted.
     pub(super) fn clear_for_new_log(self) -> Result<(), WalError> {
         if self.found.is_none() { self.remove_segments() } else { Err(self.log_exists()) }

@@ -45,6 +45,8 @@ const LEARNED_ADDRESSES_MAX: usize = 8;
 
 /// Asks the other initial members, and keeps their replies.
 pub(super) struct BootstrapProbe {
+    /// Whether a member that cannot be reached counts as running, so that a cluster begins only with all of them.
+    pub(super) needs_all: bool,
     identity: Identity,
     initial_members: Membership,
     /// Current addresses of initial members, as other members report them.
@@ -80,7 +82,16 @@ impl BootstrapProbe {
         settings: net::Settings,
     ) -> Self {
         let (learned_addresses, seen, replies) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { identity, initial_members, learned_addresses, seen, replies, secret, settings }
+        Self {
+            needs_all: false,
+            identity,
+            initial_members,
+            learned_addresses,
+            seen,
+            replies,
+            secret,
+            settings,
+        }
     }
 
     /// Asks all other initial members once, each on a thread of its own, so that a slow one does not delay
@@ -136,7 +147,7 @@ impl BootstrapProbe {
     }
 
     fn may_restart(&self, member: MemberId) -> bool {
-        self.seen.get(&member).is_some_and(|end| !Clock::until(*end).is_zero())
+        self.needs_all || self.seen.get(&member).is_some_and(|end| !Clock::until(*end).is_zero())
     }
 
     fn ask(&self, member: MemberId) -> Result<ProbeReply, Error> {
@@ -149,23 +160,24 @@ impl BootstrapProbe {
         let learned = self.learned_addresses.get(&member).into_iter().flatten();
         let learned = learned.filter(|address| !configured.contains(address));
         for address in configured.iter().chain(learned) {
-            let response = match net::join(address, &question, self.secret.as_ref(), &self.settings) {
-                Ok(response) => codec::decode(&response),
-                Err(error) => {
-                    let is_running = matches!(
-                        error,
-                        NetError::TimedOut
-                            | NetError::Unanswered
-                            | NetError::Refused(_)
-                            | NetError::Tls { .. }
-                    );
-                    result.is_running |= is_running;
-                    if is_running || !self.is_unreachable(member, &error) {
-                        result.reply = InitialMemberReply::NoPosition;
+            let (theirs, response) =
+                match net::ask(address, &|_| &question, self.secret.as_ref(), &self.settings) {
+                    Ok((theirs, response)) => (theirs, codec::decode(&response)),
+                    Err(error) => {
+                        let is_running = matches!(
+                            error,
+                            NetError::TimedOut
+                                | NetError::Unanswered
+                                | NetError::Refused(_)
+                                | NetError::Tls { .. }
+                        );
+                        result.is_running |= is_running;
+                        if is_running || !self.is_unreachable(member, &error) {
+                            result.reply = InitialMemberReply::NoPosition;
+                        }
+                        continue;
                     }
-                    continue;
-                }
-            };
+                };
             match response {
                 Ok(JoinResponse::AlreadyMember) => {
                     let name = members.get(&local).map(|local| local.name.clone()).unwrap_or_default();
@@ -176,8 +188,10 @@ impl BootstrapProbe {
                     return Ok(ProbeReply { reply, is_running: true, addresses });
                 }
                 // Another member uses this address now.
-                Ok(JoinResponse::WrongMember) => {}
-                Ok(JoinResponse::Refused(_) | JoinResponse::Welcome { .. }) | Err(_) => {
+                Ok(JoinResponse::WrongMember) if theirs == cluster => {}
+                // A peer in another cluster may have the data. Without it, a second cluster would begin.
+                Ok(JoinResponse::WrongMember | JoinResponse::Refused(_) | JoinResponse::Welcome { .. })
+                | Err(_) => {
                     (result.reply, result.is_running) = (InitialMemberReply::NoPosition, true);
                 }
             }
@@ -217,7 +231,7 @@ impl BootstrapProbe {
         let mut pause = PAUSE_MIN;
         event_queue.push(DriverEvent::ProbeReplies(self.first_replies()));
         loop {
-            // An error is among the replies, too, as `Disowned`.
+            // An error is among the replies, too, as `MustRejoin`.
             let _ = self.ask_all();
             event_queue.push(DriverEvent::ProbeReplies(self.replies.clone()));
             let Err(RecvTimeoutError::Timeout) = is_over.recv_timeout(pause) else { return };

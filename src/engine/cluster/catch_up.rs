@@ -6,6 +6,8 @@
 //! ```
 //! The read waits for a leader. If that leader is lost, it goes to the next one.
 
+use std::time::Duration;
+
 use super::ClusterEngine;
 use super::driver::Driver;
 use super::status::ClusterStatus;
@@ -52,8 +54,18 @@ impl ClusterEngine {
     /// # Errors
     ///
     /// [`Error::NoDataYet`] when a new member has received nothing, because its empty store is no copy of the
-    /// cluster's.
+    /// cluster's. [`Error::InvalidSetting`] when a peer runs in another cluster.
     pub(crate) fn catch_up(&self) -> Result<(), Error> {
+        // Each question to a peer has a timeout of its own.
+        let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
+        self.wait_for_data()?;
+        match self.status.get().other_cluster {
+            Some(reason) => Err(Error::InvalidSetting { setting: "peers", reason }),
+            None => Ok(()),
+        }
+    }
+
+    fn wait_for_data(&self) -> Result<(), Error> {
         let is_over = |status: &ClusterStatus| {
             status.is_caught_up || status.stopped.is_some() || status.failure.is_some()
         };

@@ -14,6 +14,10 @@ use crate::types::{ClusterId, MemberId};
 /// Version of this protocol.
 pub const VERSION: u16 = 4;
 
+/// Sender of a [`JoinQuestion::CheckInitialMember`] that has the settings of an initial member, but belongs to another
+/// cluster than the member that it asks. No member has this id. An earlier version replies as to any new member.
+pub const OUTSIDER: MemberId = MemberId::new(u64::MAX);
+
 /// Addresses at which members listen for their peers.
 pub type Addresses = BTreeMap<MemberId, Vec<String>>;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::super::clock::Clock;
 use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use super::open::without_scheme;
-use super::settings::ClusterSettings;
 use crate::codec;
 use crate::entry::MemberAddresses;
 use crate::error::Error;
@@ -20,33 +19,36 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Minimum timeout for one response.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Reason why a member did not add this one.
-struct Failure {
-    why: String,
+/// Reason why this server was not added.
+pub(super) struct JoinFailure {
+    pub(super) why: String,
     /// Whether the same request would be refused again.
-    is_final: bool,
+    pub(super) is_final: bool,
 }
 
-/// Asks the members that `cluster` names, one after the other. If one of them is unreachable or has no
-/// leader, all are asked again until a request's timeout is over, because the cluster may be starting. The
+impl From<JoinFailure> for Error {
+    fn from(failure: JoinFailure) -> Self {
+        Self::NotJoined { why: failure.why }
+    }
+}
+
+/// Asks the members at the addresses `asked`, one after the other. If one of them is unreachable or has no
+/// leader, all are asked again until `timeout` is over, because the cluster may be starting. The
 /// timeout begins when the members' host names have been resolved.
-///
-/// # Errors
-///
-/// [`Error::NotJoined`].
 pub(super) fn join(
-    cluster: &ClusterSettings,
+    asked: &[String],
+    timeout: Duration,
     addresses: &MemberAddresses,
     secret: Option<&Secret>,
     settings: &net::Settings,
-) -> Result<Identity, Error> {
+) -> Result<Identity, JoinFailure> {
     let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(addresses.clone())));
-    let mut deadline = Clock::deadline(cluster.request_timeout);
+    let mut deadline = Clock::deadline(timeout);
     // A refusal is more useful than a connection error, also if the member does not respond later.
     let mut refusal = None;
     loop {
         let mut failures = Vec::new();
-        for address in &cluster.join {
+        for address in asked {
             let join_timeout = Clock::until(deadline).clamp(RESPONSE_TIMEOUT_MIN, settings.join_timeout);
             let settings = net::Settings { join_timeout, ..settings.clone() };
             match send_to(address, &request, secret, &settings) {
@@ -59,12 +61,12 @@ pub(super) fn join(
                 }
             }
         }
-        if cluster.join.iter().any(|address| settings.resolver.is_pending(without_scheme(address))) {
-            deadline = Clock::deadline(cluster.request_timeout);
+        if asked.iter().any(|address| settings.resolver.is_pending(without_scheme(address))) {
+            deadline = Clock::deadline(timeout);
         }
         if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_PAUSE {
             let all = || failures.into_iter().map(|failure| failure.why).collect::<Vec<_>>().join("; ");
-            return Err(Error::NotJoined { why: refusal.unwrap_or_else(all) });
+            return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
         }
         thread::sleep(RETRY_PAUSE);
     }
@@ -75,7 +77,7 @@ fn send_to(
     request: &[u8],
     secret: Option<&Secret>,
     settings: &net::Settings,
-) -> Result<Identity, Failure> {
+) -> Result<Identity, JoinFailure> {
     let response = net::join(without_scheme(address), request, secret, settings).map_err(|error| {
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
         let is_final = match error {
@@ -85,7 +87,7 @@ fn send_to(
             }
             _ => true,
         };
-        Failure { why: format!("{address}: {error}{cause}"), is_final }
+        JoinFailure { why: format!("{address}: {error}{cause}"), is_final }
     })?;
     let why = match codec::decode(&response) {
         Ok(JoinResponse::Welcome { cluster, member }) => return Ok(Identity { cluster, member }),
@@ -95,5 +97,5 @@ fn send_to(
             format!("{address} sent a response that this version does not understand")
         }
     };
-    Err(Failure { why, is_final: true })
+    Err(JoinFailure { why, is_final: true })
 }

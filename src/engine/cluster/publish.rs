@@ -47,7 +47,7 @@ impl Driver {
         let before = self.published.replace(new);
         let has_new_membership = before.is_none_or(|before| before.membership != new.membership);
         if has_new_membership || before.is_some_and(|before| !before.is_membership_applied) {
-            self.connect();
+            self.set_peers();
         }
         let has_leader_changed = before.is_none_or(|before| before.leader != new.leader);
         if has_leader_changed {

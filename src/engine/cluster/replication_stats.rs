@@ -142,6 +142,12 @@ impl StatsRecorder {
         }
     }
 
+    /// Forgets the followers for which `is_member` is false.
+    pub(super) fn retain(&mut self, is_member: impl Fn(&MemberId) -> bool) {
+        self.samples.retain(|member, _| is_member(member));
+        self.totals.followers.retain(|member, _| is_member(member));
+    }
+
     /// Returns the statistics up to `now`.
     pub(super) fn traffic(&mut self, now: Duration) -> Traffic {
         let elapsed = now.saturating_sub(self.window.began);

@@ -22,16 +22,22 @@ const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift
 pub(crate) struct ClusterSettings {
     /// Name of the member, unique in the cluster.
     pub(crate) name: String,
+    /// Whether the program has set `name`.
+    pub(crate) is_named: bool,
     /// Address where the member listens for peers.
     pub(crate) listen: Option<String>,
     /// Further addresses where the member listens for peers.
     pub(crate) also_listen: Vec<String>,
-    /// Addresses at which peers reach the member. Default: see `own_addresses` in `open.rs`.
+    /// Addresses at which peers reach the member. Default: see `own_addresses` in `open/listen.rs`.
     pub(crate) advertise: Vec<String>,
     /// URLs at which clients reach the member. The other members publish them.
     pub(crate) client_urls: Vec<String>,
     /// Names and addresses of the initial members, including this one. A name may have several addresses.
     pub(crate) peers: Vec<(String, String)>,
+    /// Maximum wait for the peers of a member with an empty directory. `None`: a majority begins the cluster.
+    pub(crate) peers_timeout: Option<Duration>,
+    /// Names and addresses of members, besides those in `peers`. They are dialled if the stored addresses fail.
+    pub(crate) known_peers: Vec<(String, String)>,
     /// Addresses of members of the cluster to join.
     pub(crate) join: Vec<String>,
     /// Part of the cluster id. It distinguishes clusters with the same initial members.
@@ -61,11 +67,14 @@ impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
             name: "default".to_owned(),
+            is_named: false,
             listen: None,
             also_listen: Vec::new(),
             advertise: Vec::new(),
             client_urls: Vec::new(),
             peers: Vec::new(),
+            peers_timeout: None,
+            known_peers: Vec::new(),
             join: Vec::new(),
             token: "spinney-cluster".to_owned(),
             secret: None,
@@ -90,6 +99,11 @@ impl ClusterSettings {
         self.listen.is_some() || !self.peers.is_empty() || !self.join.is_empty()
     }
 
+    /// Timeout of the setting `wait_for_peers`, if there are peers to wait for.
+    pub(super) fn waits_for_peers(&self) -> Option<Duration> {
+        self.peers_timeout.filter(|_| self.peers.iter().any(|(name, _)| *name != self.name))
+    }
+
     /// Checks each setting, and the settings together.
     ///
     /// # Errors
@@ -109,6 +123,9 @@ impl ClusterSettings {
         }
         if !self.peers.is_empty() && !self.peers.iter().any(|(name, _)| *name == self.name) {
             return refuse("peers", "must include this member, with the name in setting `member`");
+        }
+        if self.peers_timeout.is_some() && self.peers.is_empty() {
+            return refuse("wait_for_peers", "needs setting `peers`, with the members to wait for");
         }
         if self.secret.is_none() && !self.previous_secrets.is_empty() {
             return refuse("previous_secret", "needs setting `secret`, which replaces it");

@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::super::SyncTimes;
 use super::super::clock::Clock;
+use super::join::{Refused, is_full};
 use super::replication_stats::Traffic;
 use crate::entry::{EntryId, Membership};
 use crate::net::{Refusal, RefusedConnection};
@@ -36,6 +37,12 @@ pub(crate) struct ClusterStatus {
     pub(crate) is_membership_committed: bool,
     /// Whether this member has applied all that the cluster had committed when it was opened.
     pub(crate) is_caught_up: bool,
+    /// Whether this member has yet to learn if its peers run in another cluster. It must not serve until then.
+    pub(crate) is_checking_peers: bool,
+    /// The other cluster that has stopped this member, with the way out. The text follows the name of the setting `peers`.
+    pub(super) other_cluster: Option<String>,
+    /// URLs of a server for clients, which are published if the settings have none.
+    pub(super) offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its settings say so.
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
@@ -78,8 +85,10 @@ impl ClusterStatus {
                 "this member's directory was empty, but another member reports that it has taken part before, \
                  or that the membership has changed: empty the directory and let it join as a new member"
             }
-            #[allow(unreachable_patterns, reason = "a further reason is being added")]
-            _ => "a peer runs in another cluster",
+            StopReason::OtherCluster => {
+                let other = self.other_cluster.as_deref().unwrap_or("has a member of another cluster");
+                return Some(format!("this member has stopped: setting `peers` {other}"));
+            }
         };
         Some(why.to_owned())
     }
@@ -99,6 +108,11 @@ impl ClusterStatus {
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.why_stopped().or_else(|| self.refusal.clone())
+    }
+
+    /// Reason why no further member can be added.
+    pub(crate) fn why_no_more_members(&self) -> Option<String> {
+        is_full(&self.membership).then(|| Refused::Full.to_string())
     }
 
     /// Whether the member `local` is a learner, and becomes a voter when it has caught up.
@@ -277,6 +291,17 @@ impl SharedStatus {
         let EntryId { term, index } = replica.saved();
         self.snapshot.store(index.get(), Ordering::Relaxed);
         self.snapshot_term.store(term.get(), Ordering::Relaxed);
+    }
+
+    /// Lets the member publish these URLs, unless its settings have any.
+    #[cfg(feature = "http")]
+    pub(crate) fn offer_client_urls(&self, urls: Vec<String>) {
+        self.cluster.lock().offered_client_urls = urls;
+    }
+
+    /// Returns the URLs that were offered since the last call.
+    pub(super) fn take_offered_client_urls(&self) -> Vec<String> {
+        std::mem::take(&mut self.cluster.lock().offered_client_urls)
     }
 
     pub(super) fn note_progress(&self) {

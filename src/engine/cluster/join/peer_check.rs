@@ -1,0 +1,197 @@
+//! Peer check: a member with data asks whether its peers run in another cluster.
+//!
+//! The setting `peers` describes one cluster, but its members can end up in two. For example, one has run alone before,
+//! and the others have begun a cluster while it was away. Both would accept writes, and grant each lock.
+//!
+//! ```text
+//!   member that starts ── CheckInitialMember from an outsider ──► peer in another cluster, with the same settings
+//!       stops   ◄── AlreadyMember ──  the peer serves
+//!       serves  ◄── Refused ────────  the peer has stopped, or stops now, because it has not served yet
+//! ```
+//! A member asks after it listens, and serves after all peers have responded or are unreachable. So of two members that
+//! reach each other, at most one serves, in whichever order they start.
+//!
+//! Members that cannot reach each other at their start may both serve. So a member keeps asking while its cluster is
+//! not the one that `peers` describes, and has no majority of them. When it finds that cluster, it stops.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+
+use super::place::shares_address;
+use super::stopped;
+use crate::codec;
+use crate::engine::cluster::driver::Driver;
+use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER};
+use crate::engine::cluster::status::SharedStatus;
+use crate::entry::{LogPosition, MemberAddresses, Membership};
+use crate::net::{self, Secret};
+use crate::raft::{InitialMemberReply, StopReason};
+use crate::replica::Input;
+use crate::threads::spawn;
+use crate::types::{ClusterId, MemberId};
+use crate::wal::Identity;
+
+/// Interval between rounds of questions. Two clusters that reach each other again both serve for about this long.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Way out for the operator of two clusters.
+const WAY_OUT: &str = "stop both clusters, keep the directories of the one with the right data, start it, and let the \
+                       other members join it with empty directories; or, if they are meant to be two, remove that \
+                       member from the setting";
+
+/// Questions of one member to its peers.
+pub(in crate::engine::cluster) struct PeerCheck {
+    /// The cluster that this member belongs to.
+    pub(in crate::engine::cluster) cluster: ClusterId,
+    /// This member's identity in the cluster that the setting `peers` describes.
+    pub(in crate::engine::cluster) configured: Identity,
+    /// Members of that cluster.
+    pub(in crate::engine::cluster) peers: Membership,
+    pub(in crate::engine::cluster) secret: Option<Secret>,
+    pub(in crate::engine::cluster) settings: net::Settings,
+}
+
+/// The driver's end of a [`PeerCheck`]. Dropping it ends the thread.
+pub(in crate::engine::cluster) struct RunningCheck {
+    /// Result of the first round, and of a later one that has found another cluster.
+    findings: Receiver<Option<String>>,
+    is_first_round: bool,
+    _running: Sender<()>,
+}
+
+impl PeerCheck {
+    /// Starts the thread `spinney-peers`, which asks in rounds.
+    pub(in crate::engine::cluster) fn start(
+        self,
+        status: &Arc<SharedStatus>,
+        threads: &mut Vec<JoinHandle<()>>,
+    ) -> io::Result<RunningCheck> {
+        let ((sender, findings), (running, is_over)) = (bounded(2), bounded(0));
+        let status = Arc::clone(status);
+        threads.push(spawn("spinney-peers", move || self.run(&status, &sender, &is_over))?);
+        Ok(RunningCheck { findings, is_first_round: true, _running: running })
+    }
+
+    fn run(&self, status: &SharedStatus, findings: &Sender<Option<String>>, is_over: &Receiver<()>) {
+        let is_foreign = self.cluster != self.configured.cluster;
+        // A member that has run alone, and now has peers, tolerates no other cluster at their addresses.
+        let is_strict = is_foreign && status.get().membership.contacts.len() == 1;
+        let _ = findings.send(self.ask_all(is_strict));
+        while is_foreign
+            && is_over.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout)
+            && !has_majority_of(&status.get().membership, &self.peers)
+        {
+            if let Some(finding) = self.ask_all(false) {
+                return drop(findings.send(Some(finding)));
+            }
+        }
+    }
+
+    /// Asks each peer on a thread of its own, so that a slow one does not delay the others.
+    fn ask_all(&self, is_strict: bool) -> Option<String> {
+        thread::scope(|scope| {
+            let others = self.peers.contacts.iter().filter(|(member, _)| **member != self.configured.member);
+            let start = |(&member, peer)| {
+                let ask = move || self.ask(member, peer, is_strict);
+                let thread = thread::Builder::new().name(format!("spinney-peers-{member}"));
+                thread.spawn_scoped(scope, ask).map_err(|_| ask())
+            };
+            let asked: Vec<_> = others.map(start).collect();
+            asked
+                .into_iter()
+                .find_map(|asked| asked.map_or_else(|finding| finding, |thread| thread.join().ok()?))
+        })
+    }
+
+    /// Returns a description of the other cluster, if `peer` runs in one.
+    fn ask(&self, member: MemberId, peer: &MemberAddresses, is_strict: bool) -> Option<String> {
+        let question = |from| {
+            let question =
+                JoinQuestion::CheckInitialMember { cluster: self.configured.cluster, from, to: member };
+            codec::encode(&JoinMessage::new(question))
+        };
+        // The second question has no effect on the peer.
+        let (as_outsider, as_member) = (question(OUTSIDER), question(self.configured.member));
+        let question_for = |theirs| if theirs == self.cluster { &as_member[..] } else { &as_outsider[..] };
+        peer.peer_addresses.iter().find_map(|address| {
+            let (theirs, response) = net::ask(address, &question_for, self.secret.as_ref(), &self.settings).ok()?;
+            let is_rival = theirs != self.cluster && may_serve(&codec::decode(&response).ok()?, is_strict);
+            let (name, own) = (&peer.name, self.cluster);
+            is_rival.then(|| {
+                format!(
+                    "has {name} at {address}, which runs in cluster {theirs}, but this directory belongs to cluster \
+                     {own}: {WAY_OUT}"
+                )
+            })
+        })
+    }
+}
+
+/// Whether a peer in another cluster may serve in place of this member, by its response.
+fn may_serve(response: &JoinResponse, is_strict: bool) -> bool {
+    match response {
+        JoinResponse::AlreadyMember => true,
+        // The response of an earlier version.
+        JoinResponse::NotSeen { position, .. } => *position != LogPosition::default(),
+        // The peer has other settings. Its address may have been reused for an unrelated cluster.
+        JoinResponse::WrongMember => is_strict,
+        JoinResponse::Refused(_) | JoinResponse::Welcome { .. } => false,
+    }
+}
+
+/// Whether a majority of `peers` are in `membership`, by name or address. The others cannot begin a cluster then.
+fn has_majority_of(membership: &Membership, peers: &Membership) -> bool {
+    let is_member = |peer: &&MemberAddresses| {
+        membership.contacts.values().any(|known| known.name == peer.name || shares_address(known, peer))
+    };
+    peers.contacts.values().filter(is_member).count() * 2 > peers.contacts.len()
+}
+
+impl Driver {
+    /// Handles the result of a round of questions, if there is one.
+    pub(super) fn handle_peer_check(&mut self) {
+        let Some(check) = &mut self.join.peer_check else { return };
+        match check.findings.try_recv() {
+            Err(TryRecvError::Empty) => return,
+            Ok(Some(finding)) => return self.stop_for_other_cluster(finding),
+            Ok(None) => check.is_first_round = false,
+            Err(TryRecvError::Disconnected) => self.join.peer_check = None,
+        }
+        self.status.update(|status| status.is_checking_peers = false);
+    }
+
+    /// Responds to a member of another cluster, whose setting `peers` describes the cluster `configured`.
+    pub(super) fn respond_to_outsider(&mut self, configured: ClusterId) -> JoinResponse {
+        let mut identities = self.join.unused_identity.into_iter().chain([self.replica.identity()]);
+        if !identities.any(|identity| identity.cluster == configured) {
+            return JoinResponse::WrongMember;
+        }
+        let raft = self.replica.raft();
+        if raft.is_bootstrapping() && raft.log_position() == LogPosition::default() {
+            // This member's probe may have found the outsider unreachable a moment ago.
+            self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
+        } else if self.join.peer_check.as_ref().is_some_and(|check| check.is_first_round) {
+            let own = self.replica.identity().cluster;
+            self.stop_for_other_cluster(format!(
+                "has a member that runs in another cluster than {own}, to which this directory belongs: {WAY_OUT}"
+            ));
+        }
+        if self.replica.raft().is_stopped() { stopped() } else { JoinResponse::AlreadyMember }
+    }
+
+    fn stop_for_other_cluster(&mut self, finding: String) {
+        self.join.peer_check = None;
+        let was_running = !self.replica.raft().is_stopped();
+        self.step(Input::OtherClusterFound);
+        self.status.update(|status| {
+            status.is_checking_peers = false;
+            if was_running {
+                (status.stopped, status.other_cluster) = (Some(StopReason::OtherCluster), Some(finding));
+            }
+        });
+    }
+}

@@ -1,0 +1,134 @@
+//! Identity of a member: the one in its directory, and the one that its settings give to it.
+
+use std::sync::Arc;
+
+use super::listen::configured_addresses;
+use crate::engine::ClusterSettings;
+use crate::engine::open::{FIRST_MEMBER, random_cluster};
+use crate::entry::{EntryId, HardState, MemberAddresses, Membership};
+use crate::error::Error;
+use crate::raft::is_initial_member;
+use crate::replica::{Replica, StartMode};
+use crate::types::{ClusterId, MemberId, Term};
+use crate::wal::{Disk, Identity, Recovery};
+
+/// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.
+const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
+
+/// The member that a directory belongs to.
+#[derive(Clone, Copy)]
+pub(super) struct Existing {
+    pub(super) identity: Identity,
+    /// Whether it is an initial member that has not taken part yet: see [`BootstrapProbe`](super::BootstrapProbe).
+    pub(super) is_bootstrapping: bool,
+}
+
+/// Returns the member that the directory belongs to. `None` for a new or empty directory.
+///
+/// Without log entries, the directory does not hold the membership. Then the settings must name the same
+/// initial members as before. If the cluster has not started, a directory with other settings counts as
+/// empty. It does so for a cluster of one, too, which gets an id of its own.
+///
+/// A member whose first start has failed before it received data joins again: the cluster may have removed it.
+pub(super) fn existing_member(
+    disk: &Arc<dyn Disk>,
+    cluster: &ClusterSettings,
+) -> Result<Option<Existing>, Error> {
+    let recovery = Recovery::scan(Arc::clone(disk))?;
+    let Some(existing) = recovery.identity() else { return Ok(None) };
+    let has_entries = recovery.last() != EntryId::default();
+    let has_joined = !is_initial_member(existing.member);
+    let may_join = !cluster.join.is_empty() || cluster.waits_for_peers().is_some();
+    if has_joined && may_join && recovery.has_no_entries() {
+        recovery.discard_replaced()?;
+        return Ok(None);
+    }
+    if has_entries || has_joined {
+        return Ok(Some(Existing { identity: existing, is_bootstrapping: false }));
+    }
+    let refuse = |reason: &str| Error::InvalidSetting { setting: "dir", reason: reason.to_owned() };
+    if !cluster.join.is_empty() {
+        // Its disk may have been lost, and the members that it would join count on what it has acknowledged.
+        return Err(refuse(
+            "belongs to an initial member without entries: empty the directory to join as a new member",
+        ));
+    }
+    let (identity, start_mode) = initial_members(cluster, &MemberAddresses::default());
+    let is_alone = matches!(start_mode, StartMode::Found(_));
+    let HardState { term, min_log_position, .. } = recovery.hard_state().unwrap_or_default();
+    if !is_alone && identity == existing {
+        return Ok(Some(Existing { identity, is_bootstrapping: term == Term::default() }));
+    }
+    let has_started = term.max(min_log_position.term) > Term::default();
+    if !recovery.is_empty() || has_started && !is_alone {
+        return Err(refuse(
+            "belongs to a cluster that has started with other initial members, or with another token",
+        ));
+    }
+    recovery.discard_empty()?;
+    Ok(None)
+}
+
+/// Refuses a directory whose member had another name, if `name` belongs to another member.
+///
+/// The directories were mixed up, or one was copied. The member would take the identity of the other one, which
+/// may be running.
+pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
+    let (local, members) = (replica.identity().member, &replica.raft().membership().contacts);
+    let has_name = |member: &MemberId| members.get(member).is_some_and(|known| known.name == name);
+    let Some(own) = members.get(&local).filter(|own| !own.name.is_empty() && own.name != name) else {
+        return Ok(());
+    };
+    if !members.keys().any(has_name) {
+        return Ok(());
+    }
+    let reason = format!(
+        "belongs to member {own}, and not to {name}, another member of its cluster: set the name {own}, or use the \
+         directory of {name}",
+        own = own.name
+    );
+    Err(Error::InvalidSetting { setting: "dir", reason })
+}
+
+/// This member's identity as an initial member, and the initial membership. All initial members derive the
+/// same from the same settings.
+pub(super) fn initial_members(
+    cluster: &ClusterSettings,
+    addresses: &MemberAddresses,
+) -> (Identity, StartMode) {
+    let mut names: Vec<&str> = cluster.peers.iter().map(|(name, _)| name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    if names.len() <= 1 {
+        // No other member has to derive this id. A random one is safer: if the disk is lost, the next start
+        // creates another cluster, which members that have joined the first one do not mistake for theirs.
+        let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
+        let members = Membership::initial([(FIRST_MEMBER, addresses.clone())]);
+        return (identity, StartMode::Found(members));
+    }
+    let mut hash = blake3::Hasher::new_derive_key(CLUSTER_ID_CONTEXT);
+    let mut add = |text: &str| {
+        // With its length, so that different lists have different input.
+        hash.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
+    };
+    add(&cluster.token);
+    let mut members = Vec::new();
+    let mut local = FIRST_MEMBER;
+    for (id, name) in (FIRST_MEMBER.get()..).zip(names) {
+        let peer_addresses = configured_addresses(cluster, name);
+        add(name);
+        peer_addresses.iter().for_each(|address| add(address));
+        if name == cluster.name {
+            local = MemberId::new(id);
+        }
+        // Each member publishes its client addresses later, because the initial membership must be the same
+        // for all.
+        let addresses =
+            MemberAddresses { name: name.to_owned(), peer_addresses, client_addresses: Vec::new() };
+        members.push((MemberId::new(id), addresses));
+    }
+    let mut id = [0; 16];
+    id.copy_from_slice(&hash.finalize().as_bytes()[..16]);
+    let identity = Identity { cluster: ClusterId::new(u128::from_le_bytes(id)), member: local };
+    (identity, StartMode::Bootstrap(Membership::initial(members)))
+}

@@ -1,0 +1,395 @@
+//! Opens a cluster's member: from its directory, as an initial member, or by joining.
+
+mod identity;
+mod listen;
+mod wait_for_peers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use crossbeam_channel::{bounded, unbounded};
+use parking_lot::Mutex;
+
+use super::super::callbacks::Callbacks;
+use super::super::clock::Clock;
+use super::super::open::random;
+use super::super::{Settings, SyncTimes};
+use super::ClusterEngine;
+use super::bootstrap_probe::{BootstrapProbe, RESPONSE_TIMEOUT};
+use super::driver::Driver;
+use super::health::Health;
+use super::join::{JoinState, MEMBERS_MAX, PeerCheck};
+use super::join_request::{self, JoinFailure};
+use super::pending_requests::PendingRequests;
+use super::replication_stats::StatsRecorder;
+use super::settings::ClusterSettings;
+use super::status::{ClusterStatus, PeerStatus, SharedStatus};
+use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
+use crate::entry::{LogPosition, MemberAddresses, Membership};
+use crate::error::Error;
+use crate::net::{self, Endpoint, LocalIdentity, Secret};
+use crate::raft::{InitialMemberReply, is_initial_member};
+use crate::replica::{self, Input, OpenError, Output, Replica, StartMode};
+use crate::threads::spawn;
+use crate::types::MemberId;
+use crate::wal::{Disk, Identity, WalSettings};
+use identity::{Existing, check_name, existing_member, initial_members};
+pub(super) use listen::without_scheme;
+use listen::{listen, own_addresses};
+
+/// Listeners, addresses and settings of a member's network.
+struct ListenConfig {
+    /// At least one.
+    listeners: Vec<TcpListener>,
+    secret: Option<Secret>,
+    settings: net::Settings,
+    addresses: MemberAddresses,
+}
+
+impl ListenConfig {
+    fn bind(cluster: &ClusterSettings) -> Result<Self, Error> {
+        let (secret, settings) = (cluster.net_secret()?, net_settings(cluster));
+        let listeners = listen(cluster)?;
+        let addresses = own_addresses(cluster, &listeners[0])?;
+        // Before joining: a member that was added and then cannot listen would count towards the quorum.
+        for listener in &listeners {
+            net::check(listener, settings.may_be_reached(secret.as_ref()))?;
+        }
+        Ok(Self { listeners, secret, settings, addresses })
+    }
+
+    /// Joins the cluster of the members at the addresses `asked`.
+    fn join(&self, asked: &[String], cluster: &ClusterSettings) -> Result<Identity, JoinFailure> {
+        join_request::join(
+            asked,
+            cluster.request_timeout,
+            &self.addresses,
+            self.secret.as_ref(),
+            &self.settings,
+        )
+    }
+}
+
+/// Opens the member whose data is on `disk`, or creates it there.
+pub(super) fn open(
+    disk: Arc<dyn Disk>,
+    settings: Settings,
+    cluster: &ClusterSettings,
+) -> Result<Arc<ClusterEngine>, Error> {
+    match cluster.waits_for_peers() {
+        Some(timeout) => wait_for_peers::open(&disk, &settings, cluster, timeout),
+        None => open_once(disk, settings, cluster),
+    }
+}
+
+/// Opens the member that the directory belongs to. With an empty directory, joins a cluster or starts an initial
+/// member.
+fn open_once(
+    disk: Arc<dyn Disk>,
+    settings: Settings,
+    cluster: &ClusterSettings,
+) -> Result<Arc<ClusterEngine>, Error> {
+    let existing = existing_member(&disk, cluster)?;
+    if existing.is_none() {
+        cluster.check_addresses()?;
+    }
+    let mut probe = None;
+    if existing.is_none_or(|existing| existing.is_bootstrapping) && cluster.join.is_empty() {
+        probe = first_probe(&disk, &settings, cluster)?;
+    }
+    let net = ListenConfig::bind(cluster)?;
+    let (identity, start_mode) = match existing {
+        Some(Existing { identity, .. }) if is_initial_member(identity.member) => {
+            (identity, initial_members(cluster, &net.addresses).1)
+        }
+        Some(Existing { identity, .. }) => (identity, StartMode::Join),
+        None if !cluster.join.is_empty() => (net.join(&cluster.join, cluster)?, StartMode::Join),
+        None => initial_members(cluster, &net.addresses),
+    };
+    let replica = open_replica(disk, &settings, cluster, identity, start_mode)?;
+    start(replica, settings, cluster, net, probe)
+}
+
+/// Asks the other initial members once, if there are any. That happens before this member listens: otherwise members
+/// that start at the same time would wait for each other.
+///
+/// # Errors
+///
+/// [`Error::Forgotten`].
+fn first_probe(
+    disk: &Arc<dyn Disk>,
+    settings: &Settings,
+    cluster: &ClusterSettings,
+) -> Result<Option<BootstrapProbe>, Error> {
+    let Some((identity, members)) = configured_member(cluster) else { return Ok(None) };
+    let (secret, net_settings) = (cluster.net_secret()?, probe_settings(&net_settings(cluster)));
+    let mut probe = BootstrapProbe::new(identity, members.clone(), secret, net_settings);
+    probe.needs_all = cluster.waits_for_peers().is_some();
+    let Err(forgotten) = probe.ask_all() else { return Ok(Some(probe)) };
+    // A member that needs the replies of all others never takes the cluster for a new one.
+    if !probe.needs_all {
+        let replica =
+            open_replica(Arc::clone(disk), settings, cluster, identity, StartMode::Bootstrap(members));
+        // An error here is harmless: the next start asks again.
+        let _ = replica.and_then(|replica| persist_rejection(replica, probe.first_replies()));
+    }
+    Err(forgotten)
+}
+
+/// The identity and the initial members that the setting `peers` describes, if it has other members.
+fn configured_member(cluster: &ClusterSettings) -> Option<(Identity, Membership)> {
+    match initial_members(cluster, &MemberAddresses::default()) {
+        (identity, StartMode::Bootstrap(members)) => Some((identity, members)),
+        _ => None,
+    }
+}
+
+fn open_replica(
+    disk: Arc<dyn Disk>,
+    settings: &Settings,
+    cluster: &ClusterSettings,
+    identity: Identity,
+    start_mode: StartMode,
+) -> Result<Replica, Error> {
+    let replica = Replica::open(disk, replica_settings(settings, cluster), identity, start_mode, random());
+    let replica = replica.map_err(|error| match error {
+        OpenError::Log(error) => Error::from(error),
+        other @ OpenError::OtherMember { .. } => {
+            Error::InvalidSetting { setting: "dir", reason: other.to_string() }
+        }
+    })?;
+    check_name(&replica, &cluster.name)?;
+    Ok(replica)
+}
+
+/// Whether an initial member has replied that the cluster has started.
+fn has_found_running_cluster(probe: &BootstrapProbe) -> bool {
+    probe.first_replies().values().any(|reply| match reply {
+        InitialMemberReply::Position(position) => *position != LogPosition::default(),
+        _ => false,
+    })
+}
+
+fn probe_settings(settings: &net::Settings) -> net::Settings {
+    net::Settings { handshake_timeout: RESPONSE_TIMEOUT, join_timeout: RESPONSE_TIMEOUT, ..settings.clone() }
+}
+
+fn net_settings(cluster: &ClusterSettings) -> net::Settings {
+    net::Settings {
+        seed: random(),
+        tls: cluster.tls.clone(),
+        allow_insecure: cluster.allow_insecure,
+        // All members dial a new one before it knows any of them.
+        unlisted_members_max: MEMBERS_MAX,
+        #[cfg(feature = "testing")]
+        resolver: net::Resolver::fixed(&cluster.proxies, Clock::deadline(std::time::Duration::MAX)),
+        ..net::Settings::new(Clock::instant)
+    }
+}
+
+fn replica_settings(settings: &Settings, cluster: &ClusterSettings) -> replica::Settings {
+    let mut raft = cluster.raft();
+    // The entries of one message are one log record. A quarter of a segment leaves little unused space at its
+    // end.
+    raft.message_bytes = raft.message_bytes.min(u64::from(settings.segment_bytes) / 4);
+    replica::Settings {
+        raft,
+        wal: WalSettings { segment_bytes: settings.segment_bytes, salt_seed: random() },
+        history: settings.history,
+        log_bytes: settings.log_bytes,
+        log_grows: settings.log_grows,
+        boot_id_base: Clock::first_boot_id(),
+        ..replica::Settings::default()
+    }
+}
+
+/// Starts the network, the threads and the driver.
+fn start(
+    mut replica: Replica,
+    settings: Settings,
+    cluster: &ClusterSettings,
+    ListenConfig { mut listeners, secret, settings: net_settings, addresses }: ListenConfig,
+    probe: Option<BootstrapProbe>,
+) -> Result<Arc<ClusterEngine>, Error> {
+    let identity = replica.identity();
+    let probe = probe.filter(|_| replica.raft().is_bootstrapping());
+    let cluster_existed =
+        probe.as_ref().is_none_or(|probe| probe.needs_all || has_found_running_cluster(probe));
+    let configured = configured_member(cluster);
+    let unused_identity = configured.as_ref().map(|(own, _)| *own).filter(|own| *own != identity);
+    // During bootstrap, the probe asks the peers.
+    let peer_check = configured.filter(|_| probe.is_none()).map(|(configured, peers)| PeerCheck {
+        cluster: identity.cluster,
+        configured,
+        peers,
+        secret: secret.clone(),
+        settings: net::Settings { join_timeout: net_settings.handshake_timeout, ..net_settings.clone() },
+    });
+    let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
+    let outputs = persist_boot(&mut replica, &clock)?;
+    let local =
+        LocalIdentity { cluster: identity.cluster, member: identity.member, boot: replica.raft().boot() };
+    let (event_sender, events) = unbounded();
+    let (tick_thread, wake) = WakeSignal::new();
+    let event_queue = EventQueue::new(event_sender, tick_thread.clone());
+    let notified = Arc::clone(&event_queue);
+    let first = listeners.remove(0);
+    let (mut endpoint, peer_events) =
+        Endpoint::start(first, local, secret, net_settings, move || notified.run_pending())?;
+    for listener in listeners {
+        endpoint.also_listen(listener)?;
+    }
+
+    let endpoint = Arc::new(endpoint);
+    let mut threads = Vec::new();
+    let no_thread = |source| Error::NoThread { source };
+    let workers = Workers::start(&event_queue, &endpoint, &mut threads).map_err(no_thread)?;
+    threads.push(serve_slow_watchers(replica.state()).map_err(no_thread)?);
+    let mut probe_stop = None;
+    if let Some(probe) = probe {
+        let (sender, is_over) = bounded(0);
+        probe_stop = Some(sender);
+        let event_queue = Arc::clone(&event_queue);
+        threads.push(spawn("spinney-probe", move || probe.run(&event_queue, &is_over)).map_err(no_thread)?);
+    }
+    let mut status = initial_status(&replica, cluster.stays_learner);
+    status.is_checking_peers = peer_check.is_some();
+    let status = Arc::new(SharedStatus::new(status));
+    // After this member listens: of two members that start at the same time, at least one finds the other.
+    let peer_check =
+        peer_check.map(|check| check.start(&status, &mut threads)).transpose().map_err(no_thread)?;
+    let peer_addresses = addresses.peer_addresses.clone();
+    let (state, queued_bytes) = (Arc::clone(replica.state()), Arc::new(AtomicUsize::new(0)));
+    let next_latch = Arc::default();
+    let mut driver = Box::new(Driver {
+        replica,
+        clock,
+        events,
+        endpoint: Arc::clone(&endpoint),
+        peer_events,
+        workers,
+        tick_thread,
+        requests: PendingRequests::new(cluster.request_timeout),
+        queued_bytes: Arc::clone(&queued_bytes),
+        status: Arc::clone(&status),
+        join: JoinState::new(addresses, cluster, unused_identity, peer_check),
+        probe: probe_stop,
+        health: Health::default(),
+        stats: StatsRecorder::default(),
+        outputs,
+        writes: Vec::new(),
+        next_latch: Arc::clone(&next_latch),
+        reads: Vec::new(),
+        sessions: BTreeMap::new(),
+        versions: BTreeMap::new(),
+        room_reporters: BTreeSet::new(),
+        snapshot_waiters: Vec::new(),
+        close_deadline: None,
+        has_transferred_leadership: false,
+        published: None,
+        #[cfg(feature = "tracing")]
+        reported: crate::problems::ReportedProblems::default(),
+        received: Default::default(),
+    });
+    driver.set_peers();
+    if driver.replica.raft().membership().has_sole_voter(identity.member) {
+        driver.step(Input::Campaign);
+    }
+    driver.start_catch_up();
+    let queue = Arc::clone(&event_queue);
+    let run = move || run_ticks(driver, &queue, &wake);
+    threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);
+    Ok(Arc::new(ClusterEngine {
+        identity,
+        settings,
+        clock,
+        state,
+        event_queue,
+        queued_bytes,
+        next_latch,
+        status,
+        callbacks: Arc::new(Callbacks::default()),
+        endpoint,
+        request_timeout: cluster.request_timeout,
+        peer_addresses,
+        cluster_existed,
+        threads: Mutex::new(threads),
+    }))
+}
+
+/// Persists that another member knows this one from before. That member may be gone at the next start.
+fn persist_rejection(
+    mut replica: Replica,
+    replies: BTreeMap<MemberId, InitialMemberReply>,
+) -> Result<(), Error> {
+    let clock = Clock::start(replica.state().tree().time());
+    persist_boot(&mut replica, &clock)?;
+    step_durably(&mut replica, &clock, Input::BootstrapReplies(replies))?;
+    Ok(replica.close()?)
+}
+
+/// Persists the new boot id, before any peer sees it.
+fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<Output>, Error> {
+    step_durably(replica, clock, Input::Tick)
+}
+
+/// Steps the replica and runs its syncs on this thread. Returns the other outputs.
+fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Vec<Output>, Error> {
+    let mut outputs = Vec::new();
+    replica.step(clock.read(), input, &mut outputs);
+    replica.flush(clock.read(), &mut outputs);
+    let mut others = Vec::new();
+    let mut next = 0;
+    while next < outputs.len() {
+        match std::mem::replace(&mut outputs[next], Output::Applied(Vec::new())) {
+            Output::Sync(job) => {
+                let mut messages = Vec::new();
+                let synced = job.run(|envelope| messages.push(Output::Send(envelope)));
+                others.append(&mut messages);
+                replica.step(clock.read(), Input::Synced(synced), &mut outputs);
+            }
+            Output::Failed(error) => {
+                let cause = Arc::new(Error::NoSpace { what: error.to_string() });
+                return Err(Error::Unavailable { may_have_applied: false, cause });
+            }
+            other => others.push(other),
+        }
+        next += 1;
+    }
+    Ok(others)
+}
+
+fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
+    let raft = replica.raft();
+    let peers = raft.membership().members().filter(|member| *member != replica.identity().member);
+    ClusterStatus {
+        role: raft.role(),
+        term: raft.hard_state().term,
+        leader: raft.leader(),
+        leader_since: Clock::instant(),
+        published: Clock::instant(),
+        membership: Arc::new(raft.membership().clone()),
+        membership_index: raft.membership_index(),
+        is_membership_committed: raft.committed() >= raft.membership_index(),
+        is_caught_up: false,
+        is_checking_peers: false,
+        other_cluster: None,
+        offered_client_urls: Vec::new(),
+        stays_learner,
+        has_published_addresses: false,
+        stopped: None,
+        failure: None,
+        bootstrap_waiting_for: raft.bootstrap_waiting_for(),
+        traffic: Arc::default(),
+        leader_changes: 0,
+        syncs: SyncTimes::default(),
+        commits: SyncTimes::default(),
+        peers: peers.map(PeerStatus::unconnected).collect(),
+        problems: Vec::new(),
+        why_full: None,
+        refusal: None,
+        unsaved: None,
+    }
+}
