@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::{CertificateError, Error, ServerConfig};
 use tokio_rustls::server::TlsStream;
 
@@ -63,8 +64,7 @@ type Report = Arc<dyn Fn(&str) + Send + Sync>;
 #[derive(Clone)]
 struct Config {
     acceptor: TlsAcceptor,
-    /// Dates of the server's certificate.
-    validity: Option<Validity>,
+    validity: Validity,
 }
 
 /// Paths of the files of a configuration.
@@ -104,7 +104,7 @@ impl Tls {
     }
 
     /// The same as [`Tls::new`], for clients that need a certificate. An authority in `ca_file` must have
-    /// signed it.
+    /// signed it. Sessions are not resumed, so each connection needs a certificate that is valid at that time.
     ///
     /// # Errors
     ///
@@ -161,18 +161,22 @@ impl Tls {
         subject::common_name(certificate).map(|name| CertificateUser(name.into()))
     }
 
-    /// Describes the problem if the server's certificate has expired, or expires soon. May read the files.
+    /// Describes the problem if a certificate in use has expired, or expires soon. May read the files.
     pub(crate) fn certificate_problem(&self) -> Option<String> {
         if self.0.config.is_check_due(REPORT_INTERVAL) {
             // Invalid files are reported when a client connects.
             let _ = self.read_again();
         }
-        self.0.config.current().validity?.problem(&self.0.certificate)
+        self.0.config.current().validity.problem()
     }
 
-    /// Returns the file of the server's certificate, and the time when it expires.
+    /// Returns the files of the server's certificate and of the CAs, with the times when they expire.
+    pub(super) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
+        self.0.config.current().validity.ends()
+    }
+
     pub(super) fn certificate_end(&self) -> Option<(String, Timestamp)> {
-        Some((shown(&self.0.certificate), self.0.config.current().validity?.end))
+        self.certificate_ends().pop()
     }
 
     /// Returns the acceptor for a new connection. Checks the files if that is due.
@@ -261,23 +265,30 @@ impl Files {
     fn read(&self) -> io::Result<(blake3::Hash, Config)> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let mut digest = blake3::Hasher::new();
-        let builder = match &self.client_authorities {
+        let ca_file = self.client_authorities.as_deref();
+        let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
+        let builder = match ca_file {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let authorities = certificates(path)?;
-                authorities.iter().for_each(|certificate| _ = digest.update(certificate));
-                let verifier = verifier::of_clients(authorities).map_err(|error| unusable(path, error))?;
+                let verifier =
+                    verifier::of_clients(trusted.clone()).map_err(|error| unusable(path, error))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
         let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
-        chain.iter().for_each(|certificate| _ = digest.update(certificate));
+        let mut digest = blake3::Hasher::new();
+        trusted.iter().chain(&chain).for_each(|certificate| _ = digest.update(certificate));
         digest.update(key.secret_der());
-        let validity = Validity::of(&chain);
+        let validity =
+            Validity::new(Some((&self.certificate, &chain)), ca_file.map(|path| (path, &trusted[..])));
         let config = builder.with_single_cert(chain, key);
         let mut config = config.map_err(|error| mismatched(&self.certificate, &self.key, error))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        if ca_file.is_some() {
+            // A resumed session skips the verifier, and leads to further ones: a certificate would outlive its end.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        }
         let acceptor = TlsAcceptor::from(Arc::new(config));
         Ok((digest.finalize(), Config { acceptor, validity }))
     }

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -19,6 +20,15 @@ use super::{provider, verifier};
 /// TLS settings of a client.
 #[derive(Clone)]
 pub(crate) struct TlsClient(TlsConnector);
+
+/// Certificates in the files of a [`TlsClient`].
+#[derive(Default)]
+pub(crate) struct ClientCertificates {
+    /// The client's certificate, then the intermediate ones.
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+    /// The trusted CAs. Empty if they are those of the system.
+    pub(crate) trusted: Vec<CertificateDer<'static>>,
+}
 
 impl TlsClient {
     /// Reads the settings. `authorities` is a file with the trusted authorities. The default is those of the
@@ -32,8 +42,20 @@ impl TlsClient {
         authorities: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,
     ) -> io::Result<Self> {
+        Self::with_certificates(authorities, client_certificate).map(|(client, _)| client)
+    }
+
+    /// The same as [`TlsClient::new`], and returns the certificates that were read.
+    pub(crate) fn with_certificates(
+        authorities: Option<&Path>,
+        client_certificate: Option<(&Path, &Path)>,
+    ) -> io::Result<(Self, ClientCertificates)> {
+        let mut read = ClientCertificates::default();
         let authorities = match authorities {
-            Some(path) => certificates(path)?,
+            Some(path) => {
+                read.trusted = certificates(path)?;
+                read.trusted.clone()
+            }
             None => rustls_native_certs::load_native_certs().certs,
         };
         let builder = ClientConfig::builder_with_provider(provider());
@@ -43,10 +65,11 @@ impl TlsClient {
             // Without authorities, the client trusts no server.
             Err(_) => builder.with_root_certificates(RootCertStore::empty()),
         };
-        let config = match client_certificate {
+        let mut config = match client_certificate {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
                 let (chain, private_key) = (certificates(certificate)?, private_key(key)?);
+                read.chain.clone_from(&chain);
                 match builder.clone().with_client_auth_cert(chain.clone(), private_key.clone_key()) {
                     // etcd accepts certificates of version 1, which rustls cannot read.
                     Err(error) if verifier::is_old_version(&error) => {
@@ -58,7 +81,9 @@ impl TlsClient {
                 }
             }
         };
-        Ok(Self(TlsConnector::from(Arc::new(config))))
+        // A resumed session skips the verifier, so a server's certificate would outlive its end.
+        config.resumption = Resumption::disabled();
+        Ok((Self(TlsConnector::from(Arc::new(config))), read))
     }
 
     /// Runs the TLS handshake over `stream` with the server called `host`.

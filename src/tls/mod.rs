@@ -1,8 +1,14 @@
 //! TLS for the server and the client of the HTTP API, and for members: rustls, with certificates and keys from
 //! PEM files.
 
+#[cfg(feature = "tls")]
+pub(crate) mod certificate;
 #[cfg(feature = "client")]
 pub(crate) mod client;
+#[cfg(feature = "cli")]
+pub(crate) mod member_tls;
+#[cfg(all(feature = "cluster", feature = "tls"))]
+mod peer_verifier;
 #[cfg(all(feature = "cluster", feature = "tls"))]
 pub(crate) mod peers;
 pub(crate) mod pem;

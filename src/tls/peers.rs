@@ -14,25 +14,21 @@ use std::net::TcpStream;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::ring::sign::any_eddsa_type;
-use tokio_rustls::rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
-use tokio_rustls::rustls::pki_types::{
-    CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
-};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use tokio_rustls::rustls::server::AlwaysResolvesServerRawPublicKeys;
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
-    AlertDescription, ClientConfig, ClientConnection, Connection, DigitallySignedStruct, Error,
-    PeerIncompatible, ServerConfig, ServerConnection, SignatureScheme,
+    AlertDescription, ClientConfig, ClientConnection, Connection, Error, PeerIncompatible, ServerConfig,
+    ServerConnection,
 };
 
+use super::peer_verifier::{AnyKey, MemberVerifier, why_no_member};
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
 use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use super::validity::Validity;
@@ -58,8 +54,6 @@ struct Shared {
     /// Path of the certificate. `None` without files.
     certificate: Option<PathBuf>,
     configs: Renewable<Configs>,
-    /// Whether the files have changed, and are invalid.
-    has_failed: AtomicBool,
     /// Whether a member has to show a certificate, whichever member opens the connection.
     authenticates: bool,
     report: Mutex<Option<Report>>,
@@ -72,8 +66,9 @@ type Report = Arc<dyn Fn(&str) + Send + Sync>;
 struct Configs {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-    /// Dates of this member's certificate. `None` without files.
-    validity: Option<Validity>,
+    validity: Validity,
+    /// Reason why other members refuse this member's certificate.
+    why_unfit: Option<&'static str>,
 }
 
 impl PeerTls {
@@ -136,7 +131,7 @@ impl PeerTls {
         let server = server_builder()?.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
         let client =
             client_builder()?.dangerous().with_custom_certificate_verifier(Arc::new(AnyKey(provider())));
-        let configs = Configs::new(client.with_no_client_auth(), server, None);
+        let configs = Configs::new(client.with_no_client_auth(), server);
         let digest = blake3::hash(&[]);
         Self::build(None, false, move || Ok((digest, configs.clone())))
     }
@@ -155,14 +150,8 @@ impl PeerTls {
         authenticates: bool,
         read: impl Fn() -> io::Result<(blake3::Hash, Configs)> + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let (configs, has_failed) = (Renewable::new(read)?, AtomicBool::new(false));
-        Ok(Self(Arc::new(Shared {
-            certificate,
-            configs,
-            has_failed,
-            authenticates,
-            report: Mutex::default(),
-        })))
+        let configs = Renewable::new(read)?;
+        Ok(Self(Arc::new(Shared { certificate, configs, authenticates, report: Mutex::default() })))
     }
 
     /// Sets a callback for messages: renewed files are in use or invalid. Default: no reports.
@@ -193,39 +182,32 @@ impl PeerTls {
         Ok(TlsSession::new(connection.into()))
     }
 
-    /// Describes the problem if this member's certificate has expired, or expires soon.
+    /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
     pub(crate) fn certificate_problem(&self) -> Option<String> {
+        let file = shown(self.0.certificate.as_ref()?);
         // Members connect seldom, so the file may have been replaced since the last connection.
-        self.configs(REPORT_INTERVAL).validity?.problem(self.0.certificate.as_ref()?)
+        let Configs { validity, why_unfit, .. } = self.configs(REPORT_INTERVAL);
+        let unfit = why_unfit.map(|why| format!("other members refuse the certificate in {file}: {why}"));
+        unfit.or_else(|| validity.problem())
     }
 
-    /// Returns the file of this member's certificate, and the time when it expires.
+    /// Returns the files of this member's certificate and of the CAs, with the times when they expire.
+    pub(crate) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
+        self.0.configs.current().validity.ends()
+    }
+
     pub(crate) fn certificate_end(&self) -> Option<(String, Timestamp)> {
-        let certificate = self.0.certificate.as_ref()?;
-        Some((shown(certificate), self.0.configs.current().validity?.end))
+        self.certificate_ends().pop()
     }
 
-    /// Returns the present configurations. Checks the files if the last check was `interval` ago.
+    /// Returns the current configurations. Checks the files if the last check was `interval` ago.
     fn configs(&self, interval: Duration) -> Configs {
-        let Shared { certificate: Some(certificate), configs, has_failed, .. } = &*self.0 else {
-            return self.0.configs.current();
-        };
-        if configs.is_check_due(interval) {
-            match configs.renew() {
-                Ok(has_changed) => {
-                    has_failed.store(false, Ordering::Relaxed);
-                    if has_changed {
-                        self.report(&format!(
-                            "the renewed certificate in {} is in use for members",
-                            shown(certificate)
-                        ));
-                    }
-                }
-                Err(error) if !has_failed.swap(true, Ordering::Relaxed) => {
-                    self.report(&format!("{error}; the certificate from before stays in use for members"));
-                }
-                Err(_) => {}
-            }
+        let Shared { certificate, configs, .. } = &*self.0;
+        if let Some(certificate) = certificate
+            && configs.is_check_due(interval)
+            && let Some(message) = configs.check(certificate)
+        {
+            self.report(&message);
         }
         configs.current()
     }
@@ -253,41 +235,48 @@ impl fmt::Debug for PeerTls {
 }
 
 impl Configs {
-    fn new(mut client: ClientConfig, mut server: ServerConfig, validity: Option<Validity>) -> Self {
+    fn new(mut client: ClientConfig, mut server: ServerConfig) -> Self {
         // Members connect seldom, and each connection should check the certificates of that moment.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
-        Self { client: Arc::new(client), server: Arc::new(server), validity }
+        Self {
+            client: Arc::new(client),
+            server: Arc::new(server),
+            validity: Validity::default(),
+            why_unfit: None,
+        }
     }
 }
 
 /// Reads the files of a member. Returns their digest and the configurations.
 fn read(certificate: &Path, key: &Path, authorities: Option<&Path>) -> io::Result<(blake3::Hash, Configs)> {
-    let mut digest = blake3::Hasher::new();
-    let mut add = |bytes: &[u8]| _ = digest.update(bytes);
-    let (client, server) = match authorities {
+    let trusted = authorities.map(certificates).transpose()?.unwrap_or_default();
+    let (servers, members) = match authorities {
         Some(path) => {
-            let authorities = certificates(path)?;
-            authorities.iter().for_each(|certificate| add(certificate));
-            let clients = verifier::of_clients(authorities.clone()).map_err(|error| unusable(path, error))?;
-            let servers = verifier::of_servers(authorities).map_err(|error| unusable(path, error))?;
-            (servers, server_builder()?.with_client_cert_verifier(clients))
+            let as_client = verifier::of_clients(trusted.clone()).map_err(|error| unusable(path, error))?;
+            let as_server = verifier::of_servers(trusted.clone()).map_err(|error| unusable(path, error))?;
+            (Arc::clone(&as_server), Some(Arc::new(MemberVerifier { as_client, as_server })))
         }
         None => {
             let none = |error| io::Error::other(format!("the system trusts no authorities: {error}"));
-            let servers = verifier::of_servers(system_authorities()).map_err(none)?;
-            (servers, server_builder()?.with_no_client_auth())
+            (verifier::of_servers(system_authorities()).map_err(none)?, None)
         }
     };
     let (chain, private) = (certificates(certificate)?, private_key(key)?);
-    chain.iter().for_each(|certificate| add(certificate));
-    add(private.secret_der());
-    let validity = Validity::of(&chain);
+    let mut digest = blake3::Hasher::new();
+    trusted.iter().chain(&chain).for_each(|certificate| _ = digest.update(certificate));
+    digest.update(private.secret_der());
+    let validity = Validity::new(Some((certificate, &chain)), authorities.map(|path| (path, &trusted[..])));
+    let why_unfit = members.as_ref().and_then(|members| members.why_unfit(&chain));
+    let server = match members {
+        Some(members) => server_builder()?.with_client_cert_verifier(members),
+        None => server_builder()?.with_no_client_auth(),
+    };
     let wrong = |error| mismatched(certificate, key, error);
     let server = server.with_single_cert(chain.clone(), private.clone_key()).map_err(wrong)?;
-    let client = client_builder()?.dangerous().with_custom_certificate_verifier(client);
+    let client = client_builder()?.dangerous().with_custom_certificate_verifier(servers);
     let client = client.with_client_auth_cert(chain, private).map_err(wrong)?;
-    Ok((digest.finalize(), Configs::new(client, server, validity)))
+    Ok((digest.finalize(), Configs { validity, why_unfit, ..Configs::new(client, server) }))
 }
 
 #[cfg(feature = "cli")]
@@ -313,55 +302,6 @@ fn server_builder() -> io::Result<ConfigBuilder<ServerConfig>> {
 }
 
 type ConfigBuilder<Side> = tokio_rustls::rustls::ConfigBuilder<Side, tokio_rustls::rustls::WantsVerifier>;
-
-/// Verifier that accepts the key of any server. It checks that the server has the private part.
-#[derive(Debug)]
-struct AnyKey(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyKey {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(PeerIncompatible::Tls12NotOffered.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        key: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature_with_raw_key(
-            message,
-            &SubjectPublicKeyInfoDer::from(&**key),
-            signature,
-            algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
-
-    fn requires_raw_public_keys(&self) -> bool {
-        true
-    }
-}
 
 /// TLS state of a connection between two members.
 pub(crate) struct TlsSession(Mutex<Connection>);
@@ -436,7 +376,8 @@ pub(crate) fn failure(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
         Error::InvalidCertificate(_) => {
-            format!("the member's certificate is not valid here: {}", verifier::explain(error))
+            let why = why_no_member(error).map_or_else(|| verifier::explain(error), str::to_owned);
+            format!("the member's certificate is not valid here: {why}")
         }
         Error::NoCertificatesPresented => "the member has shown no certificate".to_owned(),
         Error::AlertReceived(alert) => match alert {

@@ -189,18 +189,18 @@ fn unsupported(der: &[u8]) -> String {
 fn rsa_bits(der: &[u8]) -> Option<usize> {
     const INTEGER: u8 = 0x02;
     const OCTETS: u8 = 0x04;
-    let (_, key, _) = field(der)?;
-    let (_, _version, rest) = field(key)?;
-    match field(rest)? {
-        (INTEGER, modulus, _) => {
-            let first = modulus.iter().position(|&byte| byte != 0)?;
-            Some((modulus.len() - first) * 8 - modulus[first].leading_zeros() as usize)
-        }
-        (_, _algorithm, rest) => match field(rest)? {
-            (OCTETS, inner, _) => rsa_bits(inner),
-            _ => None,
-        },
+    /// Returns the fields of a key after its version.
+    fn after_version(der: &[u8]) -> Option<&[u8]> {
+        Some(field(field(der)?.1)?.2)
     }
+    let mut key = after_version(der)?;
+    // PKCS#8 has the algorithm, and then the key in PKCS#1.
+    if let (OCTETS, inner, _) = field(field(key)?.2)? {
+        key = after_version(inner)?;
+    }
+    let (INTEGER, modulus, _) = field(key)? else { return None };
+    let first = modulus.iter().position(|&byte| byte != 0)?;
+    Some((modulus.len() - first) * 8 - modulus[first].leading_zeros() as usize)
 }
 
 /// Splits `der` after its first field. Returns the tag, the content and the rest.
@@ -276,6 +276,15 @@ mod tests {
         }
         assert!(read_key(&STANDARD.decode(KEY).unwrap()).unwrap_err().contains("no private key"));
         assert!(read_key(&[0x30, 0x82, 0, 0]).unwrap_err().contains("DER"));
+    }
+
+    #[test]
+    fn the_size_of_an_rsa_key_is_read_from_both_forms() {
+        let wrap = |tag, content: &[u8]| [&[tag, content.len() as u8], content].concat();
+        let pkcs1 = wrap(0x30, &[2, 1, 0, 2, 3, 0, 0x80, 1, 2, 1, 3]);
+        let pkcs8 = |key: &[u8]| wrap(0x30, &[&[2, 1, 0, 0x30, 0], &wrap(4, key)[..]].concat());
+        assert_eq!((rsa_bits(&pkcs1), rsa_bits(&pkcs8(&pkcs1))), (Some(16), Some(16)));
+        assert_eq!(rsa_bits(&pkcs8(&pkcs8(&pkcs1))), None, "the depth is limited");
     }
 
     #[test]

@@ -25,6 +25,9 @@ struct Current<C> {
     config: C,
     digest: blake3::Hash,
     checked: Instant,
+    /// Whether the last [`check`](Renewable::check) has found invalid files.
+    #[cfg(feature = "cluster")]
+    has_failed: bool,
 }
 
 impl<C: Clone> Renewable<C> {
@@ -37,7 +40,13 @@ impl<C: Clone> Renewable<C> {
         read: impl Fn() -> io::Result<(blake3::Hash, C)> + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let (digest, config) = read()?;
-        let current = Mutex::new(Current { config, digest, checked: Instant::now() });
+        let current = Mutex::new(Current {
+            config,
+            digest,
+            checked: Instant::now(),
+            #[cfg(feature = "cluster")]
+            has_failed: false,
+        });
         Ok(Self { read: Box::new(read), current })
     }
 
@@ -70,5 +79,22 @@ impl<C: Clone> Renewable<C> {
             (current.digest, current.config) = (digest, config);
         }
         Ok(has_changed)
+    }
+
+    /// Renews a configuration for connections to members. Returns a message if the files have changed, or have
+    /// become invalid. `file` is the one that the message names.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn check(&self, file: &std::path::Path) -> Option<String> {
+        let renewed = self.renew();
+        let had_failed = std::mem::replace(&mut self.current.lock().has_failed, renewed.is_err());
+        match renewed {
+            Ok(true) => {
+                Some(format!("the renewed certificate in {} is in use for members", super::pem::shown(file)))
+            }
+            Err(error) if !had_failed => {
+                Some(format!("{error}; the certificate from before stays in use for members"))
+            }
+            Ok(false) | Err(_) => None,
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use super::certificate::{Certificate, fields};
 use super::pem::{field, utf16};
 
 /// Content of the object identifier of a common name, 2.5.4.3.
@@ -12,9 +13,13 @@ const BMP_STRING: u8 = 0x1e;
 
 /// Returns the common name in the subject of a certificate. As in Go, the last one counts if there are several.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
+    common_name_in(Certificate::parse(certificate)?.subject)
+}
+
+/// Returns the common name in [`Certificate::subject`].
+pub(super) fn common_name_in(subject: &[u8]) -> Option<String> {
     // The subject is a sequence of sets of attributes. Each attribute has an identifier and a value.
-    let attributes = fields(certificate.subject()).flat_map(|(_, set)| fields(set));
+    let attributes = fields(subject).flat_map(|(_, set)| fields(set));
     let names = attributes.filter_map(|(_, attribute)| match field(attribute)? {
         (_, COMMON_NAME, value) => field(value),
         _ => None,
@@ -23,15 +28,6 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
         (BMP_STRING, name, _) => Some(utf16(name, u16::from_be_bytes)),
         (_, name, _) => String::from_utf8(name.to_vec()).ok(),
     }
-}
-
-/// Returns the tags and contents of the fields in `der`.
-fn fields(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (tag, content, rest) = field(der)?;
-        der = rest;
-        Some((tag, content))
-    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::members::Members;
 use crate::support::{directory, quick_and_long, wait_until, with_sizes_of_run};
+use rcgen::CertificateParams;
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use spinney::{Builder, Error, PeerTls, Refusal, Rejection, Store};
 use tempfile::TempDir;
 
@@ -181,6 +183,51 @@ fn members_with_invalid_certificates_are_refused() {
     store.set("/_spinney/auth/enabled", "true").unwrap();
     let second = joining(tls(&ours, "second")).open().unwrap();
     assert_eq!(second.get("/_spinney/auth/enabled").unwrap().text(), Some("true"));
+}
+
+#[test]
+fn a_certificate_for_clients_only_is_none_of_a_member() {
+    let authority = Authority::new("members and clients");
+    let (first, second) = (Place::new(), Place::new());
+    authority.sign_for("first", &first.host());
+    let store = first.builder("n1").peer_tls(tls(&authority, "first")).open().unwrap();
+    let signed = |hosts: Vec<String>, purposes| {
+        let mut params = CertificateParams::new(hosts).unwrap();
+        params.extended_key_usages = purposes;
+        authority.sign_as("second", params);
+        tls(&authority, "second")
+    };
+    for (tls, told, problem) in [
+        (signed(vec![], vec![ClientAuth]), "not made for clients and servers", "extendedKeyUsage="),
+        (
+            signed(vec![second.host()], vec![ClientAuth]),
+            "not made for clients and servers",
+            "extendedKeyUsage=",
+        ),
+        (signed(vec![], vec![]), "it lacks the host", "subjectAltName="),
+    ] {
+        let why = refusal(&second.joining("n2", &first).peer_tls(tls.clone()));
+        assert!(why.contains(told), "{why}");
+        // A member that has run with such a certificate still starts, and says what to change.
+        let place = Place::new();
+        let problems = place.builder("n1").peer_tls(tls).open().unwrap().status().problems;
+        assert!(problems.len() == 1 && problems[0].contains(problem), "{problems:?}");
+    }
+    assert!(rejected(&store, Refusal::Tls).contains("extendedKeyUsage=serverAuth,clientAuth"));
+    assert_eq!(store.cluster().unwrap().members().len(), 1);
+
+    // The source of a connection need not be the host in the certificate.
+    let tls = signed(vec![second.host()], vec![ServerAuth, ClientAuth]);
+    second.joining("n2", &first).peer_tls(tls).open().unwrap().set("/a", "1").unwrap();
+}
+
+#[test]
+fn an_expired_ca_is_a_problem_of_its_member() {
+    let (authority, place) = (Authority::expired("old"), Place::new());
+    authority.sign_for("first", &place.host());
+    let problems = place.builder("n1").peer_tls(tls(&authority, "first")).open().unwrap().status().problems;
+    let expired = "ca.crt of the CA \"old\" has expired at 2020-02-01T00:00:00Z";
+    assert!(problems.len() == 1 && problems[0].contains(expired), "{problems:?}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use spinney::http::{Cors, Running, Server, Tls};
 use tempfile::TempDir;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
 /// A certificate authority, and a directory for the files that it signs.
 struct Authority {
@@ -76,12 +76,20 @@ fn send_request(
     client_certificate: Option<(rcgen::Certificate, KeyPair)>,
     head: &str,
 ) -> std::io::Result<String> {
+    exchange(address, client(authority, client_certificate, rustls::DEFAULT_VERSIONS), head)
+        .map(|(answer, _)| answer)
+}
+
+fn client(
+    authority: &Authority,
+    client_certificate: Option<(rcgen::Certificate, KeyPair)>,
+    versions: &[&'static rustls::SupportedProtocolVersion],
+) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from(authority.issuer.der().to_vec())).unwrap();
     #[allow(deprecated, reason = "the other provider takes minutes to build")]
     let provider = Arc::new(ring::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions).unwrap();
     let builder = builder.with_root_certificates(roots);
     let config = match client_certificate {
         None => builder.with_no_client_auth(),
@@ -90,15 +98,20 @@ fn send_request(
             builder.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap()
         }
     };
+    Arc::new(config)
+}
+
+/// Sends a request on a new connection. Returns the response, and whether the connection has resumed a session.
+fn exchange(address: SocketAddr, client: Arc<ClientConfig>, head: &str) -> std::io::Result<(String, bool)> {
     let name = ServerName::try_from("localhost").unwrap();
-    let connection = ClientConnection::new(Arc::new(config), name).unwrap();
+    let connection = ClientConnection::new(client, name).unwrap();
     let stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(crate::support::http_client::FOREVER))?;
     let mut stream = StreamOwned::new(connection, stream);
     write!(stream, "{head}Host: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    Ok((answer, stream.conn.handshake_kind() == Some(HandshakeKind::Resumed)))
 }
 
 #[test]
@@ -172,6 +185,24 @@ fn client_auth_accepts_only_certificates_of_the_authority() {
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
     assert!(send(address, &authority, None).is_err());
     assert!(send(address, &authority, Some(Authority::new().certificate("client"))).is_err());
+}
+
+/// A resumed session has no check of the certificate, so one that has expired meanwhile would keep its rights.
+#[test]
+fn sessions_are_resumed_only_without_client_certificates() {
+    let authority = Authority::new();
+    let [certificate, key, ca] = authority.files();
+    for (tls, resumes) in
+        [(Tls::new(&certificate, &key), true), (Tls::with_client_auth(&certificate, &key, ca), false)]
+    {
+        let (_running, address) = serve(tls.unwrap());
+        for version in rustls::ALL_VERSIONS {
+            let client = client(&authority, Some(authority.certificate("client")), &[version]);
+            let resumed = [(); 2]
+                .map(|()| exchange(address, Arc::clone(&client), "GET /version HTTP/1.1\r\n").unwrap().1);
+            assert_eq!(resumed, [false, resumes], "{version:?}");
+        }
+    }
 }
 
 #[test]

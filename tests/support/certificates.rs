@@ -19,7 +19,17 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new(name: &str) -> Self {
+        Self::with_params(name, CertificateParams::default())
+    }
+
+    /// Creates a CA that has expired on 1 February 2020. rustls accepts its certificates, and other programs do not.
+    pub(crate) fn expired(name: &str) -> Self {
         let mut params = CertificateParams::default();
+        params.not_after = rcgen::date_time_ymd(2020, 2, 1);
+        Self::with_params(name, params)
+    }
+
+    fn with_params(name: &str, mut params: CertificateParams) -> Self {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         let issuer = CertifiedIssuer::self_signed(params, new_key()).unwrap();

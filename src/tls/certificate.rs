@@ -1,0 +1,162 @@
+//! Fields of an X.509 certificate (RFC 5280, section 4.1), which rustls does not expose.
+//!
+//! ```text
+//!   certificate │ signed part │ algorithm │ signature │
+//!   signed part │ [0] version │ serial │ algorithm │ issuer │ validity │ subject │ key │ … │ [3] extensions │
+//! ```
+//! This reader verifies nothing: rustls decides whether a certificate is valid.
+
+use super::pem::field;
+use crate::types::Timestamp;
+
+/// Tags of the optional fields of the signed part.
+const VERSION: u8 = 0xa0;
+const EXTENSIONS: u8 = 0xa3;
+
+/// Tags of the two forms of a time: `YYMMDDHHMMSSZ` and `YYYYMMDDHHMMSSZ`.
+const UTC_TIME: u8 = 0x17;
+const GENERALIZED_TIME: u8 = 0x18;
+
+/// Content of the object identifier of the subject's alternative names, 2.5.29.17.
+const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
+
+/// Tags of the alternative names that are hosts.
+const DNS_NAME: u8 = 0x82;
+const IP_ADDRESS: u8 = 0x87;
+
+/// A certificate of any version.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Certificate<'a> {
+    /// Content of the issuer's name, in DER.
+    pub(crate) issuer: &'a [u8],
+    /// Content of the subject's name, in DER.
+    pub(crate) subject: &'a [u8],
+    /// Start of the validity. Times before 1970 count as its start.
+    pub(crate) begin: Timestamp,
+    pub(crate) end: Timestamp,
+    /// Whether the subject has a DNS name or an IP address.
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only members need a host"))]
+    pub(crate) names_host: bool,
+}
+
+impl<'a> Certificate<'a> {
+    /// Returns `None` if `der` is no certificate.
+    pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
+        let mut parts = fields(content(content(der)?)?).peekable();
+        parts.next_if(|(tag, _)| *tag == VERSION);
+        let ((_, issuer), (_, validity), (_, subject)) = (parts.nth(2)?, parts.next()?, parts.next()?);
+        let mut times = fields(validity).map(|(tag, text)| time(tag, text));
+        let (begin, end) = (times.next()??, times.next()??);
+        let extensions = parts.find(|(tag, _)| *tag == EXTENSIONS).and_then(|(_, list)| content(list));
+        let names = extensions.and_then(alternative_names).unwrap_or_default();
+        let names_host = fields(names).any(|(tag, _)| tag == DNS_NAME || tag == IP_ADDRESS);
+        Some(Self { issuer, subject, begin, end, names_host })
+    }
+}
+
+/// Returns the tags and contents of the fields in `der`.
+pub(super) fn fields(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (tag, content, rest) = field(der)?;
+        der = rest;
+        Some((tag, content))
+    })
+}
+
+/// Returns the content of the first field in `der`.
+fn content(der: &[u8]) -> Option<&[u8]> {
+    field(der).map(|(_, content, _)| content)
+}
+
+/// Returns the fields of the subject's alternative names.
+fn alternative_names(extensions: &[u8]) -> Option<&[u8]> {
+    // An extension has an identifier, perhaps a flag, and a value.
+    let (_, extension) =
+        fields(extensions).find(|(_, extension)| content(extension) == Some(ALTERNATIVE_NAMES))?;
+    content(fields(extension).last()?.1)
+}
+
+/// Parses a time of the validity.
+fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
+    let digits = text.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
+    let number = |digits: &[u8]| digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
+    let (year, rest) = digits.split_at(digits.len().checked_sub(10)?);
+    let year = match (tag, year.len()) {
+        (UTC_TIME, 2) => 1950 + (number(year) + 50) % 100,
+        (GENERALIZED_TIME, 4) => number(year),
+        _ => return None,
+    };
+    let [month, day, hour, minute, second] = std::array::from_fn(|part| number(&rest[2 * part..][..2]));
+    if !(1..=12).contains(&month) || day == 0 {
+        return None;
+    }
+    if year < 1970 {
+        return Some(Timestamp::default());
+    }
+    let days = days_before(year, month) + day - 1;
+    Some(Timestamp::new((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000))
+}
+
+/// Returns the number of days from 1 January 1970 to the start of a month.
+fn days_before(year: u64, month: u64) -> u64 {
+    const DAYS_BEFORE_MONTH: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
+    let leap_days_until = |year: u64| year / 4 - year / 100 + year / 400;
+    let leap_days = leap_days_until(year - u64::from(month <= 2)) - leap_days_until(1969);
+    (year - 1970) * 365 + leap_days + DAYS_BEFORE_MONTH[month as usize - 1]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use proptest::prelude::*;
+    use rcgen::{CertificateParams, KeyPair, SanType};
+
+    use super::*;
+
+    fn signed(params: &CertificateParams) -> Vec<u8> {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        params.self_signed(&key).unwrap().der().to_vec()
+    }
+
+    proptest! {
+        /// The range has both forms of a time, and the years 2000 and 2100.
+        #[test]
+        fn dates_are_those_that_were_signed(begin in 0..5_000_000_000_u64, end in 0..250_000_000_000_u64) {
+            let mut params = CertificateParams::default();
+            let time = |seconds| (UNIX_EPOCH + Duration::from_secs(seconds)).into();
+            (params.not_before, params.not_after) = (time(begin), time(end));
+            let der = signed(&params);
+            let certificate = Certificate::parse(&der).unwrap();
+            prop_assert_eq!((certificate.begin.get(), certificate.end.get()), (begin * 1000, end * 1000));
+            prop_assert_eq!(certificate.issuer, certificate.subject);
+        }
+    }
+
+    #[test]
+    fn only_dns_names_and_ip_addresses_are_hosts() {
+        let mail = SanType::Rfc822Name("anna@example.com".try_into().unwrap());
+        let name = SanType::DnsName("*.example.com".try_into().unwrap());
+        let address = SanType::IpAddress([10, 0, 0, 1].into());
+        for (names, names_host) in
+            [(vec![], false), (vec![mail.clone()], false), (vec![mail, name], true), (vec![address], true)]
+        {
+            let mut params = CertificateParams::default();
+            params.subject_alt_names = names;
+            assert_eq!(Certificate::parse(&signed(&params)).unwrap().names_host, names_host, "{params:?}");
+        }
+    }
+
+    #[test]
+    fn damaged_certificates_cause_no_panic() {
+        let der = signed(&CertificateParams::new(["localhost".to_owned()]).unwrap());
+        for position in 0..der.len() {
+            assert!(Certificate::parse(&der[..position]).is_none());
+            for byte in [0, b'0', b'9', 0x7f, 0x88, 0xff] {
+                let mut damaged = der.clone();
+                damaged[position] = byte;
+                Certificate::parse(&damaged);
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! TLS of a proxy for its connections to members.
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::client::TlsClient;
+use super::renewal::{CONNECTION_INTERVAL, Renewable};
+use super::validity::Validity;
+
+/// TLS settings for connections to members. After the files are replaced, new connections use the new ones.
+#[derive(Clone)]
+pub(crate) struct MemberTls(Arc<Shared>);
+
+struct Shared {
+    config: Renewable<(TlsClient, Validity)>,
+    /// File that messages name. `None` if there are no files to renew.
+    file: Option<PathBuf>,
+    log: fn(&str),
+}
+
+impl MemberTls {
+    /// Reads the files, as [`TlsClient::new`] does. `log` receives messages about renewed and invalid ones.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`TlsClient::new`].
+    pub(crate) fn new(
+        ca_file: Option<PathBuf>,
+        own: Option<(PathBuf, PathBuf)>,
+        log: fn(&str),
+    ) -> io::Result<Self> {
+        let file = own.as_ref().map(|(certificate, _)| certificate).or(ca_file.as_ref()).cloned();
+        let config = Renewable::new(move || {
+            read(
+                ca_file.as_deref(),
+                own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path())),
+            )
+        })?;
+        Ok(Self(Arc::new(Shared { config, file, log })))
+    }
+
+    /// Returns the settings for a new connection.
+    pub(crate) fn client(&self) -> TlsClient {
+        self.0.config.current().0
+    }
+
+    /// Whether the caller should [`check`](Self::check) the files before it opens a connection.
+    pub(crate) fn is_check_due(&self) -> bool {
+        self.0.config.is_check_due(CONNECTION_INTERVAL)
+    }
+
+    /// Reads the files, and uses them if they have changed and are valid.
+    pub(crate) fn check(&self) {
+        if let Some(message) = self.0.file.as_ref().and_then(|file| self.0.config.check(file)) {
+            (self.0.log)(&message);
+        }
+    }
+
+    pub(crate) fn validity(&self) -> Validity {
+        self.0.config.current().1
+    }
+}
+
+/// Reads the files. Returns the digest of their certificates, and the configuration.
+fn read(
+    ca_file: Option<&Path>,
+    own: Option<(&Path, &Path)>,
+) -> io::Result<(blake3::Hash, (TlsClient, Validity))> {
+    let (client, certificates) = TlsClient::with_certificates(ca_file, own)?;
+    let mut digest = blake3::Hasher::new();
+    certificates
+        .trusted
+        .iter()
+        .chain(&certificates.chain)
+        .for_each(|certificate| _ = digest.update(certificate));
+    let chain = own.map(|(file, _)| (file, &certificates.chain[..]));
+    let validity = Validity::new(chain, ca_file.map(|file| (file, &certificates.trusted[..])));
+    Ok((digest.finalize(), (client, validity)))
+}
+
+impl fmt::Debug for MemberTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemberTls").finish_non_exhaustive()
+    }
+}
