@@ -1,7 +1,7 @@
-//! Connections of the commands: proxies, trusted certificates, and passwords in URLs.
+//! Connections of the commands: proxies, trusted certificates, and passwords in URLs and redirections.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
@@ -112,4 +112,86 @@ fn no_output_has_a_password() {
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(!said.is_empty() && !said.contains("hunter2"), "{words:?}: {said}");
     }
+}
+
+/// Server that gives one response to all requests but that for the members, and keeps their text.
+struct FixedServer {
+    url: String,
+    requests: Receiver<String>,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl FixedServer {
+    /// `response` has the status and perhaps headers. `members` are the URLs that the server lists besides its own.
+    fn start(response: String, members: &[&str]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let list =
+            serde_json::json!({ "members": [{ "clientURLs": ([&[url.as_str()], members].concat()) }] });
+        let (asked, requests) = channel();
+        let thread = thread::spawn(move || {
+            for mut connection in listener.incoming().map_while(Result::ok) {
+                let mut reader = BufReader::new(connection.try_clone().unwrap());
+                let mut request = String::new();
+                while reader.read_line(&mut request).unwrap_or(0) > 2 {}
+                if request == "end" {
+                    return;
+                }
+                let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: "));
+                let length = length.map_or(0, |length| length.parse().unwrap());
+                reader.take(length).read_to_string(&mut request).unwrap();
+                let (head, body) = if request.starts_with("GET /v2/members ") {
+                    ("200 OK", list.to_string())
+                } else {
+                    asked.send(request).unwrap();
+                    (response.as_str(), r#"{"action":"get","node":{"key":"/a","value":"1"}}"#.to_owned())
+                };
+                let length = body.len();
+                let whole =
+                    format!("HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}");
+                let _ = connection.write_all(whole.as_bytes());
+            }
+        });
+        Self { url, requests, thread: Some(thread) }
+    }
+
+    fn redirecting(to: &Self) -> Self {
+        Self::start(format!("307 Temporary Redirect\r\nLocation: {}/v2/keys/a", to.url), &[])
+    }
+}
+
+impl Drop for FixedServer {
+    fn drop(&mut self) {
+        let connection = TcpStream::connect(self.url.strip_prefix("http://").unwrap());
+        if connection.and_then(|mut connection| connection.write_all(b"end")).is_ok() {
+            let _ = self.thread.take().unwrap().join();
+        }
+    }
+}
+
+#[test]
+fn a_redirection_takes_passwords_only_to_endpoints_and_members() {
+    let run = |endpoints: &str, words: &str| {
+        let output = spinney().args(["--endpoints", endpoints]).args(words.split(' ')).run();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let target = FixedServer::start("200 OK".to_owned(), &[]);
+    let has_password = || target.requests.try_recv().unwrap().contains("\r\nAuthorization: Basic ");
+    let first = FixedServer::redirecting(&target);
+    assert_eq!((run(&first.url, "-u root:pw get /a").as_str(), has_password()), ("1\n", false));
+    let both = format!("{},{}", first.url, target.url);
+    assert_eq!((run(&both, "--no-sync -u root:pw get /a").as_str(), has_password()), ("1\n", true));
+    // The client sorts the members, and uses the first one.
+    let later = target.url.replace("127.0.0.1", "localhost");
+    let member =
+        FixedServer::start(format!("307 Temporary Redirect\r\nLocation: {later}/v2/keys/a"), &[&later]);
+    assert_eq!((run(&member.url, "-u root:pw get /a").as_str(), has_password()), ("1\n", true));
+    assert!(member.requests.try_recv().is_ok());
+
+    let said = run(&first.url, "user add anna:hunter2");
+    assert!(said.contains("gets no password; add it to --endpoints") && !said.contains("hunter2"), "{said}");
+    assert!(target.requests.try_iter().all(|request| !request.contains("hunter2")));
+    let strict = FixedServer::start("401 Unauthorized".to_owned(), &[]);
+    let said = run(&FixedServer::redirecting(&strict).url, "-u root:pw get /a");
+    assert!(said.contains(&format!("redirects to {}, which is no endpoint or member", strict.url)), "{said}");
 }

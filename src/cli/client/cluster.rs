@@ -20,6 +20,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(transport: Transport, endpoints: Vec<Endpoint>) -> Self {
+        transport.trust(&endpoints);
         Self { transport: Box::new(transport), endpoints: RefCell::new(endpoints), pinned: Cell::new(0) }
     }
 
@@ -51,6 +52,7 @@ impl Cluster {
         if urls != known {
             let endpoints = urls.iter().map(|url| Endpoint::parse(url).map_err(ClientError::Message));
             self.endpoints.replace(endpoints.collect::<Result<_, _>>()?);
+            self.transport.trust(&self.endpoints.borrow());
             self.pinned.set(0);
         }
         Ok(())

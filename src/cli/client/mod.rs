@@ -7,7 +7,7 @@
 //!           │
 //!       transport                sends one request to one endpoint, over TCP or TLS
 //!           │
-//!   request, endpoint, go_quote, tls, proxies, curl, deadline, error
+//!   request, endpoint, origin, go_quote, tls, proxies, curl, deadline, error
 //! ```
 //!
 //! Requests, their order and the error messages are those of etcdctl, byte for byte, since scripts depend on
@@ -23,6 +23,7 @@ mod go_quote;
 mod history;
 mod keys;
 mod members;
+mod origin;
 mod proxies;
 mod request;
 mod settings;

@@ -22,10 +22,11 @@ use super::curl;
 use super::deadline::Deadline;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ConnectionFault, dial_error, explain, unusable};
+use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
-use crate::hidden::Hidden;
+use crate::hidden::{Hidden, without_password};
 use crate::http::{connect, http_handshake};
 use crate::tls::client::TlsClient;
 
@@ -38,8 +39,9 @@ const DOWNLOAD_BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of redirections for one response.
 const REDIRECTS_MAX: usize = 10;
-/// Maximum size of a response. A store with default limits never sends as much.
-const REPLY_BYTES_MAX: usize = 4 << 30;
+/// Maximum size of a response: 4 GiB, or the largest allocation of a 32-bit machine. A store with default limits never
+/// sends as much.
+const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } else { isize::MAX as usize };
 
 /// User and password of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,29 +66,20 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// HTTP client for one request at a time.
 pub(crate) struct Transport {
-    /// `None` only while the transport is dropped.
-    runtime: Option<Runtime>,
+    runtime: Runtime,
     files: TlsFiles,
     /// TLS settings. Without certificate files, they are created for the first `https://` URL.
     tls: OnceCell<Result<TlsClient, String>>,
     proxies: Proxies,
     credentials: Option<Credentials>,
+    /// Endpoints and members. Only these get a password after a redirection.
+    trusted: RefCell<Vec<Endpoint>>,
     /// Timeout for the response headers of an endpoint. Zero: no timeout.
     header_timeout: Duration,
     dial_timeout: Duration,
     debug: bool,
     /// Connection of the last request, with its origin.
     idle: RefCell<Option<(String, Connection)>>,
-}
-
-/// Parts of a URL.
-struct Origin<'a> {
-    is_tls: bool,
-    /// Scheme, host and port.
-    text: &'a str,
-    endpoint: Endpoint,
-    /// Path and query.
-    target: &'a str,
 }
 
 impl Transport {
@@ -109,11 +102,12 @@ impl Transport {
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
         Ok(Self {
-            runtime: Some(runtime),
+            runtime,
             files: files.clone(),
             tls,
             proxies: Proxies::from_env()?,
             credentials: None,
+            trusted: RefCell::default(),
             header_timeout,
             dial_timeout,
             debug: false,
@@ -123,6 +117,11 @@ impl Transport {
 
     pub(crate) fn authorize(&mut self, credentials: Credentials) {
         self.credentials = Some(credentials);
+    }
+
+    /// Allows redirections to take passwords to `endpoints`.
+    pub(super) fn trust(&self, endpoints: &[Endpoint]) {
+        self.trusted.borrow_mut().extend_from_slice(endpoints);
     }
 
     /// Prints each request to stderr from now on.
@@ -139,7 +138,7 @@ impl Transport {
     ) -> Result<Reply, ClientError> {
         let remaining = deadline.remaining();
         let reply = async { self.read(endpoint, self.follow(endpoint, request).await?).await };
-        self.runtime().block_on(async {
+        self.runtime.block_on(async {
             match remaining {
                 None => reply.await,
                 Some(time) if time.is_zero() => Err(ClientError::Deadline),
@@ -161,7 +160,7 @@ impl Transport {
         out: &mut dyn Write,
     ) -> Result<Reply, ClientError> {
         let begin_timeout = self.header_timeout.max(DOWNLOAD_BEGIN_TIMEOUT);
-        self.runtime().block_on(async {
+        self.runtime.block_on(async {
             let timed_out = |_| ClientError::HeaderTimeout { endpoint: endpoint.to_string() };
             let answer =
                 timeout(begin_timeout, self.follow(endpoint, request)).await.map_err(timed_out)??;
@@ -187,10 +186,7 @@ impl Transport {
         })
     }
 
-    fn runtime(&self) -> &Runtime {
-        self.runtime.as_ref().expect("only `drop` takes the runtime")
-    }
-
+    /// Sends the request, and again to the target of each redirection.
     async fn follow(
         &self,
         endpoint: &Endpoint,
@@ -198,17 +194,30 @@ impl Transport {
     ) -> Result<Response<Incoming>, ClientError> {
         let mut url = endpoint.url(&request.path, &request.query);
         for _ in 0..=REDIRECTS_MAX {
-            let answer = self.ask(endpoint, &url, request).await?;
-            let location = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-            match location {
-                Some(location) if answer.status().is_redirection() => {
-                    let origin = &url[..url.len() - target(&url).len()];
-                    url = if location.starts_with('/') {
-                        format!("{origin}{location}")
-                    } else {
-                        location.to_owned()
-                    };
-                }
+            if self.debug {
+                curl::show(request, &url);
+            }
+            let origin = Origin::parse(endpoint, &url)?;
+            let is_trusted =
+                origin.is_at(endpoint) || self.trusted.borrow().iter().any(|known| origin.is_at(known));
+            let withheld = || {
+                unusable(format!(
+                    "{endpoint} redirects to {}, which is no endpoint or member, and gets no password; add it to \
+                     --endpoints if it belongs to the cluster",
+                    without_password(origin.text)
+                ))
+            };
+            if !is_trusted && request.body.as_ref().is_some_and(|body| body.shown.is_some()) {
+                return Err(withheld());
+            }
+            let answer = self
+                .ask(endpoint, &origin, request, self.credentials.as_ref().filter(|_| is_trusted))
+                .await?;
+            if !is_trusted && self.credentials.is_some() && answer.status() == StatusCode::UNAUTHORIZED {
+                return Err(withheld());
+            }
+            match answer.headers().get(LOCATION).and_then(|location| location.to_str().ok()) {
+                Some(location) if answer.status().is_redirection() => url = origin.redirected(location),
                 _ => return Ok(answer),
             }
         }
@@ -219,29 +228,26 @@ impl Transport {
     async fn ask(
         &self,
         endpoint: &Endpoint,
-        url: &str,
+        origin: &Origin<'_>,
         request: &Request,
+        credentials: Option<&Credentials>,
     ) -> Result<Response<Incoming>, ClientError> {
-        if self.debug {
-            curl::show(request, url);
-        }
-        let origin = Origin::parse(endpoint, url)?;
         let (host, port) = origin.endpoint.host_and_port();
         let proxy = self.proxies.for_server(origin.is_tls, host, port);
-        let message = self.message(&origin, proxy, request);
+        let message = Self::message(origin, proxy, request, credentials);
         let limit = (!request.wait && !self.header_timeout.is_zero()).then_some(self.header_timeout);
         let timed_out = || ClientError::HeaderTimeout { endpoint: endpoint.to_string() };
         let response = async {
-            let (mut connection, is_new) = match self.take_idle(&origin).await {
+            let (mut connection, is_new) = match self.take_idle(origin).await {
                 Some(connection) => (connection, false),
-                None => (self.dial(&origin, proxy, limit).await?, true),
+                None => (self.dial(origin, proxy, limit).await?, true),
             };
             let answer = match connection.try_send_request(message).await {
                 Ok(answer) => answer,
                 Err(mut error) => match error.take_message() {
                     // The server has closed the idle connection, so the request is sent on a new one.
                     Some(unsent) if !is_new => {
-                        connection = self.dial(&origin, proxy, limit).await?;
+                        connection = self.dial(origin, proxy, limit).await?;
                         connection
                             .send_request(unsent)
                             .await
@@ -272,10 +278,10 @@ impl Transport {
     }
 
     fn message(
-        &self,
         origin: &Origin<'_>,
         proxy: Option<&Proxy>,
         request: &Request,
+        credentials: Option<&Credentials>,
     ) -> hyper::Request<Full<Bytes>> {
         let mut headers = HeaderMap::new();
         let mut add = |name, value: &str| {
@@ -285,7 +291,7 @@ impl Transport {
         };
         add(HOST, origin.text.split_once("://").map_or("", |(_, authority)| authority));
         add(USER_AGENT, concat!("spinney/", env!("CARGO_PKG_VERSION")));
-        if let Some(credentials) = &self.credentials {
+        if let Some(credentials) = credentials {
             add(AUTHORIZATION, &credentials.header());
         }
         // A proxy needs the whole URL. With TLS, it only forwards bytes through a tunnel.
@@ -383,46 +389,6 @@ impl Transport {
         })?;
         Ok(Reply { status: head.status.as_u16(), index, body: body.to_bytes().into() })
     }
-}
-
-impl Drop for Transport {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            // Do not wait for the thread of a DNS lookup, which may outlast the command's timeout.
-            runtime.shutdown_background();
-        }
-    }
-}
-
-impl<'a> Origin<'a> {
-    /// Parses `url`, which is that of `endpoint` or of a redirection.
-    ///
-    /// # Errors
-    ///
-    /// The reason why the URL is invalid.
-    fn parse(endpoint: &Endpoint, url: &'a str) -> Result<Self, ClientError> {
-        let invalid = |what: String| {
-            let hint = endpoint.correction().map(|url| format!("; write {url}")).unwrap_or_default();
-            unusable(what + &hint)
-        };
-        let is_tls = url.starts_with("https://");
-        if !is_tls && !url.starts_with("http://") {
-            return Err(invalid(format!("unsupported protocol scheme \"{}\"", endpoint.scheme())));
-        }
-        let target = target(url);
-        let text = &url[..url.len() - target.len()];
-        if text.ends_with("://") {
-            return Err(invalid("http: no Host in request URL".to_owned()));
-        }
-        let endpoint = Endpoint::parse(text).map_err(invalid)?;
-        Ok(Self { is_tls, text, endpoint, target: if target.is_empty() { "/" } else { target } })
-    }
-}
-
-/// Returns the path and the query of `url`.
-fn target(url: &str) -> &str {
-    let start = url.find("://").map_or(0, |colon| colon + "://".len());
-    &url[url[start..].find('/').map_or(url.len(), |slash| start + slash)..]
 }
 
 /// Opens a tunnel through a proxy to the server at `origin`, with the method CONNECT.

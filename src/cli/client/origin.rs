@@ -1,0 +1,80 @@
+//! URL of one request: that of an endpoint, or the target of a redirection.
+
+use super::endpoint::Endpoint;
+use super::error::{ClientError, unusable};
+
+/// Parts of a URL.
+pub(super) struct Origin<'a> {
+    pub(super) is_tls: bool,
+    /// Scheme, host and port.
+    pub(super) text: &'a str,
+    pub(super) endpoint: Endpoint,
+    /// Path and query.
+    pub(super) target: &'a str,
+}
+
+impl<'a> Origin<'a> {
+    /// Parses `url`, which is that of `endpoint` or of a redirection.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the URL is invalid.
+    pub(super) fn parse(endpoint: &Endpoint, url: &'a str) -> Result<Self, ClientError> {
+        let invalid = |what: String| {
+            let hint = endpoint.correction().map(|url| format!("; write {url}")).unwrap_or_default();
+            unusable(what + &hint)
+        };
+        let is_tls = url.starts_with("https://");
+        if !is_tls && !url.starts_with("http://") {
+            return Err(invalid(format!("unsupported protocol scheme \"{}\"", endpoint.scheme())));
+        }
+        let target = target(url);
+        let text = &url[..url.len() - target.len()];
+        if text.ends_with("://") {
+            return Err(invalid("http: no Host in request URL".to_owned()));
+        }
+        let endpoint = Endpoint::parse(text).map_err(invalid)?;
+        Ok(Self { is_tls, text, endpoint, target: if target.is_empty() { "/" } else { target } })
+    }
+
+    /// Whether this is the server of `endpoint`: scheme, host and port are the same.
+    pub(super) fn is_at(&self, endpoint: &Endpoint) -> bool {
+        let ((host, port), (other_host, other_port)) =
+            (self.endpoint.host_and_port(), endpoint.host_and_port());
+        self.endpoint.scheme() == endpoint.scheme()
+            && host.eq_ignore_ascii_case(other_host)
+            && port == other_port
+    }
+
+    /// Returns the URL that the header `Location` of a response names.
+    pub(super) fn redirected(&self, location: &str) -> String {
+        if location.starts_with('/') { format!("{}{location}", self.text) } else { location.to_owned() }
+    }
+}
+
+/// Returns the path and the query of `url`.
+fn target(url: &str) -> &str {
+    let start = url.find("://").map_or(0, |colon| colon + "://".len());
+    &url[url[start..].find('/').map_or(url.len(), |slash| start + slash)..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_the_same_only_with_its_scheme_host_and_port() {
+        let endpoint = Endpoint::parse("https://db.example/etcd").unwrap();
+        for (url, is_same) in [
+            ("https://DB.example:443/a", true),
+            ("http://db.example:443/a", false),
+            ("https://db.example:2379/a", false),
+            ("https://db.example.other/a", false),
+            ("https://a.db.example/a", false),
+            ("https://db.example@other/a", false),
+            ("https://db.example?@other/a", false),
+        ] {
+            assert_eq!(Origin::parse(&endpoint, url).unwrap().is_at(&endpoint), is_same, "{url}");
+        }
+    }
+}
