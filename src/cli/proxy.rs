@@ -13,8 +13,8 @@ use super::serve::descriptors::Descriptors;
 use super::serve::listen::{self, Url};
 use super::serve::{cannot_serve, log, runtime, service_manager, until_signal};
 use crate::hidden::without_password;
-use crate::http::{Limits, ProxySettings, parse_url, run_proxy};
-use crate::tls::client::TlsClient;
+use crate::http::{HostWhitelist, Limits, ProxySettings, parse_url, run_proxy};
+use crate::tls::member_tls::MemberTls;
 
 pub(super) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {
     // Each client needs two connections: its own, and one to a member.
@@ -61,6 +61,8 @@ fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<P
     Ok(ProxySettings {
         endpoints,
         tls,
+        hosts: HostWhitelist::parse(&proxy.host_whitelist)
+            .map_err(|why| Failure::plain(format_args!("--host-whitelist: {why}")))?,
         is_read_only: readonly,
         refresh_interval: Duration::from_millis(proxy_refresh_interval),
         failure_wait: Duration::from_millis(proxy_failure_wait),
@@ -74,7 +76,7 @@ fn tls_client(
     context: &CommandContext,
     proxy: &Proxy,
     is_needed: bool,
-) -> Result<Option<TlsClient>, Failure> {
+) -> Result<Option<MemberTls>, Failure> {
     let authorities = context.ca_file();
     if authorities.is_none() && !is_needed {
         return Ok(None);
@@ -85,6 +87,5 @@ fn tls_client(
         (Some(_), None) => return Err(Failure::plain("--cert-file needs --key-file")),
         (None, Some(_)) => return Err(Failure::plain("--key-file needs --cert-file")),
     };
-    let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-    TlsClient::new(authorities.as_deref(), own).map(Some).map_err(Failure::plain)
+    MemberTls::new(authorities, own, log).map(Some).map_err(Failure::plain)
 }

@@ -1,12 +1,17 @@
 //! TLS between clients, proxies and servers, and invalid certificate files.
 
+mod proxy;
+
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
 use crate::servers::{Server, clients, spinney};
 use crate::support::certificates::Authority;
+use crate::support::http_client::FOREVER;
 use crate::support::run::Run as _;
 
 impl Authority {
@@ -236,12 +241,15 @@ fn invalid_certificate_files_are_reported() {
 struct Proxy {
     child: Child,
     url: String,
+    /// Lines of its log.
+    log: Receiver<String>,
 }
 
 impl Proxy {
     fn start(authority: &Authority, members: &str, files: &[(&str, &str)]) -> Self {
         let mut command = spinney();
         command.args(["proxy", "--endpoints", members, "--listen-client-urls", "https://localhost:0"]);
+        command.args(["--proxy-dial-timeout", "30000", "--proxy-failure-wait", "100"]);
         for (flag, name) in files {
             command.arg(flag).arg(authority.path(name));
         }
@@ -249,10 +257,23 @@ impl Proxy {
             command.arg("--client-cert-auth");
         }
         let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut said = String::new();
-        BufReader::new(child.stderr.take().unwrap()).read_line(&mut said).unwrap();
-        let Some((_, url)) = said.split_once("serves clients on ") else { panic!("{said}") };
-        Self { child, url: url.trim().to_owned() }
+        let (lines, (sender, log)) = (BufReader::new(child.stderr.take().unwrap()).lines(), channel());
+        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        let mut proxy = Self { child, url: String::new(), log };
+        proxy.url = proxy.wait_for_line("serves clients on ");
+        proxy
+    }
+
+    /// Skips the lines of the log until one has `text`, and returns the rest of that line.
+    fn wait_for_line(&self, text: &str) -> String {
+        let mut skipped = Vec::new();
+        while let Ok(line) = self.log.recv_timeout(FOREVER) {
+            if let Some((_, rest)) = line.split_once(text) {
+                return rest.to_owned();
+            }
+            skipped.push(line);
+        }
+        panic!("{text:?} is not in {skipped:?}");
     }
 }
 

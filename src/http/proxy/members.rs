@@ -1,4 +1,7 @@
 //! List of the members, and the order in which the proxy uses them.
+//!
+//! A member may advertise a URL that is of no use here. `http://localhost:2379` even leads back to the proxy. So the
+//! endpoints from the settings stay as a last resort, and a request that comes back counts as a failure of its member.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -13,8 +16,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::ProxySettings;
+use super::headers::Via;
 use super::upstream::{Failure, Upstream};
-use crate::tls::client::TlsClient;
+use crate::tls::member_tls::MemberTls;
 
 /// Maximum interval between requests for the first list of members.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,20 +30,38 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Members {
     /// In the order in which requests are sent to them.
     upstreams: Mutex<Vec<Arc<Upstream>>>,
+    /// Endpoints from the settings that the list of members lacks, in the same order. Locked after `upstreams`.
+    unlisted: Mutex<Vec<Arc<Upstream>>>,
+    endpoints: Vec<String>,
+    /// Mark of this proxy in its requests. Only members see it, so no client can make them seem to fail.
+    pub(super) via_request: Via,
+    /// Mark of this proxy in the responses of shared watches, which no request of a later client passes through.
+    pub(super) via_watch: Via,
     /// Requests an update of the list before the interval ends.
     update_now: Notify,
     refresh_interval: Duration,
     failure_wait: Duration,
     dial_timeout: Duration,
-    tls: Option<TlsClient>,
+    tls: Option<MemberTls>,
     log: fn(&str),
 }
 
 impl Members {
     pub(super) fn new(settings: &ProxySettings, log: fn(&str)) -> Self {
         let &ProxySettings { refresh_interval, failure_wait, dial_timeout, .. } = settings;
-        let (upstreams, update_now, tls) = (Mutex::default(), Notify::new(), settings.tls.clone());
-        let members = Self { upstreams, update_now, refresh_interval, failure_wait, dial_timeout, tls, log };
+        let members = Self {
+            upstreams: Mutex::default(),
+            unlisted: Mutex::default(),
+            endpoints: settings.endpoints.clone(),
+            via_request: Via::new(),
+            via_watch: Via::new(),
+            update_now: Notify::new(),
+            refresh_interval,
+            failure_wait,
+            dial_timeout,
+            tls: settings.tls.clone(),
+            log,
+        };
         *members.upstreams.lock() = settings.endpoints.iter().map(|url| members.upstream(url)).collect();
         members
     }
@@ -54,25 +76,38 @@ impl Members {
         (upstreams.len(), upstreams.iter().filter(|member| member.is_suspended()).count())
     }
 
-    /// Returns the members that are not suspended, in the order in which to use them.
-    pub(super) fn available(&self) -> Vec<Arc<Upstream>> {
-        self.upstreams.lock().iter().filter(|member| !member.is_suspended()).cloned().collect()
+    /// Returns the members and the unlisted endpoints, in the order in which to use them.
+    fn all(&self) -> Vec<Arc<Upstream>> {
+        let upstreams = self.upstreams.lock();
+        upstreams.iter().chain(&*self.unlisted.lock()).cloned().collect()
+    }
+
+    /// Returns the URLs of the members that are not suspended, or else those of the endpoints that replace them.
+    pub(super) fn urls_in_use(&self) -> Vec<String> {
+        let urls = [&self.upstreams, &self.unlisted].map(|list| -> Vec<_> {
+            list.lock()
+                .iter()
+                .filter(|member| !member.is_suspended())
+                .map(|member| member.url().to_owned())
+                .collect()
+        });
+        urls.into_iter().find(|urls| !urls.is_empty()).unwrap_or_default()
     }
 
     /// Suspends a member that has failed, and moves it to the end of the list.
-    pub(super) fn suspend(&self, member: &Arc<Upstream>, reason: &str) {
+    fn suspend(&self, member: &Arc<Upstream>, reason: &str) {
         if !member.suspend(self.failure_wait) {
             return;
         }
         if member.set_failing(true) {
             (self.log)(&format!("{} does not answer: {reason}", member.url()));
         }
-        let mut upstreams = self.upstreams.lock();
-        if let Some(position) = upstreams.iter().position(|known| Arc::ptr_eq(known, member)) {
-            let failed = upstreams.remove(position);
-            upstreams.push(failed);
+        for list in [&self.upstreams, &self.unlisted] {
+            let mut list = list.lock();
+            if let Some(position) = list.iter().position(|known| Arc::ptr_eq(known, member)) {
+                list[position..].rotate_left(1);
+            }
         }
-        drop(upstreams);
         self.update_now.notify_one();
     }
 
@@ -80,9 +115,16 @@ impl Members {
     async fn ask(
         &self,
         member: &Arc<Upstream>,
-        request: Request<Full<Bytes>>,
+        mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Failure> {
+        self.via_request.add_to(request.headers_mut());
         let response = member.send(request).await?;
+        if response.status() == StatusCode::LOOP_DETECTED || self.via_watch.is_in(response.headers()) {
+            return Err(Failure::before_sending(
+                "the URL leads back to a proxy that has sent the request; check --advertise-client-urls of the members, \
+                 and --endpoints",
+            ));
+        }
         if member.set_failing(false) {
             (self.log)(&format!("{} answers again", member.url()));
         }
@@ -99,7 +141,8 @@ impl Members {
         is_read: bool,
         request: impl Fn() -> Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, usize> {
-        let members = self.available();
+        let mut members = self.all();
+        members.retain(|member| !member.is_suspended());
         for member in &members {
             match self.ask(member, request()).await {
                 Ok(response) => return Ok(response),
@@ -114,18 +157,18 @@ impl Members {
         Err(members.len())
     }
 
-    /// Sends a request of the proxy itself, with the headers that authenticate a client. `method` is GET or HEAD.
+    /// Sends a request of the proxy itself, with some headers of a client. `method` is GET or HEAD.
     pub(super) async fn read(
         &self,
         method: &Method,
         target: &str,
-        credentials: &[(HeaderName, HeaderValue)],
+        headers: &[(HeaderName, HeaderValue)],
     ) -> Result<Response<Incoming>, usize> {
         let request = || {
             let mut request = Request::new(Full::new(Bytes::new()));
             *request.method_mut() = method.clone();
             *request.uri_mut() = target.parse().unwrap_or_default();
-            request.headers_mut().extend(credentials.iter().cloned());
+            request.headers_mut().extend(headers.iter().cloned());
             request
         };
         self.send(true, request).await
@@ -151,7 +194,7 @@ impl Members {
 
     /// Fetches the list from the first member that has one. Suspended members are asked last.
     async fn fetch_urls(&self) -> Option<Vec<String>> {
-        let mut upstreams = self.upstreams.lock().clone();
+        let mut upstreams = self.all();
         upstreams.sort_by_key(|member| member.is_suspended());
         for member in upstreams {
             let mut request = Request::new(Full::new(Bytes::new()));
@@ -180,8 +223,11 @@ impl Members {
         }
         (self.log)(&format!("the members are at {}", urls.join(", ")));
         let is_listed = |url: &str| urls.iter().any(|listed| listed == url);
-        let (mut members, _): (Vec<_>, Vec<_>) =
-            upstreams.drain(..).partition(|member| is_listed(member.url()));
+        let mut unlisted = self.unlisted.lock();
+        let (mut members, mut others): (Vec<_>, Vec<_>) =
+            upstreams.drain(..).chain(unlisted.drain(..)).partition(|member| is_listed(member.url()));
+        others.retain(|member| self.endpoints.iter().any(|endpoint| endpoint == member.url()));
+        *unlisted = others;
         let is_new = |url: &&String| members.iter().all(|member: &Arc<Upstream>| member.url() != *url);
         let new: Vec<_> = urls.iter().filter(is_new).collect();
         members.extend(new.into_iter().map(|url| self.upstream(url)));

@@ -9,8 +9,12 @@
 //! - All clients use one member as long as it responds. So later reads do not return older data.
 //! - A write that a member may have executed is not sent to another member: the client gets status 502.
 //!   etcd's proxy sends it again, which may execute it twice.
+//! - A request passes a proxy once. If it comes back, it gets status 508, and the sender tries another member.
 
+mod addresses;
+mod certificates;
 mod client_name;
+mod headers;
 mod members;
 mod shared_watch;
 mod upstream;
@@ -20,58 +24,52 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::header::ORIGIN;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, Request, Response, StatusCode};
+use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use http_body::Body as _;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use super::busy_poll::Load;
 use super::connection::Handler;
 use super::cors::Cors;
 use super::form::Parameters;
+use super::hosts::HostWhitelist;
 use super::limits::Limits;
 use super::listener::Listener;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::request_body::{self, BodyError};
 use super::response::{self, ApiResponse};
 use super::server::BoundServer;
-use super::tls::Tls;
 use super::waiting::Waits;
-use crate::tls::client::TlsClient;
+use crate::tls::member_tls::MemberTls;
+use certificates::Certificates;
 use client_name::name_client;
+use headers::remove_hop_by_hop;
 use members::Members;
 pub(crate) use members::parse_url;
 use shared_watch::{SharedWatches, WatchRequest};
 
-/// Hop-by-hop headers, which a proxy does not forward (RFC 2616, section 13.5.1).
-const HOP_BY_HOP: [&str; 8] = [
-    "connection",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "te",
-    "trailers",
-    "transfer-encoding",
-    "upgrade",
-];
-
 /// Settings of a proxy.
 #[derive(Clone, Debug)]
 pub(crate) struct ProxySettings {
-    /// URLs of members, used until a member returns the list of all. They have passed [`parse_url`].
+    /// URLs of members, used until a member returns the list of all, and while those fail. They have passed [`parse_url`].
     pub(crate) endpoints: Vec<String>,
     /// TLS settings for members with `https` URLs. `None` ignores these members.
-    pub(crate) tls: Option<TlsClient>,
+    pub(crate) tls: Option<MemberTls>,
+    /// Hosts that requests without TLS may name.
+    pub(crate) hosts: HostWhitelist,
     /// Whether all methods but GET are refused.
     pub(crate) is_read_only: bool,
     /// Interval between updates of the list of members. Zero: `endpoints` is the list.
     pub(crate) refresh_interval: Duration,
     /// Time for which a failed member gets no requests.
     pub(crate) failure_wait: Duration,
-    /// Maximum time to connect to a member.
+    /// Maximum time to connect to a member, without the lookup of its name.
     pub(crate) dial_timeout: Duration,
 }
 
@@ -81,13 +79,12 @@ pub(crate) struct Proxy {
     shared_watches: Arc<SharedWatches>,
     is_read_only: bool,
     limits: Limits,
-    cors: Cors,
+    hosts: HostWhitelist,
     request_metrics: RequestMetrics,
-    /// TLS settings of the listeners.
-    tls: Vec<Tls>,
+    certificates: Certificates,
 }
 
-/// Runs a proxy on `listeners` until `until` completes. `log` receives messages about the members.
+/// Runs a proxy on `listeners` until `until` completes. `log` receives messages about the members and certificates.
 ///
 /// # Errors
 ///
@@ -102,60 +99,71 @@ pub(crate) async fn run(
     let (stop, stopped) = watch::channel(false);
     let members = Arc::new(Members::new(&settings, log));
     let updates = Arc::clone(&members).keep_updated();
+    let certificates = Certificates {
+        for_clients: listeners.iter().filter_map(|listener| listener.protocol.tls().cloned()).collect(),
+        for_members: settings.tls,
+    };
+    let reports = certificates.clone().report(log);
     let proxy = Proxy {
         shared_watches: Arc::new(SharedWatches::new(Arc::clone(&members))),
         members,
         is_read_only: settings.is_read_only,
         limits: limits.clone(),
-        cors: Cors::Any,
+        hosts: settings.hosts,
         request_metrics: RequestMetrics::new(),
-        tls: listeners.iter().filter_map(|listener| listener.protocol.tls().cloned()).collect(),
+        certificates,
     };
     let server = BoundServer::new(listeners, proxy, limits, stopped, 1)?;
-    let updates = tokio::spawn(updates);
+    let tasks = [tokio::spawn(updates), tokio::spawn(reports)];
     server.run(stop, until).await;
-    updates.abort();
+    tasks.iter().for_each(JoinHandle::abort);
     Ok(())
 }
 
 impl Handler for Proxy {
     async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
         let (mut parts, body) = request.into_parts();
+        remove_hop_by_hop(&mut parts.headers);
         name_client(&mut parts);
         let response = self.respond(&parts, body).await;
         self.request_metrics.count(&parts.method, response.status());
         response
     }
+
+    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
+        self.hosts.refusal(request, || "--host-whitelist".to_owned())
+    }
 }
 
 impl Proxy {
     async fn respond(&self, parts: &Parts, body: Body) -> ApiResponse {
+        if self.members.via_request.is_in(&parts.headers) {
+            return response::message(
+                StatusCode::LOOP_DETECTED,
+                "httpproxy: the request has passed this proxy before",
+            );
+        }
         if self.is_read_only && parts.method != Method::GET {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
             return response;
         }
         let mut response = match parts.uri.path() {
-            _ if parts.method == Method::OPTIONS => Response::new(Body::empty()),
+            // Only members know which web pages may send requests.
+            _ if parts.method == Method::OPTIONS && !parts.headers.contains_key(ORIGIN) => {
+                Response::new(Body::empty())
+            }
             "/v2/config/local/proxy" => self.endpoints(&parts.method),
             // The proxy's own metrics, as in etcd. Those of a member would change with the member.
             "/metrics" => self.metrics(&parts.method),
-            _ => match self.share_watch(parts).await {
-                Some(response) => response,
-                None => match self.forward(parts, body).await {
-                    // The member has set the CORS headers.
-                    Ok(response) => return response,
-                    Err(response) => response,
-                },
+            _ => match self.forward(parts, body).await {
+                // The member has set the CORS headers.
+                Ok(response) => return response,
+                Err(response) => response,
             },
         };
-        self.cors.apply(&parts.headers, response.headers_mut());
+        Cors::Any.apply(&parts.headers, response.headers_mut());
         response
-    }
-
-    /// Responds to a watch that the client can share with others.
-    async fn share_watch(&self, parts: &Parts) -> Option<ApiResponse> {
-        self.shared_watches.respond(WatchRequest::parse(parts)?).await
     }
 
     fn metrics(&self, method: &Method) -> ApiResponse {
@@ -170,7 +178,7 @@ impl Proxy {
             );
             let watches = self.shared_watches.len();
             text.gauge("spinney_proxy_watches", "Open watches at members, which clients share.", watches);
-            text.certificate_ends(self.tls.iter().filter_map(Tls::certificate_end));
+            text.certificate_ends(self.certificates.ends());
             metrics::response(&self.request_metrics, text)
         })
     }
@@ -178,19 +186,23 @@ impl Proxy {
     /// Lists the URLs of the available members.
     fn endpoints(&self, method: &Method) -> ApiResponse {
         response::unless_allowed(method, "GET").unwrap_or_else(|| {
-            let urls: Vec<_> =
-                self.members.available().iter().map(|member| member.url().to_owned()).collect();
-            let body = serde_json::json!({ "endpoints": urls });
+            let body = serde_json::json!({ "endpoints": self.members.urls_in_use() });
             response::text(StatusCode::OK, format!("{body}\n"))
         })
     }
 
-    /// Forwards a request to the members.
+    /// Forwards a request to the members, or lets it share a watch.
     ///
     /// # Errors
     ///
     /// The proxy's own response when no member has responded.
     async fn forward(&self, parts: &Parts, mut body: Body) -> Result<ApiResponse, ApiResponse> {
+        if body.is_end_stream()
+            && let Some(watch) = WatchRequest::parse(parts)
+            && let Some(response) = self.shared_watches.respond(watch).await
+        {
+            return Ok(response);
+        }
         // The whole body is read first, because it may be sent to several members.
         let body = request_body::read(&mut body, &self.limits).await.map_err(|error| {
             let status = match error {
@@ -199,7 +211,7 @@ impl Proxy {
             };
             response::message(status, format!("httpproxy: failed to read request body: {error}"))
         })?;
-        let is_read = parts.method == Method::GET || parts.method == Method::HEAD;
+        let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
         let response = self.members.send(is_read, || upstream_request(parts, body.clone())).await;
         response.map(|response| client_response(response, is_watch(parts))).map_err(|tried| match tried {
             0 => {
@@ -235,13 +247,8 @@ fn upstream_request(parts: &Parts, body: Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = parts.method.clone();
     *request.headers_mut() = parts.headers.clone();
-    remove_hop_by_hop(request.headers_mut());
     // In the absolute form of a target, the authority is that of the proxy.
     let target = parts.uri.path_and_query().map_or("/", |target| target.as_str());
     *request.uri_mut() = target.parse().unwrap_or_default();
     request
-}
-
-fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    HOP_BY_HOP.into_iter().for_each(|name| drop(headers.remove(name)));
 }

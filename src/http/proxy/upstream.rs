@@ -1,5 +1,6 @@
 //! A member of the cluster: its connection pool, and whether the proxy may use it.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,9 +12,12 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::addresses::Addresses;
+use super::certificates::renewed_client;
 use crate::http::outgoing;
-use crate::tls::client::TlsClient;
+use crate::tls::member_tls::MemberTls;
 
 /// Maximum time until a member sends the head of a response. Members answer requests sooner, and send the
 /// head of a watch at once.
@@ -27,6 +31,7 @@ type Connection = SendRequest<Full<Bytes>>;
 /// A member of the cluster.
 pub(super) struct Upstream {
     url: String,
+    addresses: Addresses,
     idle: Mutex<Vec<Connection>>,
     /// Whether the member has failed and gets no requests for a while.
     is_suspended: AtomicBool,
@@ -34,7 +39,7 @@ pub(super) struct Upstream {
     is_failing: AtomicBool,
     dial_timeout: Duration,
     /// `None` for `http` URLs.
-    tls: Option<TlsClient>,
+    tls: Option<MemberTls>,
 }
 
 /// Error of a request to a member.
@@ -45,7 +50,7 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    fn before_sending(error: impl ToString) -> Self {
+    pub(super) fn before_sending(error: impl ToString) -> Self {
         Self { message: error.to_string(), may_be_executed: false }
     }
 
@@ -55,11 +60,11 @@ impl Failure {
 }
 
 impl Upstream {
-    pub(super) fn new(url: &str, dial_timeout: Duration, tls: Option<TlsClient>) -> Self {
+    pub(super) fn new(url: &str, dial_timeout: Duration, tls: Option<MemberTls>) -> Self {
         let tls = tls.filter(|_| url.starts_with("https://"));
-        let idle = Mutex::default();
+        let (addresses, idle) = Default::default();
         let (is_suspended, is_failing) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { url: url.to_owned(), idle, is_suspended, is_failing, dial_timeout, tls }
+        Self { url: url.to_owned(), addresses, idle, is_suspended, is_failing, dial_timeout, tls }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -104,7 +109,7 @@ impl Upstream {
                 Some(connection) => (connection, false),
                 None => (self.connect().await?, true),
             };
-            match tokio::time::timeout(HEAD_TIMEOUT, connection.try_send_request(request)).await {
+            match timeout(HEAD_TIMEOUT, connection.try_send_request(request)).await {
                 Ok(Ok(response)) => {
                     self.reuse_later(connection);
                     return Ok(response);
@@ -130,26 +135,27 @@ impl Upstream {
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        match tokio::time::timeout(self.dial_timeout, self.dial()).await {
-            Ok(connection) => connection,
-            Err(_) => Err(Failure::before_sending("no connection comes about")),
-        }
-    }
-
-    async fn dial(&self) -> Result<Connection, Failure> {
         let (host, port) = self.authority().rsplit_once(':').unwrap_or((self.authority(), ""));
         let (host, port) =
             (host.trim_start_matches('[').trim_end_matches(']'), port.parse().unwrap_or_default());
-        let stream = outgoing::connect(host, port, self.dial_timeout).await;
-        let stream = stream.map_err(Failure::before_sending)?;
-        let connection = match &self.tls {
-            None => outgoing::http_handshake(stream).await,
-            Some(tls) => {
-                let stream = tls.connect(host, stream).await.map_err(Failure::before_sending)?;
-                outgoing::http_handshake(stream).await
-            }
+        let addresses = self.addresses.get(outgoing::look_up(host.to_owned(), port)).await;
+        let addresses = addresses.map_err(Failure::before_sending)?;
+        let tls = match &self.tls {
+            Some(tls) => Some(renewed_client(tls).await),
+            None => None,
         };
-        connection.map_err(Failure::before_sending)
+        let end = Instant::now() + self.dial_timeout;
+        let dial = async {
+            let stream = outgoing::connect_to(&addresses, end).await?;
+            let connection = match tls {
+                None => outgoing::http_handshake(stream).await,
+                Some(tls) => outgoing::http_handshake(tls.connect(host, stream).await?).await,
+            };
+            connection.map_err(io::Error::other)
+        };
+        let dialled =
+            timeout_at(end, dial).await.map_err(|_| Failure::before_sending("connection timed out"))?;
+        dialled.map_err(Failure::before_sending)
     }
 
     /// Returns a connection to the pool once its response has been read.

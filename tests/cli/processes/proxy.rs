@@ -1,5 +1,7 @@
 //! `spinney proxy`: clients continue when members fail, leave and join.
 
+mod forwarding;
+
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -26,7 +28,11 @@ struct Proxy {
 
 impl Proxy {
     fn start(members: &[SocketAddr], flags: &[&str]) -> Self {
-        let (address, directory) = (free_address(&own_host()), directory());
+        Self::start_at(free_address(&own_host()), members, flags)
+    }
+
+    fn start_at(address: SocketAddr, members: &[SocketAddr], flags: &[&str]) -> Self {
+        let directory = directory();
         let log = File::create(directory.path().join("log")).unwrap();
         let mut command = spinney();
         let endpoints: Vec<_> = members.iter().map(|&member| url(member)).collect();
@@ -82,6 +88,10 @@ impl Drop for Proxy {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+fn address_of(server: &crate::servers::Server) -> SocketAddr {
+    server.url.strip_prefix("http://").unwrap().parse().unwrap()
 }
 
 fn next_key(watch: &mut Client) -> Option<String> {
@@ -162,7 +172,7 @@ fn clients_continue_while_members_fail_leave_and_join() {
 #[test]
 fn clients_of_several_proxies_share_one_watch() {
     let server = crate::servers::Server::spinney(&[]);
-    let member: SocketAddr = server.url.strip_prefix("http://").unwrap().parse().unwrap();
+    let member = address_of(&server);
     let first = Proxy::start(&[member], &[]);
     let second = Proxy::start(&[first.address], &["--proxy-refresh-interval", "0"]);
     let poll = |index: Option<u64>| {
@@ -203,7 +213,7 @@ fn clients_of_several_proxies_share_one_watch() {
 #[ignore = "long"]
 fn clients_that_lose_their_rights_cannot_share_a_watch() {
     let server = crate::servers::Server::spinney(&[]);
-    let member: SocketAddr = server.url.strip_prefix("http://").unwrap().parse().unwrap();
+    let member = address_of(&server);
     let proxy = Proxy::start(&[member], &["--proxy-refresh-interval", "0"]);
     let poll = |key: &str| {
         let mut client = Client::new(proxy.address).unwrap();
@@ -315,6 +325,10 @@ fn invalid_flags_are_rejected_at_the_start() {
     refused(
         &["--endpoints", "http://h:1", "--listen-client-urls", "https://localhost:1"],
         "needs --cert-file and --key-file",
+    );
+    refused(
+        &["--endpoints", "http://h:1", "--host-whitelist", "http://a"],
+        "--host-whitelist: \"http://a\" should",
     );
     refused(&["--endpoints", "https://h:1", "--ca-file", "/none"], "cannot read /none");
     let ended = spinney().args(["serve", "--proxy", "on"]).run();

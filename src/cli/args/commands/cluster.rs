@@ -75,6 +75,10 @@ pub(crate) struct Proxy {
     pub(crate) listen_client_urls: String,
     #[command(flatten)]
     pub(crate) tls: ServerTls,
+    /// Host names and IP addresses by which clients without TLS may reach the proxy, separated by commas. Prevents
+    /// DNS rebinding
+    #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", default_value = "*")]
+    pub(crate) host_whitelist: String,
     /// Reject all requests but GET
     #[arg(long)]
     pub(crate) readonly: bool,
@@ -85,7 +89,7 @@ pub(crate) struct Proxy {
     /// Time without requests to a member that has failed, in milliseconds
     #[arg(long, env = "ETCD_PROXY_FAILURE_WAIT", value_name = "MS", value_parser = number::<u64>, default_value_t = 5_000)]
     pub(crate) proxy_failure_wait: u64,
-    /// Timeout for a connection to a member, in milliseconds
+    /// Timeout for a connection to a member, in milliseconds. The lookup of its name does not count
     #[arg(long, env = "ETCD_PROXY_DIAL_TIMEOUT", value_name = "MS", value_parser = number::<u64>, default_value_t = 1_000)]
     pub(crate) proxy_dial_timeout: u64,
 }

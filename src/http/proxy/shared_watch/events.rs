@@ -30,8 +30,8 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// A watch at a member, with its recent events.
 pub(super) struct SharedWatch {
-    /// Headers of the member's response.
-    pub(super) head: HeaderMap,
+    /// Headers of the last response of a member.
+    head: Mutex<HeaderMap>,
     /// The member's index when the watch began.
     pub(super) index: u64,
     pub(super) events: Mutex<Events>,
@@ -69,9 +69,7 @@ pub(super) enum Received {
 
 impl SharedWatch {
     /// Creates a watch that a member has authorized after `authorized`.
-    pub(super) fn new(mut head: HeaderMap, since: u64, authorized: Instant) -> Self {
-        // Each response gets its own date.
-        head.remove(DATE);
+    pub(super) fn new(head: HeaderMap, since: u64, authorized: Instant) -> Self {
         let index = head.get(X_ETCD_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
         let events = Events {
             recent: VecDeque::new(),
@@ -85,7 +83,19 @@ impl SharedWatch {
             is_used: true,
             has_ended: false,
         };
-        Self { head, index: index.unwrap_or_default(), events: Mutex::new(events) }
+        Self { head: Mutex::new(head), index: index.unwrap_or_default(), events: Mutex::new(events) }
+    }
+
+    /// Returns the headers for the response to a client.
+    pub(super) fn head(&self) -> HeaderMap {
+        let mut head = self.head.lock().clone();
+        // Each response gets its own date.
+        head.remove(DATE);
+        head
+    }
+
+    pub(super) fn set_head(&self, head: HeaderMap) {
+        *self.head.lock() = head;
     }
 
     /// Returns a response body with the events from the index `since` on. `None` if some of them may be
@@ -137,7 +147,7 @@ impl SharedWatch {
             let Some((index, event)) = events.recent.pop_front() else { break };
             events.bytes -= event.len();
             events.dropped += 1;
-            events.complete_from = index + 1;
+            events.complete_from = index.saturating_add(1);
         }
         let waiting = std::mem::take(&mut events.waiting);
         drop(events);

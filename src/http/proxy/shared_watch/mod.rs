@@ -11,6 +11,8 @@
 //! A client without a `waitIndex` waits for changes after its request. So the proxy asks a member for its
 //! index first: an event that is on its way from the member may be older than the request.
 //!
+//! Only clients that agree in the [`DECIDING_HEADERS`] share a watch, so each gets the response that a member would send.
+//!
 //! A member authorizes a watch when it begins. Clients that join later have the same credentials, but these may
 //! have lost their rights meanwhile. So the proxy asks a member again, at most once in
 //! [`AUTHORIZATION_MAX_AGE`].
@@ -23,7 +25,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, VIA};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
@@ -50,14 +52,17 @@ const RETRIES_MAX: usize = 100;
 /// Maximum size of a member's status in bytes.
 const STATUS_BYTES_MAX: usize = 1 << 20;
 
+/// Headers by which a member decides whether it responds, with whose rights, and whether a web page may read that.
+const DECIDING_HEADERS: [HeaderName; 4] = [AUTHORIZATION, X_SPINNEY_USER, ORIGIN, HOST];
+
 /// Properties on which clients have to agree to share a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Subject {
     /// Path of the key, as in the request.
     path: String,
     is_recursive: bool,
-    /// Headers that authenticate the clients. Marked as sensitive, so that `Debug` hides them.
-    credentials: Vec<(HeaderName, HeaderValue)>,
+    /// The [`DECIDING_HEADERS`] of the clients. Marked as sensitive, so that `Debug` hides them.
+    headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 /// Request of a client that can share a watch.
@@ -67,15 +72,15 @@ pub(super) struct WatchRequest {
     is_stream: bool,
     /// Index of the first change to send. `None` begins with the next change.
     since: Option<u64>,
+    /// Whether the client is another proxy.
+    is_of_proxy: bool,
 }
 
 impl WatchRequest {
-    /// Returns `None` for other requests, and for watches with unusual parameters: members respond to those.
+    /// Parses a request without a body. Returns `None` for other requests, and for watches with unusual parameters: members respond to those.
     pub(super) fn parse(parts: &Parts) -> Option<Self> {
         let path = parts.uri.path();
-        let has_body =
-            [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| parts.headers.contains_key(name));
-        if parts.method != Method::GET || !path.starts_with("/v2/keys") || has_body {
+        if parts.method != Method::GET || !path.starts_with("/v2/keys") {
             return None;
         }
         let parameters = Parameters::parse(b"", parts.uri.query()?.as_bytes()).ok()?;
@@ -92,14 +97,18 @@ impl WatchRequest {
             None => None,
             Some(index) => Some(std::str::from_utf8(index).ok()?.parse().ok()?),
         };
-        let credentials = [AUTHORIZATION, X_SPINNEY_USER].into_iter().filter_map(|name| {
-            let mut value = parts.headers.get(&name)?.clone();
-            value.set_sensitive(true);
-            Some((name, value))
-        });
-        let credentials = credentials.collect();
-        let subject = Subject { path: path.to_owned(), is_recursive: flag("recursive")?, credentials };
-        Some(Self { subject, is_stream: flag("stream")?, since: since.filter(|&index| index > 0) })
+        let mut headers = Vec::new();
+        for name in DECIDING_HEADERS {
+            for value in parts.headers.get_all(&name) {
+                // A copy, because the value keeps the whole buffer of its connection.
+                let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
+                value.set_sensitive(true);
+                headers.push((name.clone(), value));
+            }
+        }
+        let subject = Subject { path: path.to_owned(), is_recursive: flag("recursive")?, headers };
+        let (since, is_of_proxy) = (since.filter(|&index| index > 0), parts.headers.contains_key(VIA));
+        Some(Self { subject, is_stream: flag("stream")?, since, is_of_proxy })
     }
 }
 
@@ -150,7 +159,7 @@ impl SharedWatches {
 
     /// Responds to a watch. Returns `None` if the members have no shared watches, or if none responds.
     pub(super) async fn respond(self: &Arc<Self>, request: WatchRequest) -> Option<ApiResponse> {
-        let WatchRequest { subject, is_stream, since } = request;
+        let WatchRequest { subject, is_stream, since, is_of_proxy } = request;
         let present = if since.is_none() { Some(self.index().await?) } else { None };
         let since = since.or(present.map(|index| index + 1))?;
         let slot = Arc::clone(self.watches.lock().entry(subject.clone()).or_default());
@@ -182,7 +191,10 @@ impl SharedWatches {
             watch = Some(opened);
         }
         let (watch, mut response) = (watch?, Response::new(Body::new(body?)));
-        *response.headers_mut() = watch.head.clone();
+        *response.headers_mut() = watch.head();
+        if is_of_proxy {
+            self.members.via_watch.add_to(response.headers_mut());
+        }
         let index = watch.events.lock().last_index.max(watch.index).max(present.unwrap_or_default());
         response::number(response.headers_mut(), X_ETCD_INDEX, index);
         response.extensions_mut().insert(Waits);
@@ -202,9 +214,9 @@ impl SharedWatches {
 
     /// Starts a watch at a member.
     async fn open(&self, subject: &Subject, since: u64) -> Option<Response<Incoming>> {
-        let Subject { path, is_recursive, credentials } = subject;
+        let Subject { path, is_recursive, headers } = subject;
         let target = format!("{path}?wait=true&stream=true&recursive={is_recursive}&waitIndex={since}");
-        self.members.read(&Method::GET, &target, credentials).await.ok()
+        self.members.read(&Method::GET, &target, headers).await.ok()
     }
 
     /// Whether a member has lately authorized clients with these credentials to watch the subject.
@@ -214,9 +226,9 @@ impl SharedWatches {
             return true;
         }
         // Reads need the same rights as watches, and the response to HEAD has no body.
-        let Subject { path, is_recursive, credentials } = subject;
+        let Subject { path, is_recursive, headers } = subject;
         let target = format!("{path}?recursive={is_recursive}");
-        let response = self.members.read(&Method::HEAD, &target, credentials).await;
+        let response = self.members.read(&Method::HEAD, &target, headers).await;
         let is_authorized = response
             .is_ok_and(|response| matches!(response.status(), StatusCode::OK | StatusCode::NOT_FOUND));
         if is_authorized {
@@ -226,10 +238,14 @@ impl SharedWatches {
     }
 
     /// Continues a watch whose member has failed or stopped.
-    async fn reopen(&self, subject: &Subject, since: u64) -> Option<Body> {
+    async fn reopen(&self, subject: &Subject, since: u64) -> Option<ApiResponse> {
         for _ in 0..RETRIES_MAX {
-            if let Some(response) = self.open(subject, since).await {
-                return (response.status() == StatusCode::OK).then(|| Body::new(response.into_body()));
+            // The request for the index reaches a member, or it shows a loop. Another proxy responds to a watch even
+            // while it has lost its member, too.
+            if self.index().await.is_some()
+                && let Some(response) = self.open(subject, since).await
+            {
+                return (response.status() == StatusCode::OK).then(|| client_response(response, false));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -238,12 +254,16 @@ impl SharedWatches {
 
     /// Adds the events of a member to `watch`, until no client needs them, or no member can continue.
     async fn follow(self: Arc<Self>, watch: Arc<SharedWatch>, subject: Subject, mut events: Body) {
+        // The earliest time to continue. A member may end each response at once.
+        let mut retry = Instant::now();
         while watch.receive(&mut events).await == Received::Broken {
-            let next = watch.events.lock().last_index + 1;
-            match self.reopen(&subject, next).await {
-                Some(body) => events = body,
-                None => break,
-            }
+            tokio::time::sleep_until(retry).await;
+            let next = watch.events.lock().last_index.saturating_add(1);
+            let Some((head, body)) = self.reopen(&subject, next).await.map(Response::into_parts) else {
+                break;
+            };
+            watch.set_head(head.headers);
+            (events, retry) = (body, Instant::now() + RETRY_PAUSE);
         }
         watch.end();
         remove_unused(&mut self.watches.lock(), &subject);
