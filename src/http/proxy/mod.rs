@@ -52,6 +52,7 @@ use client_name::name_client;
 use headers::remove_hop_by_hop;
 use members::Members;
 pub(crate) use members::parse_url;
+pub(crate) use shared_watch::decoder::EventDecoder;
 use shared_watch::{SharedWatches, WatchRequest};
 
 /// Settings of a proxy.
