@@ -160,7 +160,8 @@ impl<'a> Transaction<'a> {
     ///
     /// - New keys that are created in order sort after the imported ones.
     /// - A watcher that has seen all changes of the other store can continue here. A watcher that has missed
-    ///   some gets a [`Resync`](crate::Resync).
+    ///   some gets a [`Resync`](crate::Resync), and so do all if this store's index is the greater one.
+    /// - The history ends here in any case, so [`Store::revert`] cannot go back before this transaction.
     ///
     /// In a cluster, all members must support this: see [`Error::NotUpgraded`].
     ///
