@@ -1,9 +1,14 @@
 //! `export --all` and `import`: a copy of a store with its TTLs, hidden keys and index.
 
 use std::fs;
+use std::time::Duration;
 
+use spinney::Store;
+
+use crate::history::serve;
 use crate::own::{Outcome, good, on, run, with_services};
 use crate::servers::{Server, spinney};
+use crate::skipped;
 
 /// Returns the index of the store without a write.
 fn index_of(server: &Server) -> u64 {
@@ -220,4 +225,89 @@ fn the_way_back_ends_the_history_of_etcd() {
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     let behind = watched_from(&etcd, index_of(&old));
     assert!(behind.contains("\"errorCode\":401"), "{behind}");
+}
+
+#[test]
+fn the_last_comparison_counts_the_keys_that_are_left_behind() {
+    let (old, new) = (with_services(), Server::spinney(&[]));
+    let keys = [("app/logo", "%FF"), ("Z%FCrich/a", "1"), ("Z%FCrich/b", "2")];
+    let put = |server: &Server, (key, value)| {
+        server.request("PUT", &format!("/v2/keys/{key}"), &format!("value={value}"))
+    };
+    for key in keys {
+        put(&old, key);
+    }
+    let export = || on(&old, &["export", "--all", "/"]).1;
+    let (code, out, _) = import(&new, &["--prune"], "/", &export());
+    assert!(code == 0 && out.contains("\n3 keys of the source are left behind ("), "{out}");
+    let compare =
+        || run(spinney(), &["--endpoints", &new.url, "import", "--dry-run", "--prune", "/", "-"], &export());
+    for (key, left) in keys.into_iter().zip([
+        "3 keys of the source are",
+        "2 keys of the source are",
+        "1 key of the source is",
+    ]) {
+        let (code, out, _) = compare();
+        assert!(
+            code == 1 && out.lines().last().unwrap().starts_with(left) && !out.contains("already"),
+            "{out}"
+        );
+        put(&new, key);
+    }
+    let (code, out, _) = compare();
+    assert!(code == 0 && !out.contains("left behind"), "{out}");
+}
+
+#[test]
+fn an_earlier_export_changes_no_lock_and_no_registration() {
+    const TTL: Duration = Duration::from_secs(600);
+    let store = Store::in_memory();
+    let (_server, url) = serve(&store);
+    let register = |name: &str| store.register(format!("/services/{name}"), "up", TTL).wait().unwrap();
+    let (former, gone, staying) =
+        (store.lock("/locks/a").ttl(TTL).acquire().wait().unwrap(), register("gone"), register("staying"));
+    store.set("/port", 1).unwrap();
+    let (_, text, _) = run(spinney(), &["--endpoints", &url, "export", "--all", "/"], "");
+    drop((former, gone));
+    let (holder, _new) = (store.lock("/locks/a").ttl(TTL).acquire().wait().unwrap(), register("new"));
+    let leased = || {
+        let view = store.view();
+        let nodes = view.root().descendants().filter(|node| !node.is_dir() && node.key() != "/port");
+        nodes.map(|node| (node.key().to_string(), node.created())).collect::<Vec<_>>()
+    };
+    crate::support::wait_until("the dropped registration is gone", || store.get("/services/gone").is_err());
+    store.set("/port", 2).unwrap();
+    let before = leased();
+
+    let (code, out, err) =
+        run(spinney(), &["--endpoints", &url, "import", "--yes", "--prune", "/", "-"], &text);
+    assert!(code == 0 && out.contains("skipped 4 keys of locks and leases"), "{out}{err}");
+    assert_eq!((store.get("/port").unwrap().text(), leased()), (Some("1"), before));
+    assert!(holder.is_held());
+    drop(staying);
+}
+
+/// A client such as Patroni renews its key in `old`, and goes on in `new`.
+fn renewed_keys_move(old: &Server, new: &Server) {
+    good(old, &["set", "--ttl", "100", "/leader", "a"]);
+    for (holder, ttl) in [("a", "200"), ("b", "300"), ("c", "400")] {
+        good(old, &["update", "--ttl", ttl, "/leader", holder]);
+        let text = on(old, &["export", "--all", "/"]).1;
+        let (code, out, err) = import(new, &["--prune", "--one-by-one"], "/", &text);
+        assert_eq!((code, good(new, &["get", "/leader"]).trim()), (0, holder), "{out}{err}");
+    }
+}
+
+#[test]
+fn renewed_keys_move_to_another_store() {
+    renewed_keys_move(&Server::spinney(&[]), &Server::spinney(&[]));
+}
+
+#[test]
+#[ignore = "long"]
+fn renewed_keys_move_from_etcd_and_back() {
+    let Some(etcd) = Server::etcd() else { return skipped("etcd") };
+    let new = Server::spinney(&[]);
+    renewed_keys_move(&etcd, &new);
+    renewed_keys_move(&new, &etcd);
 }

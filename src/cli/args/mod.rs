@@ -17,7 +17,7 @@ pub(crate) use commands::{
     AuthCommand, Backup, ClusterHealth, Command, Completions, Directory, Edit, ExecWatch, Export, Get,
     GrantRole, History, Import, ImportMode, Key, Ls, MemberCommand, Mk, Proxy, Recover, Revert, Rm,
     RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Update, UserCommand,
-    Watch,
+    Watch, env_prefix,
 };
 pub(crate) use serve::Serve;
 #[cfg(feature = "cli")]

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::slice;
 
 use super::backend::{Backend, Refusal};
-use super::import_plan::{Guard, Step};
+use super::import_plan::Step;
 use super::interrupt;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::output::count;
@@ -52,7 +52,7 @@ pub(super) fn transactions(mut steps: &[Step], options: ApplyOptions) -> usize {
 /// guard. If the changes take several transactions, each one is checked together with those before it.
 pub(super) fn check(backend: &Backend<'_>, steps: &[Step], options: ApplyOptions) -> Result<(), Failure> {
     // The server checks the rest when they are made: the first change after these needs a request of its own.
-    let steps = &steps[..steps.iter().take_while(|step| fits_json(step)).count()];
+    let steps = &steps[..steps.iter().take_while(|step| step.fits_json()).count()];
     check_large_values(backend, steps)?;
     let (mut end, mut bytes) = (0, 0);
     while end < steps.len() {
@@ -214,16 +214,9 @@ fn piece_len(steps: &[Step], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = |step: &&Step| {
         bytes += step.size();
-        bytes <= bytes_max && fits_json(step)
+        bytes <= bytes_max && step.fits_json()
     };
     steps.iter().take_while(fits).count().max(1)
-}
-
-/// Whether a change can be in the transaction of a server, which is JSON. A value that is not UTF-8 needs a request
-/// of its own, and so does a new TTL of a directory.
-fn fits_json(step: &Step) -> bool {
-    let is_text = step.after.as_ref().is_none_or(|value| str::from_utf8(value).is_ok());
-    is_text && step.guard != Guard::Directory
 }
 
 fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {

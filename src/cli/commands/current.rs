@@ -1,7 +1,9 @@
-//! Present content of a server or a data directory.
+//! Current content of a server or a data directory.
 
+use super::document::name;
 use crate::cli::client;
 use crate::http::key_encoding;
+use crate::locks::{is_contender, is_renewed};
 use crate::node;
 use crate::types::Timestamp;
 
@@ -12,6 +14,8 @@ pub(super) struct Current {
     /// Whether the key is not UTF-8. `key` then has U+FFFD for invalid bytes, and cannot be used in requests.
     pub(super) is_key_damaged: bool,
     pub(super) content: Content,
+    /// Index of the change that created the key.
+    pub(super) created: u64,
     /// Index of the last change.
     pub(super) modified: u64,
     /// Remaining TTL in seconds, rounded up; `None` for a key without one.
@@ -40,6 +44,7 @@ impl From<client::Node> for Current {
             key: node.key,
             is_key_damaged: node.is_key_damaged,
             content,
+            created: node.created_index,
             modified: node.modified_index,
             ttl,
         }
@@ -47,7 +52,7 @@ impl From<client::Node> for Current {
 }
 
 impl Current {
-    /// Converts a node of a data directory. `now` is the present log time. `hidden` includes hidden keys, but
+    /// Converts a node of a data directory. `now` is the current log time. `hidden` includes hidden keys, but
     /// not the users and roles.
     pub(super) fn of(node: &node::Node, now: Timestamp, hidden: bool) -> Self {
         let is_included =
@@ -62,6 +67,7 @@ impl Current {
             } else {
                 Content::Value(node.value().to_vec())
             },
+            created: node.created().get(),
             modified: node.modified().get(),
             // Rounded up, so that no key expires too early.
             ttl: node
@@ -72,6 +78,24 @@ impl Current {
 
     pub(super) fn is_dir(&self) -> bool {
         matches!(self.content, Content::Directory(_))
+    }
+
+    /// Returns whether the key is a value whose TTL a client has renewed, such as a registration.
+    pub(super) fn is_renewed(&self) -> bool {
+        !self.is_dir() && is_renewed(self.ttl.is_some(), self.created, self.modified)
+    }
+
+    /// Returns whether the key holds a lock, or waits for it.
+    pub(super) fn is_contender(&self) -> bool {
+        is_contender(name(&self.key), self.value())
+    }
+
+    /// Returns the values and empty directories at and below this node.
+    pub(super) fn leaves(&self) -> Vec<&Self> {
+        match &self.content {
+            Content::Directory(nodes) if !nodes.is_empty() => nodes.iter().flat_map(Self::leaves).collect(),
+            _ => vec![self],
+        }
     }
 
     /// Returns the value. It is empty for a directory, and has U+FFFD for bytes that the server did not send.

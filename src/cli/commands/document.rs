@@ -12,10 +12,12 @@ pub(super) type Children = BTreeMap<String, Document>;
 
 /// A value, or a directory with all keys below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Document {
+#[cfg_attr(not(feature = "cli"), allow(unreachable_pub, reason = "the fuzz targets need the whole program"))]
+pub enum Document {
     /// Value in UTF-8. Only YAML can hold other bytes.
     Value(Vec<u8>),
-    Directory(Children),
+    /// Children by name.
+    Directory(BTreeMap<String, Self>),
 }
 
 /// Error of reading or writing a file.
@@ -36,6 +38,11 @@ impl Document {
     pub(super) fn list(elements: impl IntoIterator<Item = Self>) -> Self {
         let numbered = elements.into_iter().enumerate();
         Self::Directory(numbered.map(|(number, element)| (number.to_string(), element)).collect())
+    }
+
+    pub(super) fn has_directories(&self) -> bool {
+        let Self::Directory(children) = self else { return false };
+        children.values().any(|child| matches!(child, Self::Directory(_)))
     }
 
     /// Returns the elements of the list, if the directory has the names of [`Document::list`].
@@ -110,6 +117,11 @@ fn directory<'a>(children: &'a mut Children, name: &str) -> Result<&'a mut Child
             Err(FormatError::new(reason).below(name))
         }
     }
+}
+
+/// Returns the number of levels that a name adds: one, or more if it is a path.
+pub(super) fn levels(name: &str) -> usize {
+    name.strip_prefix('/').unwrap_or(name).split('/').count()
 }
 
 /// Rejects a level below the maximum depth of keys.

@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 
 use super::backend::{Backend, Found};
 use super::current::{Content, Current};
-use super::document::{Children, Document, FormatError, name};
-use super::formats::{self, Metadata};
+use super::document::{Children, Document, FormatError, below, name};
+use super::formats::{self, Metadata, Variables};
 use crate::cli::args::{Export, TextFormat};
 use crate::cli::client::clean_path;
 use crate::cli::context::CommandContext;
@@ -16,6 +16,9 @@ use crate::cli::terminal;
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
     let key = directory(&export.key)?;
     let shown = terminal::name(&key);
+    if export.env_prefix.is_some() && export.format != TextFormat::Env {
+        return Err(Failure::plain("--env-prefix is for .env files; remove it, or set --format env"));
+    }
     let backend = Backend::open_read_only(context, export.data_dir.as_deref())?;
     let Found { node, index, has_hidden } = backend.read(&key, true)?;
     let Some(node) = node else {
@@ -28,15 +31,17 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failu
         directory: key.trim_end_matches('/'),
         format: export.format,
         all: export.all,
+        has_leases: has_hidden,
         with_ttl: export.all || export.with_ttl,
         metadata: Metadata { index: Some(index), ..Metadata::default() },
         omitted: OmittedKeys::default(),
     };
     let document = exporter.document(node).ok_or_else(|| Failure::plain("the key is not UTF-8"))?;
     let Exporter { metadata, omitted, .. } = exporter;
-    let text = formats::write(&document, export.all.then_some(&metadata), export.format, export.lists);
-    let text = text.map_err(|error: FormatError| Failure::plain(error.at(&key)))?;
+    let (text, notes) =
+        file(export, &key, &document, &metadata).map_err(|error| Failure::plain(error.at(&key)))?;
     io::stdout().write_all(text.as_bytes())?;
+    notes.iter().for_each(|note| eprintln!("{note}"));
     omitted.report();
     if export.with_ttl && !export.all && !metadata.ttl.is_empty() {
         let keys = count(metadata.ttl.len(), "key", "keys");
@@ -54,6 +59,46 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failu
         report_users_and_roles(&backend);
     }
     Ok(())
+}
+
+/// Formats the keys of the directory `key`. Returns the text, and notes about it.
+fn file(
+    export: &Export,
+    key: &str,
+    document: &Document,
+    metadata: &Metadata,
+) -> Result<(String, Vec<String>), FormatError> {
+    let metadata = export.all.then_some(metadata);
+    let needs_prefix = export.format == TextFormat::Env && document.has_directories();
+    let default_prefix = formats::default_prefix(key).filter(|_| needs_prefix);
+    let Some(prefix) = export.env_prefix.as_ref().or(default_prefix.as_ref()) else {
+        return Ok((formats::write(document, metadata, export.format, export.lists)?, Vec::new()));
+    };
+    let variables = Variables::of(document, prefix)?;
+    let Variables { empty, respelled, .. } = &variables;
+    if let Some(path) = empty.iter().chain(respelled).next().filter(|_| export.all) {
+        let reason =
+            "--all makes an exact copy, but variables lose empty keys, capitals and -; use --format yaml";
+        return Err(FormatError::new(reason).below(path));
+    }
+    let keys = |paths: &[String]| list(&paths.iter().map(|path| below(key, path)).collect::<Vec<_>>());
+    let mut notes = Vec::new();
+    if export.env_prefix.is_none() {
+        notes.push(format!(
+            "the names have the form {prefix}__DIRECTORY__KEY, since there are directories; use --env-prefix for another prefix"
+        ));
+    }
+    if !empty.is_empty() {
+        let number = count(empty.len(), "empty key", "empty keys");
+        notes.push(format!("omitted {number} ({}): an empty variable counts as unset", keys(empty)));
+    }
+    if !respelled.is_empty() {
+        let (number, keys) = (count(respelled.len(), "key has", "keys have"), keys(respelled));
+        notes.push(format!(
+            "{number} capitals or - ({keys}): where such a key is missing, `import` creates it in lower case and with _"
+        ));
+    }
+    Ok((formats::write_variables(&variables, metadata, prefix)?, notes))
 }
 
 /// Returns the key in an argument, without `.`, `..` and a slash at the end.
@@ -83,6 +128,8 @@ struct Exporter<'a> {
     format: TextFormat,
     /// Whether hidden keys are included.
     all: bool,
+    /// Whether the source is Spinney, where a renewed key belongs to the lease of a process.
+    has_leases: bool,
     /// Whether keys with a TTL are included.
     with_ttl: bool,
     metadata: Metadata,
@@ -104,11 +151,13 @@ impl Exporter<'_> {
     /// Converts a node with all nodes below it. Returns `None` if the node is omitted.
     fn document(&mut self, node: Current) -> Option<Document> {
         if node.is_key_damaged {
-            return self.omit(node.key, "its name is not UTF-8");
+            return self.omit(&node, "its name is not UTF-8");
         }
         if let Some(ttl) = node.ttl {
-            let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key);
-            self.metadata.ttl.insert(path.trim_start_matches('/').to_owned(), ttl);
+            self.metadata.ttl.insert(self.path(&node), ttl);
+        }
+        if self.has_leases && node.is_renewed() {
+            self.metadata.renewed.push(self.path(&node));
         }
         match node.content {
             Content::Directory(nodes) => {
@@ -130,17 +179,25 @@ impl Exporter<'_> {
             {
                 Some(Document::Value(value))
             }
-            Content::Value(_) => self.omit(node.key, "its value is not UTF-8; use --format yaml"),
+            Content::Value(_) => self.omit(&node, "its value is not UTF-8; use --format yaml"),
             Content::Damaged(_) => {
                 let reason = "its value is not UTF-8, which servers cannot send; use `spinney export --data-dir DIR \
                               --format yaml`";
-                self.omit(node.key, reason)
+                self.omit(&node, reason)
             }
         }
     }
 
-    fn omit(&mut self, key: String, reason: &'static str) -> Option<Document> {
-        self.omitted.not_representable.push((key, reason));
+    /// Returns the path of a node below the exported directory.
+    fn path(&self, node: &Current) -> String {
+        node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/').to_owned()
+    }
+
+    fn omit(&mut self, node: &Current, reason: &'static str) -> Option<Document> {
+        for leaf in node.leaves() {
+            self.metadata.omitted.push(self.path(leaf));
+        }
+        self.omitted.not_representable.push((node.key.clone(), reason));
         None
     }
 }

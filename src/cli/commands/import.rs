@@ -1,9 +1,9 @@
 //! `import`: changes the keys below a directory to those in a file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{self, Read as _, Write};
+use std::io::{self, Read as _, Write as _};
 use std::path::{self, Path};
 
 use super::apply::{ApplyOptions, IndexChange, apply, check, transactions};
@@ -11,9 +11,10 @@ use super::backend::{Backend, Found};
 use super::confirm::confirm;
 use super::current::{Content as CurrentContent, Current};
 use super::document::{Children, Document, below, name};
-use super::export::{directory, list, reject_empty_key};
-use super::formats::{self, Content};
+use super::export::{directory, reject_empty_key};
+use super::formats::{self, Content, Doubt, Metadata, Selection};
 use super::import_plan::{ImportPlan, ImportRules, Lifetimes};
+use super::import_report::{left_behind, show_left_behind, show_plan};
 use crate::cli::args::{Import, ImportMode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
@@ -30,37 +31,60 @@ pub(super) struct Source<'a> {
     pub(super) index: Option<u64>,
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
-    /// The reason why the file may be incomplete.
-    pub(super) doubt: Option<&'static str>,
+    pub(super) doubt: Option<Doubt>,
+    /// Keys of the source that the file lacks, since they are not UTF-8.
+    omitted: Vec<String>,
+    /// Keys of the file whose TTL a client of the source renewed.
+    renewed: BTreeSet<String>,
+    /// Whether the names of existing keys replace those in `wanted`, which come from variables.
+    adapts_names: bool,
 }
 
 impl<'a> Source<'a> {
     /// Returns the source for the keys of a backup.
     pub(super) fn of_backup(file: &'a Path, wanted: Document, lifetimes: Lifetimes) -> Self {
-        Self { file, wanted, lifetimes: Some(lifetimes), index: None, notes: Vec::new(), doubt: None }
+        Self {
+            file,
+            wanted,
+            lifetimes: Some(lifetimes),
+            index: None,
+            notes: Vec::new(),
+            doubt: None,
+            omitted: Vec::new(),
+            renewed: BTreeSet::new(),
+            adapts_names: false,
+        }
     }
 }
 
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failure> {
     reject_empty_key(&import.key)?;
     let key = directory(&import.key)?;
-    let Content { document, metadata, notes, doubt } = read(import, &key)?;
+    let Content { document, metadata, notes, doubt, has_variable_names } = read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let wanted = match document {
         Some(document) => document,
         None if complete => Document::Directory(Children::new()),
         None => {
+            let like = doubt
+                .filter(|doubt| *doubt == Doubt::NO_KEYS)
+                .map_or("after a failed export", |_| "a dump with a mistyped prefix");
+            let notes: String = notes.iter().map(|note| format!("{note}\n")).collect();
             return Err(Failure::plain(format_args!(
-                "nothing was changed: {file} is empty, as after a failed export; use --complete to import it as an empty \
-                 directory"
+                "{notes}nothing was changed: {file} is empty, as {like}; use --complete to import it as an empty directory"
             )));
         }
     };
     let mut backend = Backend::open(context, import.data_dir.as_deref())?;
-    let index = metadata.as_ref().and_then(|metadata| metadata.index);
-    let lifetimes = metadata.map(|metadata| lifetimes(&key, metadata.ttl));
-    let source = Source { file: &import.file, wanted, lifetimes, index, notes, doubt };
+    // A file of `export --all` has the exact names.
+    let adapts_names = has_variable_names && metadata.is_none();
+    let lifetimes = metadata.as_ref().map(|metadata| lifetimes(&key, &metadata.ttl));
+    let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
+    let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
+    let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
+    let source =
+        Source { file: &import.file, wanted, lifetimes, index, notes, doubt, omitted, renewed, adapts_names };
     import_source(&mut backend, &key, source, &import.mode)
 }
 
@@ -72,13 +96,34 @@ pub(super) fn import_source(
     source: Source<'_>,
     mode: &ImportMode,
 ) -> Result<(), Failure> {
-    let Source { file, wanted, lifetimes, index: source_index, notes, doubt } = source;
+    let Source {
+        file,
+        mut wanted,
+        lifetimes,
+        index: source_index,
+        notes,
+        doubt,
+        omitted,
+        renewed,
+        adapts_names,
+    } = source;
     let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete } = *mode;
     let Found { node: mut current, index, .. } = backend.read(key, false)?;
     if let Some(current) = &mut current {
+        if adapts_names {
+            formats::adapt_variables(&mut wanted, current);
+        }
         add_hidden(backend, key, &wanted, current)?;
     }
-    let rules = ImportRules { prune, lifetimes, copies_store: source_index.is_some() };
+    let left_behind = left_behind(omitted, current.as_ref());
+    // etcd has no leases. After the way back from Spinney, its clients go on to renew the copied keys.
+    let has_renewed =
+        !renewed.is_empty() || current.iter().flat_map(Current::leaves).any(Current::is_renewed);
+    let changes_renewed = has_renewed && backend.is_etcd();
+    // A file that is ahead of the store is no earlier export of it.
+    let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
+    let rules =
+        ImportRules { prune, lifetimes, copies_store: source_index.is_some(), changes_renewed, stale };
     let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(Failure::plain)?;
     let to = source_index.max(last_created_in_order(&wanted)).filter(|to| *to > index);
 
@@ -87,8 +132,10 @@ pub(super) fn import_source(
         let mut out = io::BufWriter::new(anstream::stdout().lock());
         notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
         show_plan(&mut out, &plan, key, prune)?;
+        show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,
+            None if plan.steps.is_empty() && !(left_behind.is_empty() && plan.leased.is_empty()) => {}
             None if plan.steps.is_empty() => {
                 let is_same = plan.kept.is_empty() && plan.kept_bytes.is_empty();
                 let state =
@@ -111,18 +158,18 @@ pub(super) fn import_source(
     };
     before_change(show())?;
     if plan.steps.is_empty() && to.is_none() {
-        return Ok(());
+        return if dry_run && !left_behind.is_empty() {
+            Err(Failure::silent(exit::BAD_ARGUMENTS))
+        } else {
+            Ok(())
+        };
     }
     check(backend, &plan.steps, options)?;
     if dry_run {
         return Err(Failure::silent(exit::BAD_ARGUMENTS));
     }
-    if let Some(doubt) = doubt.filter(|_| plan.removals() > 0 && !complete) {
-        let (removals, file) = (count(plan.removals(), "key", "keys"), shown(file));
-        return Err(Failure::plain(format_args!(
-            "nothing was changed: --prune would remove {removals}, but {file} may be incomplete: {doubt}; use --complete if \
-             it is complete"
-        )));
+    if let Some(doubt) = doubt.filter(|_| !complete) {
+        check_doubt(&plan, doubt, file)?;
     }
     if !yes {
         confirm(&format!("Make {}?", count(plan.steps.len(), "change", "changes")))?;
@@ -138,37 +185,21 @@ pub(super) fn import_source(
     after_change(writeln!(io::stdout(), "{changes} made; the index is {index}"))
 }
 
-/// Prints the changes, and the keys that stay though they are not in the file.
-fn show_plan(out: &mut impl Write, plan: &ImportPlan, key: &str, prune: bool) -> io::Result<()> {
-    plan.show(out)?;
-    if !plan.kept.is_empty() {
-        let why = if prune { "they have a TTL" } else { "use --prune to remove those without a TTL" };
-        let (number, keys) = (count(plan.kept.len(), "key that is", "keys that are"), list(&plan.kept));
-        writeln!(out, "kept {number} not in the file ({keys}): {why}")?;
-    }
-    if !plan.expiring.is_empty() {
-        let (number, keys) = (count(plan.expiring.len(), "key", "keys"), list(&plan.expiring));
-        writeln!(
-            out,
-            "kept the TTL of {number} ({keys}): use `spinney set` for a key that shall not expire"
-        )?;
-    }
-    let hidden = plan.new_hidden_keys(key);
-    if !hidden.is_empty() {
-        let (number, keys) = (count(hidden.len(), "new key is", "new keys are"), list(&hidden));
-        writeln!(
-            out,
-            "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _, and `export` needs --all"
-        )?;
-    }
-    for key in &plan.kept_bytes {
-        let key = terminal::name(key);
-        writeln!(
-            out,
-            "kept {key}, which is not in the file, because it is not UTF-8; use `spinney rm` to remove it"
-        )?;
-    }
-    Ok(())
+/// Rejects changes that lose data if `file` is incomplete.
+fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path) -> Result<(), Failure> {
+    let (loss, why) = match doubt {
+        Doubt::Keys(why) | Doubt::Values(why) if plan.removals() > 0 => {
+            (format!("--prune would remove {}", count(plan.removals(), "key", "keys")), why)
+        }
+        Doubt::Values(why) if plan.replacements() > 0 => {
+            (format!("{} would become empty", count(plan.replacements(), "value", "values")), why)
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::plain(format_args!(
+        "nothing was changed: {loss}, but {} may be incomplete: {why}; use --complete if it is complete",
+        shown(file)
+    )))
 }
 
 /// Returns the name of a file for messages.
@@ -192,7 +223,8 @@ fn read(import: &Import, key: &str) -> Result<Content, Failure> {
         fs::read(path)
     };
     let text = formats::decode(bytes.map_err(|error| wrong(error.to_string()))?, format).map_err(wrong)?;
-    formats::read(&text, format, key).map_err(|error| wrong(error.at(key)))
+    let selection = Selection { document: import.document, env_prefix: import.env_prefix.as_deref() };
+    formats::read_selected(&text, format, key, selection).map_err(|error| wrong(error.at(key)))
 }
 
 /// Rejects a missing file, and a directory, before the name decides about the format.
@@ -208,9 +240,13 @@ fn check_path(path: &Path, key: &OsStr) -> Result<(), String> {
 }
 
 /// Converts TTLs by path below the directory `key` to TTLs by key.
-fn lifetimes(key: &str, ttls: BTreeMap<String, u64>) -> Lifetimes {
-    let absolute = |path: String| if path.is_empty() { key.to_owned() } else { below(key, &path) };
-    ttls.into_iter().map(|(path, ttl)| (absolute(path), ttl)).collect()
+fn lifetimes(key: &str, ttls: &BTreeMap<String, u64>) -> Lifetimes {
+    ttls.iter().map(|(path, ttl)| (absolute(key, path), *ttl)).collect()
+}
+
+/// Returns the key for a `path` below the directory `key`. The empty path is the directory.
+fn absolute(key: &str, path: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { below(key, path) }
 }
 
 /// Returns the highest index in the name of a key that was created in order. New keys in such a directory

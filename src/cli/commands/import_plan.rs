@@ -1,4 +1,4 @@
-//! Compares the present keys with those in a file.
+//! Compares the current keys with those in a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -8,11 +8,12 @@ use anstyle::{AnsiColor, Style};
 use super::current::{Content, Current};
 use super::document::{self, Document};
 use crate::cli::terminal;
+use crate::locks::is_contender;
 
 /// Remaining TTLs in seconds, by key. Other keys have no TTL.
 pub(super) type Lifetimes = BTreeMap<String, u64>;
 
-/// Seconds by which a present TTL may be longer than that in a file of `export --all`: a copied key expires
+/// Seconds by which a current TTL may be longer than that in a file of `export --all`: a copied key expires
 /// later than the original, by the time that the copy took.
 const TTL_EXCESS_MAX: u64 = 5;
 /// Seconds by which it may be shorter: time passes between the export and the import. Small, since the
@@ -27,9 +28,13 @@ pub(super) struct ImportRules {
     /// Remaining TTLs in a snapshot or in a file of `export --all`. `None` for other files, which have no
     /// TTLs, and may have U+FFFD for invalid bytes.
     pub(super) lifetimes: Option<Lifetimes>,
-    /// Whether the target becomes a copy of a running store, from a file of `export --all`. The present TTLs
+    /// Whether the target becomes a copy of a running store, from a file of `export --all`. The current TTLs
     /// then change to those in the file, and `prune` also removes keys with a TTL.
     pub(super) copies_store: bool,
+    /// Whether renewed keys of the target change as other keys do. In Spinney they belong to leases, and stay.
+    pub(super) changes_renewed: bool,
+    /// Keys of the file that are not written, since their leases may have ended after the export.
+    pub(super) stale: BTreeSet<String>,
 }
 
 /// Changes of an import, in an order in which they can be applied.
@@ -42,6 +47,8 @@ pub(super) struct ImportPlan {
     pub(super) expiring: Vec<String>,
     /// Keys that `--prune` does not remove because they are not UTF-8: most formats cannot represent them.
     pub(super) kept_bytes: Vec<String>,
+    /// Keys of locks and leases that differ from the file, and are not changed.
+    pub(super) leased: Vec<String>,
     rules: ImportRules,
 }
 
@@ -50,11 +57,11 @@ pub(super) struct ImportPlan {
 pub(super) struct Step {
     pub(super) key: String,
     pub(super) is_dir: bool,
-    /// Present value. `None` for a directory or a missing key.
+    /// Current value. `None` for a directory or a missing key.
     before: Option<Vec<u8>>,
     /// New value, empty for a directory. `None` for a removal.
     pub(super) after: Option<Vec<u8>>,
-    /// Present TTL in seconds.
+    /// Current TTL in seconds.
     ttl_before: Option<u64>,
     /// New TTL in seconds.
     pub(super) ttl: Option<u64>,
@@ -79,6 +86,13 @@ impl Step {
         self.after.is_none()
     }
 
+    /// Whether the change can be in the transaction of a server, which is JSON. A value that is not UTF-8 needs a
+    /// request of its own, and so does a new TTL of a directory.
+    pub(super) fn fits_json(&self) -> bool {
+        let is_text = self.after.as_ref().is_none_or(|value| str::from_utf8(value).is_ok());
+        is_text && self.guard != Guard::Directory
+    }
+
     /// Returns the size of the change and its condition in a transaction, in bytes, rounded up.
     pub(super) fn size(&self) -> usize {
         2 * self.key.len() + self.after.as_ref().map_or(0, Vec::len) + 24
@@ -86,7 +100,7 @@ impl Step {
 }
 
 impl ImportPlan {
-    /// Compares `now`, the present content of `key`, with `wanted`.
+    /// Compares `now`, the current content of `key`, with `wanted`.
     ///
     /// # Errors
     ///
@@ -107,6 +121,11 @@ impl ImportPlan {
         self.steps.iter().filter(|step| step.is_removal()).count()
     }
 
+    /// Returns the number of changes that replace a value.
+    pub(super) fn replacements(&self) -> usize {
+        self.steps.iter().filter(|step| step.before.is_some() && step.after.is_some()).count()
+    }
+
     /// Returns the new keys below `key` that are hidden, because a name on their path begins with `_`. There are none in
     /// a copy, where they are hidden in the source, too.
     pub(super) fn new_hidden_keys(&self, key: &str) -> Vec<String> {
@@ -117,6 +136,11 @@ impl ImportPlan {
     }
 
     fn compare(&mut self, key: &str, now: Option<&Current>, wanted: &Document) -> Result<(), String> {
+        if now.is_some_and(|node| self.is_leased(node)) || self.is_leased_in_file(key, wanted) {
+            let is_same = |node: &Current| matches!(wanted, Document::Value(value) if value == node.value());
+            self.leased.extend((!now.is_some_and(is_same)).then(|| key.to_owned()));
+            return Ok(());
+        }
         let now = match now {
             Some(node) if node.is_dir() != matches!(wanted, Document::Directory(_)) => {
                 self.remove_replaced(key, node)?;
@@ -166,7 +190,7 @@ impl ImportPlan {
         let Some(node) = now else {
             return self.step(key, false, None, None, Some(value.to_vec()), Guard::Absent);
         };
-        // In an exported file, U+FFFD in a value stands for invalid bytes of the present value. It is no new
+        // In an exported file, U+FFFD in a value stands for invalid bytes of the current value. It is no new
         // value.
         let is_same_text = || {
             self.rules.lifetimes.is_none()
@@ -204,6 +228,10 @@ impl ImportPlan {
             self.kept.push(node.key.clone());
             return false;
         }
+        if self.is_leased(node) {
+            self.leased.push(node.key.clone());
+            return false;
+        }
         if !node.is_text() {
             self.kept_bytes.push(node.key.clone());
             return false;
@@ -221,12 +249,23 @@ impl ImportPlan {
         kept == 0
     }
 
+    /// Returns whether a key of the target belongs to a lock or a lease. A change would end that.
+    fn is_leased(&self, node: &Current) -> bool {
+        node.is_contender() || node.is_renewed() && !self.rules.changes_renewed
+    }
+
+    /// Returns whether a key of the file belongs to a lock or a lease. A copy would stand for a holder that may be gone.
+    fn is_leased_in_file(&self, key: &str, wanted: &Document) -> bool {
+        let Document::Value(value) = wanted else { return false };
+        is_contender(document::name(key), value) || self.rules.stale.contains(key)
+    }
+
     /// Returns the TTL of a key in the file, in seconds.
     fn ttl(&self, key: &str) -> Option<u64> {
         self.rules.lifetimes.as_ref()?.get(key).copied()
     }
 
-    /// Returns whether the present TTL of `node` has to change.
+    /// Returns whether the current TTL of `node` has to change.
     fn ttl_differs(&self, key: &str, node: &Current) -> bool {
         match (self.ttl(key), node.ttl) {
             _ if self.rules.lifetimes.is_none() => false,
@@ -286,7 +325,14 @@ mod tests {
 
     fn file(key: &str, value: &[u8], modified: u64) -> Current {
         let content = Content::Value(value.to_vec());
-        Current { key: key.to_owned(), is_key_damaged: false, content, modified, ttl: None }
+        Current {
+            key: key.to_owned(),
+            is_key_damaged: false,
+            content,
+            created: modified,
+            modified,
+            ttl: None,
+        }
     }
 
     fn directory(key: &str, nodes: Vec<Current>) -> Current {
@@ -343,11 +389,36 @@ mod tests {
         let changes = |present, in_file| {
             let lock = Current { ttl: Some(present), ..file("/d/lock", b"me", 7) };
             let lifetimes = Some(Lifetimes::from([("/d/lock".to_owned(), in_file)]));
-            let rules = ImportRules { prune: true, lifetimes, copies_store: true };
+            let rules = ImportRules { prune: true, lifetimes, copies_store: true, ..ImportRules::default() };
             ImportPlan::new("/d", Some(&directory("/d", vec![lock])), &wanted, rules).unwrap().steps.len()
         };
         assert_eq!([59, 60, 65].map(|present| changes(present, 60)), [0; 3]);
         assert_eq!([58, 66].map(|present| changes(present, 60)), [1; 2]);
+    }
+
+    #[test]
+    fn renewed_keys_are_left_alone_unless_the_rules_allow_a_change() {
+        let renewed = |key| Current { ttl: Some(9), created: 6, ..file(key, b"me", 7) };
+        let now = directory(
+            "/d",
+            vec![renewed("/d/a"), renewed("/d/b"), directory("/d/e", vec![renewed("/d/e/f")])],
+        );
+        let text = r#"{"a": "me", "b": "you", "g": {"h": "gone"}}"#;
+        let wanted = formats::read(text, TextFormat::Json, "/d").unwrap().document.unwrap();
+        let copy = || ImportRules {
+            prune: true,
+            lifetimes: Some(Lifetimes::new()),
+            copies_store: true,
+            ..ImportRules::default()
+        };
+        let rules = ImportRules { stale: ["/d/g/h".to_owned()].into(), ..copy() };
+        let plan = ImportPlan::new("/d", Some(&now), &wanted, rules).unwrap();
+        assert_eq!(plan.steps, []);
+        assert_eq!(plan.leased, ["/d/e/f", "/d/b", "/d/g/h"]);
+        let plan =
+            ImportPlan::new("/d", Some(&now), &wanted, ImportRules { changes_renewed: true, ..copy() })
+                .unwrap();
+        assert_eq!((plan.steps.len(), plan.leased.len()), (5, 0));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Arguments of commands that etcdctl does not have.
 
 use std::ffi::OsString;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -53,7 +54,7 @@ pub(crate) struct Revert {
 #[derive(Args, Debug)]
 #[command(
     after_help = "Services that embed Spinney read their settings from a directory. Each member reports the newest edit that \
-        it has in force, and why it refuses a newer one.\n\nExamples:\n  spinney settings /app"
+        is active on it, and why it refuses a newer one.\n\nExamples:\n  spinney settings /app"
 )]
 pub(crate) struct Settings {
     /// Directory with the settings
@@ -84,6 +85,20 @@ pub(crate) enum TextFormat {
     Properties,
 }
 
+/// Parses the prefix of variables, which a shell has to accept as a name.
+pub(crate) fn env_prefix(text: &str) -> Result<String, &'static str> {
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let has_start = text.starts_with(|first: char| !first.is_ascii_digit());
+    if has_start && text.bytes().all(is_part) && !text.ends_with("__") {
+        return Ok(text.to_owned());
+    }
+    Err("should be a name of letters, digits and _, such as APP for APP__DB__URL")
+}
+
+fn document_number(text: &str) -> Result<NonZeroUsize, &'static str> {
+    NonZeroUsize::new(number(text)?).ok_or("the first document is 1")
+}
+
 #[derive(Args, Debug)]
 #[command(
     after_help = "A directory becomes an object, and a value becomes a string. Keys with a TTL and hidden keys are omitted \
@@ -97,6 +112,10 @@ pub(crate) struct Export {
     /// Format of the output
     #[arg(long, value_enum, default_value_t = TextFormat::Json)]
     pub(crate) format: TextFormat,
+    /// With --format env: write the key db/url as PREFIX__DB__URL [default: the directory's name, if it contains
+    /// directories]
+    #[arg(long, value_name = "PREFIX", value_parser = env_prefix)]
+    pub(crate) env_prefix: Option<String>,
     /// Write a directory with the keys 0, 1, 2 and so on as a list
     #[arg(long)]
     pub(crate) lists: bool,
@@ -132,6 +151,12 @@ pub(crate) struct Import {
     /// Format of the file [default: by the name of the file]
     #[arg(long, value_enum)]
     pub(crate) format: Option<TextFormat>,
+    /// Read this one of several documents in a YAML or .properties file; the first is 1
+    #[arg(long, value_name = "NUMBER", value_parser = document_number)]
+    pub(crate) document: Option<NonZeroUsize>,
+    /// In a .env file: read PREFIX__DB__URL as the key db/url, and omit other variables [default: as exported]
+    #[arg(long, value_name = "PREFIX", value_parser = env_prefix)]
+    pub(crate) env_prefix: Option<String>,
     #[command(flatten)]
     pub(crate) mode: ImportMode,
     /// Write to this data directory instead of a server; created if missing; no server may have it open
@@ -147,13 +172,13 @@ pub(crate) struct ImportMode {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(crate) yes: bool,
-    /// Show the changes, and apply none; exit code 1 if there are any
+    /// Show the changes, and apply none; exit code 1 if there are any, or if keys of the source are left behind
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
     /// With --prune: also remove directories that contain hidden keys, whose names begin with _
     #[arg(long)]
     pub(crate) hidden: bool,
-    /// Accept a file that may be cut off: it is empty, or its last line has no line break
+    /// Accept a file that may be incomplete: it is empty, its last line has no line break, or it is a partial dump
     #[arg(long)]
     pub(crate) complete: bool,
     /// Apply each change by itself, if no other client has changed its key: for servers without transactions

@@ -14,7 +14,7 @@ pub(crate) use access::{AuthCommand, GrantRole, RoleCommand, UserCommand};
 pub(crate) use cluster::{ClusterHealth, MemberCommand, Proxy};
 pub(crate) use directories::{Backup, Recover};
 pub(crate) use extra::{
-    Completions, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree,
+    Completions, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree, env_prefix,
 };
 pub(crate) use keys::{Directory, Get, Key, Ls, Mk, Rm, Set, Update};
 pub(crate) use snapshot::{SnapshotCommand, SnapshotRestore};

@@ -135,6 +135,11 @@ impl<'a> Backend<'a> {
         }
     }
 
+    /// Returns whether the server is known to be etcd.
+    pub(super) fn is_etcd(&self) -> bool {
+        matches!(self, Self::Server(server) if server.is_etcd())
+    }
+
     /// Returns the names of all users, and of all roles except `root`, which always exists.
     pub(super) fn users_and_roles(&self) -> Result<[Vec<String>; 2], ClientError> {
         match self {
@@ -144,7 +149,7 @@ impl<'a> Backend<'a> {
         }
     }
 
-    /// Returns the error that these changes would have at present, for example because a guard refuses them.
+    /// Returns the error that these changes would have now, for example because a guard refuses them.
     /// Nothing is written. If the server cannot check the changes, there is no error.
     pub(super) fn check(&self, steps: &[Step], with_hidden: bool) -> Result<(), Refusal> {
         match self {

@@ -30,6 +30,12 @@ impl Server<'_> {
         }
     }
 
+    /// Returns whether the server ignores the parameter for hidden keys, as etcd does.
+    pub(super) fn is_etcd(&self) -> bool {
+        let get = Get { key: b"/", hidden: true, ..Get::default() };
+        self.cluster.get(&get, self.context.deadline()).is_ok_and(|answer| !answer.has_hidden)
+    }
+
     pub(super) fn users_and_roles(&self) -> Result<[Vec<String>; 2], ClientError> {
         let Self { context, cluster } = self;
         let users = cluster.users(context.deadline())?;
@@ -57,11 +63,17 @@ impl Server<'_> {
         index: Option<u64>,
     ) -> Result<u64, Refusal> {
         let Self { context, cluster } = self;
-        match steps {
-            // A single change uses the v2 API, which accepts all bytes and works with etcd, too.
-            [step] => write(context, cluster, step, with_hidden).map_err(|error| refused(&error, steps)),
-            _ => transact(context, cluster, steps, with_hidden, index),
+        let transact = |index| transact(context, cluster, steps, with_hidden, index);
+        let [step] = steps else { return transact(index) };
+        // After a compare-and-swap, a key with a TTL would look renewed, and the next import would leave it alone.
+        if step.ttl.is_some() && matches!(step.guard, Guard::Index(_)) && step.fits_json() {
+            match transact(None) {
+                Err(Refusal::NoTransactions) => {}
+                applied => return applied,
+            }
         }
+        // A single change uses the v2 API, which accepts all bytes and works with etcd, too.
+        write(context, cluster, step, with_hidden).map_err(|error| refused(&error, steps))
     }
 
     pub(super) fn write_until(&self, to: u64) -> Result<u64, Failure> {

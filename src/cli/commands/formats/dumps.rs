@@ -12,11 +12,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::json::Fields;
-use super::{Content, Metadata};
+use super::{Content, Doubt, Metadata};
 use crate::cli::client::Node;
 use crate::cli::commands::document::{Children, Document, FormatError, add, check_level, name};
+use crate::cli::commands::export::list;
 use crate::cli::output::count;
 use crate::cli::terminal;
 
@@ -25,7 +27,7 @@ pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatE
     let text = text.trim();
     if text.starts_with('[') {
         let pairs: Vec<ConsulPair> = serde_json::from_str(text).ok()?;
-        return (!pairs.is_empty()).then(|| consul(pairs));
+        return Some(consul(pairs));
     }
     let Fields(fields) = serde_json::from_str(text).ok()?;
     let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.get());
@@ -35,8 +37,16 @@ pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatE
             "the file has an error response of etcd instead of a dump: {message}"
         ))));
     }
-    if field("header").is_some() && field("kvs").is_some() {
-        return serde_json::from_str(field("kvs")?).ok().map(etcd3);
+    if let Some(header) = field("header") {
+        // etcd omits `kvs` if there are no keys.
+        let is_etcds = serde_json::from_str::<Etcd3Header>(header).is_ok();
+        return match serde_json::from_str::<Etcd3Dump>(text) {
+            Ok(dump) if is_etcds || dump.kvs.is_some() => Some(etcd3(dump)),
+            Err(error) if is_etcds => {
+                Some(Err(FormatError::new(format_args!("not a valid dump of etcd's v3 API: {error}"))))
+            }
+            _ => None,
+        };
     }
     if !fields.iter().all(|(name, _)| matches!(name.as_str(), "action" | "node" | "prevNode" | "hidden")) {
         return None;
@@ -50,59 +60,145 @@ pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatE
 struct ConsulPair {
     #[serde(alias = "Key")]
     key: String,
-    #[serde(rename = "flags", alias = "Flags")]
-    _flags: u64,
+    #[serde(alias = "Flags")]
+    flags: u64,
     #[serde(alias = "Value")]
     value: Option<String>,
 }
 
 fn consul(pairs: Vec<ConsulPair>) -> Result<Content, FormatError> {
-    let notes = vec![format!("read as a dump of Consul with {}", count(pairs.len(), "key", "keys"))];
-    let mut children = Children::new();
-    for ConsulPair { key, value, .. } in pairs {
-        add_pair(&mut children, &key, value.as_deref())?;
+    // `[]` may also be a list of settings, so it gets no note.
+    if pairs.is_empty() {
+        return Ok(Content { doubt: Some(Doubt::NO_KEYS), ..Pairs::default().content(Vec::new()) });
     }
-    Ok(Content { document: Some(Document::Directory(children)), metadata: None, notes, doubt: None })
+    let mut notes = vec![format!("read as a dump of Consul with {}", count(pairs.len(), "key", "keys"))];
+    let flagged: Vec<_> = pairs.iter().filter(|pair| pair.flags != 0).map(|pair| pair.key.clone()).collect();
+    if !flagged.is_empty() {
+        notes.push(format!(
+            "omitted the flags of {} ({})",
+            count(flagged.len(), "key", "keys"),
+            list(&flagged)
+        ));
+    }
+    let mut keys = Pairs::default();
+    for ConsulPair { key, value, .. } in pairs {
+        keys.add(key, value.as_deref())?;
+    }
+    Ok(keys.content(notes))
+}
+
+/// The fields that each response of etcd's v3 API has in its header.
+#[derive(Deserialize)]
+struct Etcd3Header {
+    #[serde(rename = "cluster_id")]
+    _cluster: Integer,
+    #[serde(rename = "member_id")]
+    _member: Integer,
+}
+
+#[derive(Deserialize)]
+struct Etcd3Dump {
+    kvs: Option<Vec<Etcd3Pair>>,
+    /// Whether `--limit` has left keys out.
+    #[serde(default)]
+    more: bool,
+    /// Number of keys in the range, with those that are left out.
+    #[serde(default)]
+    count: Integer,
 }
 
 #[derive(Deserialize)]
 struct Etcd3Pair {
     key: String,
+    /// `None` if the value is empty, and with `--keys-only`.
     value: Option<String>,
     #[serde(default)]
-    lease: i64,
+    lease: Integer,
 }
 
-fn etcd3(pairs: Vec<Etcd3Pair>) -> Result<Content, FormatError> {
+/// A number of etcdctl, or of etcd's HTTP gateway, which puts it in quotes.
+#[derive(Default, Deserialize)]
+#[serde(try_from = "Value")]
+struct Integer(i128);
+
+impl TryFrom<Value> for Integer {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        value.to_string().trim_matches('"').parse().map(Self).map_err(|_| "expected a whole number")
+    }
+}
+
+fn etcd3(dump: Etcd3Dump) -> Result<Content, FormatError> {
+    let pairs = dump.kvs.unwrap_or_default();
+    if pairs.is_empty() {
+        return Ok(Content { doubt: Some(Doubt::NO_KEYS), ..Content::default() });
+    }
     let mut notes =
         vec![format!("read as a dump of etcd's v3 API with {}", count(pairs.len(), "key", "keys"))];
-    let (leased, pairs): (Vec<_>, Vec<_>) = pairs.into_iter().partition(|pair| pair.lease != 0);
+    let is_partial = dump.more || usize::try_from(dump.count.0).is_ok_and(|count| count > pairs.len());
+    if is_partial {
+        notes.push("etcd has more keys than the dump; repeat `etcdctl get` without --limit".to_owned());
+    }
+    let doubt = if pairs.iter().all(|pair| pair.value.is_none()) {
+        notes.push("all values are empty, as in a dump with --keys-only".to_owned());
+        Some(Doubt::Values("it has no values, as a dump with --keys-only"))
+    } else {
+        is_partial.then_some(Doubt::Keys("it says that etcd has more keys"))
+    };
+    let (leased, pairs): (Vec<_>, Vec<_>) = pairs.into_iter().partition(|pair| pair.lease.0 != 0);
     if !leased.is_empty() {
         let keys = count(leased.len(), "key", "keys");
         notes.push(format!("omitted {keys} with a lease, since the dump lacks the remaining time"));
     }
-    let mut children = Children::new();
+    let mut keys = Pairs::default();
     for Etcd3Pair { key, value, .. } in pairs {
         let key = String::from_utf8(decode_base64(&key)?);
         let key = key.map_err(|error| {
             let key = terminal::quoted(error.as_bytes());
             FormatError::new(format_args!("the key {key} is not UTF-8"))
         })?;
-        add_pair(&mut children, &key, value.as_deref())?;
+        keys.add(key, value.as_deref())?;
     }
-    Ok(Content { document: Some(Document::Directory(children)), metadata: None, notes, doubt: None })
+    Ok(Content { doubt, ..keys.content(notes) })
 }
 
-/// Adds a key with a value in base64. A key with a slash at the end is a directory.
-fn add_pair(children: &mut Children, key: &str, value: Option<&str>) -> Result<(), FormatError> {
-    // `add` accepts a directory after its children only in a path, which has a slash.
-    let path = format!("/{}", key.strip_prefix('/').unwrap_or(key));
-    match path.strip_suffix('/') {
-        Some(directory) => add(children, directory.to_owned(), Document::Directory(Children::new())),
-        None => {
-            let value = decode_base64(value.unwrap_or_default()).map_err(|error| error.below(&path[1..]))?;
-            add(children, path, Document::Value(value))
+/// Keys of a store without directories, where a key with a slash at the end stands for one.
+#[derive(Default)]
+struct Pairs {
+    children: Children,
+    /// Keys with a slash at the end that have a value.
+    directories_with_values: Vec<String>,
+}
+
+impl Pairs {
+    /// Adds a key with a value in base64.
+    fn add(&mut self, key: String, value: Option<&str>) -> Result<(), FormatError> {
+        // `add` accepts a directory after its children only in a path, which has a slash.
+        let path = format!("/{}", key.strip_prefix('/').unwrap_or(&key));
+        let value = decode_base64(value.unwrap_or_default()).map_err(|error| error.below(&path[1..]))?;
+        let Some(directory) = path.strip_suffix('/') else {
+            return add(&mut self.children, path, Document::Value(value));
+        };
+        if !value.is_empty() {
+            self.directories_with_values.push(key);
         }
+        if directory.is_empty() {
+            return Ok(());
+        }
+        add(&mut self.children, directory.to_owned(), Document::Directory(Children::new()))
+    }
+
+    fn content(self, mut notes: Vec<String>) -> Content {
+        let keys = self.directories_with_values;
+        if !keys.is_empty() {
+            notes.push(format!(
+                "omitted the value of {} ({}): a directory cannot have one; use `spinney set` to store it in another key",
+                count(keys.len(), "directory", "directories"),
+                list(&keys)
+            ));
+        }
+        Content { document: Some(Document::Directory(self.children)), notes, ..Content::default() }
     }
 }
 
@@ -122,6 +218,7 @@ fn etcd2(root: Node, key: &str) -> Result<Content, FormatError> {
         Some(value) => [(name(&root_key).to_owned(), value)].into(),
         None => Children::new(),
     };
+    let has_keys = !children.is_empty();
     if key == "/" {
         for name in above.rsplit('/').filter(|name| !name.is_empty()) {
             children = [(name.to_owned(), Document::Directory(children))].into();
@@ -132,9 +229,16 @@ fn etcd2(root: Node, key: &str) -> Result<Content, FormatError> {
         format!("omitted {}: it was not UTF-8, and the dump lacks the original bytes", terminal::name(key))
     }));
     let is_shallow = dump.directories > 0 && dump.directories == dump.empty;
-    let doubt = is_shallow.then_some("all its directories are empty, as in a dump without --recursive");
+    let shallow = Doubt::Keys("all its directories are empty, as in a dump without --recursive");
+    let doubt = if has_keys { is_shallow.then_some(shallow) } else { Some(Doubt::NO_KEYS) };
     let metadata = Some(dump.metadata);
-    Ok(Content { document: Some(Document::Directory(children)), metadata, notes, doubt })
+    Ok(Content {
+        document: Some(Document::Directory(children)),
+        metadata,
+        notes,
+        doubt,
+        ..Content::default()
+    })
 }
 
 /// Facts about a dump of etcd's v2 API.
@@ -155,14 +259,19 @@ struct Etcd2Dump<'a> {
 impl Etcd2Dump<'_> {
     fn document(&mut self, node: &Node, level: usize) -> Result<Option<Document>, FormatError> {
         check_level(level)?;
+        let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/');
         if node.key.contains('\u{fffd}') || node.value.contains('\u{fffd}') {
             self.damaged.push(node.key.clone());
+            if node.nodes.is_empty() {
+                self.metadata.omitted.push(path.to_owned());
+            }
+            // The keys below a damaged name are omitted, too.
+            node.nodes.iter().try_for_each(|child| self.document(child, level + 1).map(drop))?;
             return Ok(None);
         }
         self.metadata.index = self.metadata.index.max(Some(node.modified_index));
         if let Some(ttl) = node.seconds_left() {
-            let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key);
-            self.metadata.ttl.insert(path.trim_start_matches('/').to_owned(), ttl);
+            self.metadata.ttl.insert(path.to_owned(), ttl);
         }
         if !node.dir {
             return Ok(Some(Document::text(&node.value)));
@@ -207,18 +316,23 @@ mod tests {
         assert_eq!(content.document, plain(r#"{"port": "80", "lease": "me", "db": {"host": "h"}}"#));
         assert_eq!(content.notes.len(), 2, "{:?}", content.notes);
         assert!(content.notes[1].starts_with("omitted /app/odd"), "{:?}", content.notes);
-        let metadata = |path: &str| Metadata { index: Some(6), ttl: [(path.to_owned(), 9)].into() };
-        assert_eq!(content.metadata, Some(metadata("lease")));
+        let metadata = |above: &str| Metadata {
+            index: Some(6),
+            ttl: [(format!("{above}lease"), 9)].into(),
+            omitted: vec![format!("{above}odd")],
+            renewed: Vec::new(),
+        };
+        assert_eq!(content.metadata, Some(metadata("")));
         let whole = dump(text, "/");
         assert_eq!(whole.document, plain(r#"{"app": {"port": "80", "lease": "me", "db": {"host": "h"}}}"#));
-        assert_eq!(whole.metadata, Some(metadata("app/lease")));
+        assert_eq!(whole.metadata, Some(metadata("app/")));
 
         let text = r#"{"action":"get","node":{"key":"/a/b","value":"1","nodes":null,"createdIndex":4,"modifiedIndex":4},"prevNode":null}"#;
         assert_eq!(dump(text, "/").document, plain(r#"{"a": {"b": "1"}}"#));
         assert_eq!(dump(text, "/x").document, plain(r#"{"b": "1"}"#));
 
         let text = r#"{"action":"get","node":{"dir":true,"nodes":[{"key":"/a","dir":true,"modifiedIndex":4,"createdIndex":4}]}}"#;
-        assert!(dump(text, "/").doubt.unwrap().contains("--recursive"));
+        assert!(matches!(dump(text, "/").doubt, Some(Doubt::Keys(why)) if why.contains("--recursive")));
         let error = r#"{"errorCode":100,"message":"Key not found","cause":"/x","index":5}"#;
         assert!(recognise(error, "/").unwrap().unwrap_err().at("/").contains("Key not found"));
     }
@@ -239,13 +353,55 @@ mod tests {
     }
 
     #[test]
+    fn dumps_that_lack_keys_or_values_are_doubted() {
+        let etcd3 =
+            |rest: &str| dump(&format!(r#"{{"header":{{"cluster_id":7,"member_id":8}}{rest}}}"#), "/");
+        let kvs = r#","kvs":[{"key":"L2E=","value":"MQ=="}]"#;
+        assert_eq!(etcd3(&format!(r#"{kvs},"count":1"#)).doubt, None);
+        for rest in [r#","more":true"#, r#","count":2"#, r#","count":"2""#] {
+            assert!(matches!(etcd3(&format!("{kvs}{rest}")).doubt, Some(Doubt::Keys(_))), "{rest}");
+        }
+        assert!(matches!(etcd3(r#","kvs":[{"key":"L2E="}]"#).doubt, Some(Doubt::Values(_))));
+        for rest in ["", r#","count":2"#, r#","kvs":[]"#, r#","kvs":null"#, r#","deleted":1"#] {
+            assert_eq!(etcd3(rest).document, None, "{rest}");
+        }
+        for text in ["[]", r#"{"action":"get","node":{"key":"/a","dir":true}}"#] {
+            assert_eq!(dump(text, "/").doubt, Some(Doubt::NO_KEYS), "{text}");
+        }
+    }
+
+    #[test]
+    fn responses_of_etcds_gateway_are_no_settings() {
+        let header = r#""header":{"cluster_id":"14841639068965178418","member_id":"8"}"#;
+        let kvs = r#"[{"key":"L2E=","value":"MQ=="},{"key":"L2I=","value":"MQ==","lease":"7"}]"#;
+        assert_eq!(dump(&format!(r#"{{{header},"kvs":{kvs}}}"#), "/").document, plain(r#"{"a": 1}"#));
+        assert!(recognise(&format!(r#"{{{header},"kvs":[1]}}"#), "/").unwrap().is_err());
+    }
+
+    #[test]
+    fn values_of_directories_and_flags_are_reported() {
+        let consul = r#"[{"key":"a/","flags":0,"value":"b24="},{"key":"a/b","flags":7,"value":"MQ=="}]"#;
+        let etcd3 = r#"{"header":{},"kvs":[{"key":"Lw=="},{"key":"L2Ev","value":"b24="},{"key":"L2EvYg==","value":"MQ=="}]}"#;
+        for (text, note) in [
+            (consul, "omitted the value of 1 directory (a/)"),
+            (consul, "omitted the flags of 1 key (a/b)"),
+            (etcd3, "omitted the value of 1 directory (/a/)"),
+        ] {
+            let Content { document, notes, .. } = dump(text, "/");
+            assert_eq!(document, plain(r#"{"a": {"b": 1}}"#));
+            assert!(notes.iter().any(|line| line.starts_with(note)), "{notes:?}");
+        }
+    }
+
+    #[test]
     fn similar_files_are_no_dumps() {
         for text in [
             r#"{"action": "get", "node": "n1"}"#,
             r#"{"action": "get", "node": {"key": "k", "name": "n1"}}"#,
             r#"{"node": {"key": "/a", "dir": true}}"#,
             r#"[{"key": "a", "value": "b"}]"#,
-            "[]",
+            r#"{"header": {"title": "Shop", "revision": 3}, "count": 2}"#,
+            r#"{"header": "Shop", "kvs": "none"}"#,
             "{}",
         ] {
             assert!(recognise(text, "/").is_none(), "{text}");

@@ -3,11 +3,64 @@
 //! Existing libraries replace `$HOME` in a value by the variable of their own process, and have no option
 //! against it. This parser keeps values as typed.
 
-use super::text_of;
+use super::{Content, text_of, variables};
 use crate::cli::commands::document::{Children, Document, FormatError, add};
+use crate::cli::commands::export::list;
+use crate::cli::output::count;
+use crate::cli::terminal;
 
-pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
+/// A line, or several with a value in quotes.
+struct Assignment {
+    name: String,
+    value: String,
+    /// Whether a shell, Compose or a library would replace a part of the value, such as `${NAME}`.
+    has_reference: bool,
+}
+
+/// Reads a file. With a `prefix`, or with one in the file's comments, `PREFIX__DB__URL` is the key `db/url`.
+pub(super) fn read(text: &str, prefix: Option<&str>) -> Result<Content, FormatError> {
+    let assignments = assignments(text)?;
+    let references = references_note(&assignments);
+    let pairs: Vec<_> = assignments.into_iter().map(|Assignment { name, value, .. }| (name, value)).collect();
+    let prefix = prefix.or_else(|| variables::from_comments(text));
+    let (children, mut notes) = match prefix {
+        Some(prefix) => variables::keys(pairs, prefix)?,
+        None => flat_keys(pairs)?,
+    };
+    notes.extend(references);
+    let document = (!children.is_empty()).then_some(Document::Directory(children));
+    Ok(Content { document, notes, has_variable_names: prefix.is_some(), ..Content::default() })
+}
+
+/// Returns a key with the name of each variable, and a note if a name looks like a path.
+fn flat_keys(pairs: Vec<(String, String)>) -> Result<(Children, Vec<String>), FormatError> {
+    let note = pairs.iter().find_map(|(name, _)| {
+        let prefix = crate::cli::args::env_prefix(name.split_once("__")?.0).ok()?;
+        let name = terminal::name(name);
+        Some(format!("a name such as {name} is one key; use --env-prefix {prefix} to read it as a path"))
+    });
     let mut children = Children::new();
+    for (name, value) in pairs {
+        add(&mut children, name, Document::text(value))?;
+    }
+    Ok((children, note.into_iter().collect()))
+}
+
+fn references_note(assignments: &[Assignment]) -> Option<String> {
+    let names = assignments.iter().filter(|assignment| assignment.has_reference);
+    let names: Vec<_> = names.map(|assignment| assignment.name.clone()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "{} a reference such as ${{NAME}} ({}), which is stored as text and not replaced; write the value itself, or \
+             use single quotes if the text is meant",
+            count(names.len(), "value has", "values have"),
+            list(&names)
+        )
+    })
+}
+
+fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
+    let mut assignments = Vec::new();
     let mut rest = text;
     // A byte order mark is between files that were joined by `cat`.
     while let Some(start) = rest.find(|character: char| !character.is_whitespace() && character != '\u{feff}')
@@ -32,33 +85,32 @@ pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
             // For example a command of a shell script, or `set A=1` of Windows.
             return Err(wrong("a name has a space, a # or a quote; write NAME=value"));
         }
-        let (value, after) = value_of(value).map_err(wrong)?;
-        add(&mut children, name.to_owned(), Document::text(value))?;
+        let (value, has_reference, after) = value_of(value).map_err(wrong)?;
+        assignments.push(Assignment { name: name.to_owned(), value, has_reference });
         rest = after;
     }
-    Ok((!children.is_empty()).then_some(Document::Directory(children)))
+    Ok(assignments)
 }
 
 /// Returns whether a name is possible in a `.env` file.
-fn is_valid_name(name: &str) -> bool {
+pub(super) fn is_valid_name(name: &str) -> bool {
     !name.contains(|character: char| character.is_whitespace() || "=#\"'`\u{feff}".contains(character))
 }
 
-/// Parses the value at the start of `text`. Returns it with the text after its line.
-fn value_of(text: &str) -> Result<(String, &str), &'static str> {
+/// Parses the value at the start of `text`. Returns it, whether it has a reference, and the text after its line.
+fn value_of(text: &str) -> Result<(String, bool, &str), &'static str> {
     let line = text.lines().next().unwrap_or_default();
-    let trimmed_len = line.trim_start().len();
-    let text = &text[line.len() - trimmed_len..];
-    let line = &line[line.len() - trimmed_len..];
-    let Some(quote @ ('"' | '\'' | '`')) = line.chars().next() else {
-        let end = if line.starts_with('#') { 0 } else { comment(line) };
+    let Some(quote @ ('"' | '\'' | '`')) = line.trim_start().chars().next() else {
         // Without a space before it, the backslash can end a path of Windows.
         if line.strip_suffix('\\').is_some_and(|before| before.is_empty() || before.ends_with([' ', '\t'])) {
             return Err("the value continues on the next line; write it on one line, or in quotes");
         }
-        return Ok((line[..end].trim_end().to_owned(), &text[line.len()..]));
+        let value = line[..comment(line)].trim();
+        let has_reference = value.char_indices().any(|(at, _)| starts_with_reference(&value[at..]));
+        return Ok((value.to_owned(), has_reference, &text[line.len()..]));
     };
-    let mut value = String::new();
+    let text = text.trim_start();
+    let (mut value, mut has_reference) = (String::new(), false);
     let mut characters = text[1..].char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
@@ -68,7 +120,7 @@ fn value_of(text: &str) -> Result<(String, &str), &'static str> {
                 if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
                     return Err("there is text after the closing quote");
                 }
-                return Ok((value, &after[line.len()..]));
+                return Ok((value, has_reference, &after[line.len()..]));
             }
             '\\' if quote == '"' => match characters.next() {
                 Some((_, 'n')) => value.push('\n'),
@@ -78,26 +130,34 @@ fn value_of(text: &str) -> Result<(String, &str), &'static str> {
                 Some((_, other)) => value.extend(['\\', other]),
                 None => break,
             },
-            _ => value.push(character),
+            _ => {
+                has_reference |= quote != '\'' && starts_with_reference(&text[1 + at..]);
+                value.push(character);
+            }
         }
     }
     Err("the closing quote is missing; was the file cut off?")
 }
 
-/// Returns the start of a line's comment: a `#` after white space.
+/// Returns whether `text` starts with `$NAME`, `${NAME}`, `$(command)`, or `$$`, which is one `$` for Compose.
+fn starts_with_reference(text: &str) -> bool {
+    let follows = |next: char| next.is_ascii_alphanumeric() || "_{($".contains(next);
+    text.strip_prefix('$').is_some_and(|rest| rest.starts_with(follows))
+}
+
+/// Returns the start of a line's comment: a `#` after white space. In `COLOR=#ff8800`, it is part of the value.
 fn comment(line: &str) -> usize {
     let mut signs = line.match_indices('#').map(|(at, _)| at);
     signs.find(|at| line[..*at].ends_with(char::is_whitespace)).unwrap_or(line.len())
 }
 
-pub(super) fn write(document: &Document) -> Result<String, FormatError> {
-    let Document::Directory(children) = document else { return Ok(String::new()) };
+pub(super) fn write(children: &Children) -> Result<String, FormatError> {
     let mut text = String::new();
     for (name, child) in children {
         let value = match child {
             Document::Value(value) => text_of(value).map_err(|error| error.below(name))?,
             Document::Directory(_) => {
-                let reason = "is a directory, which a .env file cannot hold; export it by itself, or use --format yaml";
+                let reason = "is a directory; use --env-prefix APP to write names such as APP__DB__URL";
                 return Err(FormatError::new(reason).below(name));
             }
         };
@@ -132,11 +192,16 @@ pub(super) fn write(document: &Document) -> Result<String, FormatError> {
 mod tests {
     use super::*;
 
+    fn read(text: &str) -> Result<Option<Document>, FormatError> {
+        super::read(text, None).map(|content| content.document)
+    }
+
     #[test]
     fn values_are_as_typed() {
         let text = "# comment\r\n\r\nA=1.10\r\nexport B = b c # comment\nC='$HOME #1' # x\nD=\"a\\nb\\$c\\d\"\nE=\n\
                     F=a#b\nG=\"two\nlines\"\nH=#\nI=x=y\n  J=`it's`\nK=\t\nL=é  \n\
-                    export\u{a0}M=8080\u{a0}# from a web page\n\u{feff}N=C:\\dir\\\nO='a \\\nb'\n";
+                    export\u{a0}M=8080\u{a0}# from a web page\n\u{feff}N=C:\\dir\\\nO='a \\\nb'\n\
+                    P=#ff8800 # orange\nQ= # none\n";
         let Some(Document::Directory(children)) = read(text).unwrap() else { panic!() };
         let expected = [
             ("A", "1.10"),
@@ -146,7 +211,7 @@ mod tests {
             ("E", ""),
             ("F", "a#b"),
             ("G", "two\nlines"),
-            ("H", ""),
+            ("H", "#"),
             ("I", "x=y"),
             ("J", "it's"),
             ("K", ""),
@@ -154,6 +219,8 @@ mod tests {
             ("M", "8080"),
             ("N", "C:\\dir\\"),
             ("O", "a \\\nb"),
+            ("P", "#ff8800"),
+            ("Q", ""),
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), Document::text(value)));
         assert_eq!(children, expected.into());
@@ -163,7 +230,7 @@ mod tests {
     fn a_shell_reads_exported_values_unchanged() {
         let values = ["two\nlines\n", "it's `date` $HOME \"\\", "a b #c\n'", "$(date)", "\\n"];
         for value in values {
-            let text = write(&Document::Directory([("A".to_owned(), Document::text(value))].into())).unwrap();
+            let text = write(&[("A".to_owned(), Document::text(value))].into()).unwrap();
             let script = format!("{text}printf %s \"$A\"");
             let shell = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&shell.stdout), value, "{text}");
@@ -187,7 +254,15 @@ mod tests {
             let error = read(text).unwrap_err().at("/");
             assert!(error.contains(reason), "{text}: {error}");
         }
-        let nested = Document::Directory([("db".to_owned(), Document::Directory(Children::new()))].into());
+        let nested = [("db".to_owned(), Document::Directory(Children::new()))].into();
         assert!(write(&nested).unwrap_err().at("/app").starts_with("/app/db: is a directory"));
+    }
+
+    #[test]
+    fn references_are_reported() {
+        let text = "A=\"${X} y\"\nB=$X\nC=a$(date)\nD=a$$b\nE='${X}'\nF=\"\\${X}\"\nG=5$ # $X\n";
+        let notes = super::read(text, None).unwrap().notes;
+        assert_eq!(notes.len(), 1);
+        assert!(notes[0].starts_with("4 values have a reference such as ${NAME} (A, B, C, D)"), "{notes:?}");
     }
 }

@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 
 use super::metadata::{self, Metadata};
 use super::text_of;
-use crate::cli::commands::document::{Children, Document, FormatError, check_level, children_of};
+use crate::cli::commands::document::{Children, Document, FormatError, check_level, children_of, levels};
 
-/// Parses a file. A comment of the user is ignored.
+/// Parses a file without comments. A field `//` that the user wrote is ignored.
 pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatError> {
     let whole: &RawValue = serde_json::from_str(text).map_err(|error| {
         let what = error.to_string();
@@ -20,7 +20,7 @@ pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatErr
             _ if what.starts_with("control character") => r"; write a line break as \n, and a tab as \t",
             _ if what.starts_with("trailing characters") => "; the file should have a single value",
             Some(b'{' | b'[' | b'/' | b'#') => {
-                "; JSON has no comments, no comma after the last element, and no NaN"
+                "; JSON has commas between elements, texts in double quotes, comments after //, and no NaN"
             }
             _ => "; set --format if the file has another format",
         };
@@ -28,12 +28,12 @@ pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatErr
     })?;
     check_level(nesting(text))?;
     if !whole.get().starts_with('{') {
-        return Ok((node(whole)?, None));
+        return Ok((node(whole, 0)?, None));
     }
     let Fields(mut fields) = parse(whole.get())?;
     let comments: Vec<_> = fields.extract_if(.., |(name, _)| name == metadata::FIELD).collect();
     let metadata = comments.iter().map(|(_, comment)| comment.get()).find(|comment| comment.starts_with('{'));
-    Ok((directory(fields)?, metadata.map(metadata::parse).transpose()?))
+    Ok((directory(fields, 0)?, metadata.map(metadata::parse).transpose()?))
 }
 
 /// Returns the maximum nesting of objects and lists in a valid text.
@@ -57,14 +57,16 @@ fn nesting(text: &str) -> usize {
 
 /// Reads a valid value. Its parts are parsed separately, so that numbers stay as typed and the parser's limit
 /// of depth does not apply.
-fn node(raw: &RawValue) -> Result<Document, FormatError> {
+fn node(raw: &RawValue, level: usize) -> Result<Document, FormatError> {
+    check_level(level)?;
     let text = raw.get();
     match text.as_bytes().first() {
-        Some(b'{') => directory(parse::<Fields<'_>>(text)?.0),
+        Some(b'{') => directory(parse::<Fields<'_>>(text)?.0, level),
         Some(b'[') => {
             let elements = parse::<Vec<&RawValue>>(text)?.into_iter().enumerate();
-            let elements = elements
-                .map(|(number, element)| node(element).map_err(|error| error.below(&number.to_string())));
+            let elements = elements.map(|(number, element)| {
+                node(element, level + 1).map_err(|error| error.below(&number.to_string()))
+            });
             Ok(Document::list(elements.collect::<Result<Vec<_>, _>>()?))
         }
         Some(b'"') => Ok(Document::text(parse::<String>(text)?)),
@@ -72,10 +74,10 @@ fn node(raw: &RawValue) -> Result<Document, FormatError> {
     }
 }
 
-fn directory(fields: Vec<(String, &RawValue)>) -> Result<Document, FormatError> {
+fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<Document, FormatError> {
     let mut children = Vec::new();
     for (name, field) in fields {
-        let child = node(field).map_err(|error| error.below(&name))?;
+        let child = node(field, level + levels(&name)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
     children_of(children).map(Document::Directory)
@@ -177,7 +179,12 @@ mod tests {
         let (document, metadata) = read(r#"{"a": "1", "//": "a comment"}"#).unwrap();
         assert_eq!(write(&document, None, false).unwrap(), "{\n  \"a\": \"1\"\n}\n");
         assert_eq!(metadata, None);
-        let metadata = Metadata { index: Some(7), ttl: [("a".to_owned(), 30)].into() };
+        let metadata = Metadata {
+            index: Some(7),
+            ttl: [("a".to_owned(), 30)].into(),
+            omitted: vec!["b".to_owned()],
+            renewed: Vec::new(),
+        };
         let text = write(&document, Some(&metadata), true).unwrap();
         assert_eq!(read(&text).unwrap(), (document, Some(metadata)), "{text}");
         assert!(read(r#"{"a": {"//": "1"}}"#).is_err());
@@ -201,8 +208,8 @@ mod tests {
             ("{", "cut off"),
             (r#"{"a": "b"#, "cut off"),
             ("a: b", "--format"),
-            (r#"{"a": 1,}"#, "no comma after the last"),
-            ("// exported\n{}", "JSON has no comments"),
+            (r#"{"a": 1 "b": 2}"#, "commas between elements"),
+            ("# exported\n{}", "comments after //"),
             (r#"{"a": "C:\dir"}"#, r"write a backslash as \\"),
             ("{\"a\": \"b\nc\"}", r"write a line break as \n"),
             ("{}\n{}\n", "the file should have a single value"),

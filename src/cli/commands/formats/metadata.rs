@@ -1,4 +1,4 @@
-//! TTLs and the index of the source in a file of `export --all`. Other programs ignore them.
+//! TTLs, the index of the source and the omitted keys in a file of `export --all`. Other programs ignore them.
 //!
 //! ```text
 //!   JSON             {"//": {"index": 1234, "ttl": {"lock": 300}}, "lock": "me"}
@@ -19,7 +19,7 @@ pub(super) const FIELD: &str = "//";
 /// Prefix of the comments in other formats.
 const COMMENT: &str = "# spinney: ";
 
-/// TTLs and the index of the source.
+/// TTLs, the index of the source, and its keys that the file lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::cli::commands) struct Metadata {
@@ -29,6 +29,13 @@ pub(in crate::cli::commands) struct Metadata {
     /// Remaining TTLs in seconds, by path below the exported directory. Other keys have no TTL.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::cli::commands) ttl: BTreeMap<String, u64>,
+    /// Paths of the keys that the file cannot represent, since they are not UTF-8. Invalid bytes are U+FFFD, so a path
+    /// may occur twice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::cli::commands) omitted: Vec<String>,
+    /// Paths of the keys whose TTL a client of Spinney renews, such as registrations.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::cli::commands) renewed: Vec<String>,
 }
 
 /// Parses the value of the field in JSON, or of a comment.
@@ -41,26 +48,32 @@ pub(super) fn parse(json: &str) -> Result<Metadata, FormatError> {
 pub(super) fn from_comments(text: &str) -> Result<Option<Metadata>, FormatError> {
     let mut found = None;
     for json in text.lines().map_while(|line| line.strip_prefix(COMMENT)) {
-        let Metadata { index, ttl } = parse(json)?;
+        let Metadata { index, ttl, omitted, renewed } = parse(json)?;
         let metadata: &mut Metadata = found.get_or_insert_default();
         metadata.index = index.or(metadata.index);
         metadata.ttl.extend(ttl);
+        metadata.omitted.extend(omitted);
+        metadata.renewed.extend(renewed);
     }
     Ok(found)
 }
 
-/// Formats the metadata as comments: one for the index, and one for each TTL.
+/// Formats the metadata as comments: one for the index, and one for each TTL and each other path.
 pub(super) fn to_comments(metadata: &Metadata) -> String {
     let index = Metadata { index: metadata.index, ..Metadata::default() };
     let ttls = metadata
         .ttl
         .iter()
         .map(|(path, ttl)| Metadata { ttl: [(path.clone(), *ttl)].into(), ..Metadata::default() });
+    let omitted =
+        metadata.omitted.iter().map(|path| Metadata { omitted: vec![path.clone()], ..Metadata::default() });
+    let renewed =
+        metadata.renewed.iter().map(|path| Metadata { renewed: vec![path.clone()], ..Metadata::default() });
     let comment = |metadata| {
         let json = serde_json::to_string(&metadata).expect("numbers and names can be written as JSON");
         format!("{COMMENT}{json}\n")
     };
-    std::iter::once(index).chain(ttls).map(comment).collect()
+    std::iter::once(index).chain(ttls).chain(omitted).chain(renewed).map(comment).collect()
 }
 
 #[cfg(test)]
@@ -70,7 +83,12 @@ mod tests {
     #[test]
     fn comments_contain_all_metadata() {
         let ttl = [("lock".to_owned(), 300), ("a\nb/é \"".to_owned(), 1)].into();
-        let metadata = Metadata { index: Some(1234), ttl };
+        let metadata = Metadata {
+            index: Some(1234),
+            ttl,
+            omitted: vec!["a/b".to_owned(); 2],
+            renewed: vec!["lock".to_owned()],
+        };
         let text = to_comments(&metadata) + "lock = 1\n# spinney: not at the start of the file\n";
         assert!(text.starts_with("# spinney: {\"index\":1234}\n# spinney: {\"ttl\":{"), "{text}");
         assert_eq!(from_comments(&text), Ok(Some(metadata)));

@@ -10,11 +10,17 @@ mod dumps;
 mod encoding;
 mod env;
 mod json;
+mod json_comments;
 mod metadata;
+#[cfg(feature = "cli")]
+pub(crate) mod plain;
 mod properties;
+mod several;
 mod toml;
+mod variables;
 mod yaml;
 
+use std::num::NonZeroUsize;
 use std::path::Path;
 
 use super::document::{Document, FormatError};
@@ -22,9 +28,10 @@ use crate::cli::args::TextFormat;
 
 pub(super) use encoding::decode;
 pub(super) use metadata::Metadata;
+pub(super) use variables::{Variables, adapt as adapt_variables, default_prefix};
 
 /// Content of a file.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
     /// `None` if the file is empty or has only comments.
     pub(super) document: Option<Document>,
@@ -32,59 +39,101 @@ pub(super) struct Content {
     pub(super) metadata: Option<Metadata>,
     /// Notes for the user about a recognised dump and omitted keys.
     pub(super) notes: Vec<String>,
-    /// The reason why the file may be incomplete.
-    pub(super) doubt: Option<&'static str>,
+    pub(super) doubt: Option<Doubt>,
+    /// Whether the names come from variables such as `APP__DB__URL`, which do not tell their spelling.
+    pub(super) has_variable_names: bool,
 }
 
-/// Parses a file for the directory `key`.
+/// The reason why a file may be incomplete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// Keys may be missing.
+    Keys(&'static str),
+    /// Values may be missing, and keys, too.
+    Values(&'static str),
+}
+
+impl Doubt {
+    pub(super) const NO_KEYS: Self = Self::Keys("it has no keys, as a dump with a mistyped prefix");
+}
+
+/// Flags that choose a part of a file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Selection<'a> {
+    /// Number of the document in a YAML or .properties file.
+    pub(super) document: Option<NonZeroUsize>,
+    /// Prefix of the variables in a .env file.
+    pub(super) env_prefix: Option<&'a str>,
+}
+
+/// Parses a whole file for the directory `key`.
 ///
 /// # Errors
 ///
 /// The reason why the file is invalid, with the line or the key.
 pub(super) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
+    read_selected(text, format, key, Selection::default())
+}
+
+/// As [`read`], for a part of the file.
+pub(super) fn read_selected(
+    text: &str,
+    format: TextFormat,
+    key: &str,
+    selection: Selection<'_>,
+) -> Result<Content, FormatError> {
+    if selection.document.is_some() && !matches!(format, TextFormat::Yaml | TextFormat::Properties) {
+        return Err(FormatError::new(
+            "only YAML and .properties files have several documents; remove --document",
+        ));
+    }
+    if selection.env_prefix.is_some() && format != TextFormat::Env {
+        return Err(FormatError::new("--env-prefix is for .env files; remove it, or set --format env"));
+    }
     if text.trim().is_empty() {
-        return Ok(Content { document: None, metadata: None, notes: Vec::new(), doubt: None });
+        return Ok(Content::default());
     }
     if text.trim_start().starts_with("```") {
         let reason = "it begins with ```, as code in Markdown does; remove that line and the ``` at the end";
         return Err(FormatError::new(reason));
     }
-    if format == TextFormat::Json
-        && let Some(dump) = dumps::recognise(text, key)
-    {
-        return dump;
-    }
+    let plain = |document| Content { document, ..Content::default() };
     let content = match format {
-        TextFormat::Json => json::read(text).map(|(document, metadata)| (Some(document), metadata)),
-        TextFormat::Toml => toml::read(text).and_then(with_metadata(text)),
-        TextFormat::Yaml => yaml::read(text).and_then(with_metadata(text)),
-        TextFormat::Env => env::read(text).and_then(with_metadata(text)),
-        TextFormat::Properties => properties::read(text).and_then(with_metadata(text)),
+        TextFormat::Json => read_json(text, key),
+        TextFormat::Toml => toml::read(text).map(plain),
+        TextFormat::Yaml => yaml::read(text, selection.document).map(plain),
+        TextFormat::Env => env::read(text, selection.env_prefix),
+        TextFormat::Properties => properties::read(text, selection.document).map(plain),
     };
-    let (document, metadata) =
-        content.map_err(|error| match text.lines().position(|line| line.contains('\u{a0}')) {
-            Some(line) => {
-                error.and(format_args!("; line {} has a no-break space instead of a space", line + 1))
-            }
-            None => error,
-        })?;
-    if let Some(Document::Value(_)) = document {
+    let content = content.map_err(|error| match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(line) => error.and(format_args!("; line {} has a no-break space instead of a space", line + 1)),
+        None => error,
+    })?;
+    if let Some(Document::Value(_)) = content.document {
         let reason =
             "the file has a single value instead of names with values; use `spinney set` for a single value";
         return Err(FormatError::new(reason));
     }
     // The parser rejects JSON that was cut off. The other formats consist of lines, and are valid after each
     // line.
-    let may_be_cut_off = format != TextFormat::Json && !text.ends_with('\n');
-    let doubt = may_be_cut_off.then_some("its last line has no line break, as in a file that was cut off");
-    Ok(Content { document, metadata, notes: Vec::new(), doubt })
+    if format == TextFormat::Json {
+        return Ok(content);
+    }
+    let cut_off = Doubt::Keys("its last line has no line break, as in a file that was cut off");
+    let doubt = (!text.ends_with('\n')).then_some(cut_off);
+    Ok(Content { metadata: metadata::from_comments(text)?, doubt, ..content })
 }
 
-/// Adds the metadata in the comments of a file.
-fn with_metadata(
-    text: &str,
-) -> impl FnOnce(Option<Document>) -> Result<(Option<Document>, Option<Metadata>), FormatError> {
-    |document| Ok((document, metadata::from_comments(text)?))
+/// Parses a dump, or settings in JSON.
+fn read_json(text: &str, key: &str) -> Result<Content, FormatError> {
+    let text = json_comments::blanked(text)?;
+    if text.trim().is_empty() {
+        return Ok(Content::default());
+    }
+    dumps::recognise(&text, key).unwrap_or_else(|| {
+        let (document, metadata) = json::read(&text)?;
+        Ok(Content { document: Some(document), metadata, ..Content::default() })
+    })
 }
 
 /// Formats `document` and `metadata`. With `lists`, a directory with the children 0, 1, 2 and so on becomes a
@@ -103,10 +152,27 @@ pub(super) fn write(
         TextFormat::Json => return json::write(document, metadata, lists),
         TextFormat::Toml => toml::write(document, lists)?,
         TextFormat::Yaml => yaml::write(document, lists),
-        TextFormat::Env => env::write(document)?,
+        TextFormat::Env => match document {
+            Document::Directory(children) => env::write(children)?,
+            Document::Value(_) => String::new(),
+        },
         TextFormat::Properties => properties::write(document)?,
     };
     Ok(metadata.map_or_else(String::new, metadata::to_comments) + &text)
+}
+
+/// Formats a .env file with `variables`, whose names have `prefix`.
+///
+/// # Errors
+///
+/// The format cannot represent a variable.
+pub(super) fn write_variables(
+    variables: &Variables,
+    metadata: Option<&Metadata>,
+    prefix: &str,
+) -> Result<String, FormatError> {
+    let comments = metadata.map_or_else(String::new, metadata::to_comments) + &variables::to_comment(prefix);
+    Ok(comments + &env::write(&variables.values)?)
 }
 
 /// Returns whether the format can represent values that are not UTF-8.
@@ -239,6 +305,25 @@ mod tests {
     quick_and_long!(keys_may_be_deeper_than_the_limits_of_the_parsers, 2_000, 100_000);
 
     #[test]
+    fn paths_and_aliases_count_as_levels() {
+        let path = "a/".repeat(600) + "a";
+        let list = |inner: &str| format!("{}{inner}{}", "[".repeat(200), "]".repeat(200));
+        let aliases = (1..7).map(|n| format!("a{n}: &a{n} {}\n", list(&format!("*a{}", n - 1))));
+        let texts = [
+            (format!(r#"{{"{path}": {{"{path}": {{}}}}}}"#), TextFormat::Json),
+            (format!("['{path}'.'{path}']\n"), TextFormat::Toml),
+            (format!("? {path}\n: ? {path}\n  : 1\n"), TextFormat::Yaml),
+            ("a0: &a0 1\n".to_owned() + &aliases.collect::<String>(), TextFormat::Yaml),
+        ];
+        let work = move || {
+            for (text, format) in texts {
+                assert!(parse(&text, format).is_err_and(|error| error.contains("levels")), "{format:?}");
+            }
+        };
+        std::thread::Builder::new().stack_size(8 << 20).spawn(work).unwrap().join().unwrap();
+    }
+
+    #[test]
     fn code_from_markdown_is_rejected() {
         for format in ALL {
             let error = parse("```\na=1\n```\n", format).unwrap_err();
@@ -277,6 +362,7 @@ mod tests {
         for format in &ALL[1..] {
             assert_eq!(read("# nothing\n", *format, "/").unwrap().document, None, "{format:?}");
         }
+        assert_eq!(read("// nothing\n", TextFormat::Json, "/").unwrap().document, None);
         for format in [TextFormat::Json, TextFormat::Yaml] {
             assert!(read("{}", format, "/").unwrap().document.is_some());
         }

@@ -2,25 +2,38 @@
 //!
 //! A dot in a name does not become a directory, since `db` and `db.host` may both have values.
 
+use std::num::NonZeroUsize;
+
+use super::several::{Part, choose};
 use super::text_of;
 use crate::cli::commands::document::{Children, Document, FormatError, add};
 
-pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
-    // Spring Boot reads several documents from a file. Keys for other profiles would be merged into the first one.
-    let is_separator = |line: &str| matches!(line.trim_end(), "#---" | "!---");
-    if text.lines().any(is_separator) && text.lines().any(|line| line.starts_with("spring.config.activate."))
-    {
-        let reason = "the file has several documents, separated by #---; import them one by one";
-        return Err(FormatError::new(reason));
-    }
+/// Reads the document with this `number`, or the only one.
+pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Document>, FormatError> {
+    // Spring Boot reads several documents from a file, each for its profiles. For other readers, `#---` is a comment.
+    let has_documents =
+        number.is_some() || text.lines().any(|line| line.starts_with("spring.config.activate."));
+    let lines: Vec<_> = text.lines().enumerate().collect();
+    let documents = lines.split(|(_, line)| has_documents && matches!(line.trim_end(), "#---" | "!---"));
+    let parts = documents.filter_map(|content| {
+        let (number, _) = content.iter().find(|(_, line)| setting(line).is_some())?;
+        Some(Part { line: number + 1, content })
+    });
+    choose(parts.collect(), number)?.map(|lines| document(lines.iter().copied())).transpose()
+}
+
+/// Returns a line without its indentation. `None` for a comment or an empty line.
+fn setting(line: &str) -> Option<&str> {
+    // A byte order mark is between files that were joined by `cat`.
+    let line = line.trim_start_matches('\u{feff}').trim_start();
+    (!line.is_empty() && !line.starts_with(['#', '!'])).then_some(line)
+}
+
+/// Reads lines with their numbers, from 0.
+fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Document, FormatError> {
     let mut children = Children::new();
-    let mut lines = text.lines().enumerate();
     while let Some((number, line)) = lines.next() {
-        // A byte order mark is between files that were joined by `cat`.
-        let mut line = line.trim_start_matches('\u{feff}').trim_start().to_owned();
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
+        let Some(mut line) = setting(line).map(str::to_owned) else { continue };
         // After an unescaped backslash, the next line continues this one.
         while line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
             line.pop();
@@ -37,7 +50,7 @@ pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
         let (name, value) = (unescaped(name).map_err(wrong)?, unescaped(value).map_err(wrong)?);
         add(&mut children, name, Document::text(value))?;
     }
-    Ok((!children.is_empty()).then_some(Document::Directory(children)))
+    Ok(Document::Directory(children))
 }
 
 /// Splits a line into name and value at the first unescaped `=`, `:` or space.
@@ -115,6 +128,8 @@ fn escape(out: &mut String, text: &str, is_name: bool) {
             '\\' => out.push_str("\\\\"),
             ' ' if is_name || at == 0 => out.push_str("\\ "),
             '=' | ':' | '#' | '!' if is_name => out.extend(['\\', character]),
+            // The line would look like a section, or like code in Markdown.
+            '[' | '`' if is_name && at == 0 => out.extend(['\\', character]),
             ' '..='~' => out.push(character),
             _ => {
                 for unit in character.encode_utf16(&mut [0; 2]) {
@@ -128,6 +143,10 @@ fn escape(out: &mut String, text: &str, is_name: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(text: &str) -> Result<Option<Document>, FormatError> {
+        super::read(text, None)
+    }
 
     #[test]
     fn lines_are_read_as_java_does() {
@@ -160,5 +179,20 @@ mod tests {
         let error = read("a=1\n#---\nspring.config.activate.on-profile=prod\na=2\n").unwrap_err().at("/");
         assert!(error.contains("several documents"), "{error}");
         assert!(read("a=1\n#---\nb=2\n").is_ok());
+    }
+
+    #[test]
+    fn a_number_chooses_among_documents() {
+        let text = "# a\n#---\na=1\n!---\nspring.config.activate.on-profile=prod\na=2\n#---\nb=\\u\n";
+        let chosen = |number| super::read(text, NonZeroUsize::new(number)).map_err(|error| error.at("/"));
+        assert_eq!(chosen(1), Ok(read("a=1").unwrap()));
+        assert_eq!(chosen(2), Ok(read("a=2\nspring.config.activate.on-profile=prod").unwrap()));
+        assert!(chosen(3).unwrap_err().starts_with("line 8: "));
+    }
+
+    #[test]
+    fn a_name_with_a_bracket_is_not_written_as_a_section() {
+        let document = Document::Directory([("[a".to_owned(), Document::text("b]"))].into());
+        assert_eq!(read(&write(&document).unwrap()).unwrap(), Some(document));
     }
 }

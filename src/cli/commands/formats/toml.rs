@@ -5,7 +5,7 @@ use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
 use super::text_of;
-use crate::cli::commands::document::{Document, FormatError, check_level, children_of};
+use crate::cli::commands::document::{Document, FormatError, check_level, children_of, levels};
 use crate::key::KEY_PARTS_MAX;
 
 pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
@@ -22,10 +22,10 @@ pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
 /// Rejects a text with deeper nesting than keys can have, before the recursive parser reads it.
 fn check_nesting(text: &str) -> Result<(), FormatError> {
     let tokens = Source::new(text).lex().into_vec();
-    let levels = u32::try_from(KEY_PARTS_MAX).unwrap_or(u32::MAX);
+    let levels_max = u32::try_from(KEY_PARTS_MAX).unwrap_or(u32::MAX);
     let mut is_too_deep = false;
     let mut note = |error: ParseError| is_too_deep |= error.description().contains("recursion depth");
-    parse_document(&tokens, &mut RecursionGuard::new(&mut (), levels), &mut note);
+    parse_document(&tokens, &mut RecursionGuard::new(&mut (), levels_max), &mut note);
     if is_too_deep { check_level(usize::MAX) } else { Ok(()) }
 }
 
@@ -34,7 +34,7 @@ fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Document, F
     let mut children = Vec::new();
     for (name, field) in table {
         let name = name.into_inner().into_owned();
-        let child = node(text, field, level + 1).map_err(|error| error.below(&name))?;
+        let child = node(text, field, level + levels(&name)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
     children_of(children).map(Document::Directory)

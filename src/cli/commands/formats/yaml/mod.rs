@@ -1,17 +1,31 @@
 //! YAML files.
+//!
+//! ```text
+//!   text ─► events ─► those of one document ─► Node, with aliases and merges resolved ─► Document
+//! ```
+
+mod indentation;
+mod node;
+mod writer;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::num::NonZeroUsize;
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
+use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
-use crate::cli::commands::document::{Children, Document, FormatError, check_level, children_of};
+use super::several::{Part, choose};
+use crate::cli::commands::document::{Document, FormatError, check_level};
+use node::{Node, Size};
+pub(super) use writer::write;
 
-/// Maximum number of keys from aliases. Without a limit, a few lines of nested aliases could fill the memory.
+/// Maximum number of keys from aliases, and their size. Without limits, a few lines of nested aliases could fill the
+/// memory.
 const ALIASED_KEYS_MAX: usize = 1_000_000;
+const ALIASED_BYTES_MAX: usize = 256 << 20;
 
 /// Base64 of `!!binary` values, with or without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -19,25 +33,59 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
-    let parser = Parser::new_from_str(text);
+/// Events of a document, each with the line where it starts.
+type Events<'a> = Vec<(Event<'a>, usize)>;
+
+/// Reads the document with this `number`, or the only one.
+pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Document>, FormatError> {
+    let indented;
+    let parts = match parse(text) {
+        Ok(parts) => parts,
+        Err(error) => {
+            indented = indentation::completed(text).ok_or(error)?;
+            parse(&indented)?
+        }
+    };
+    let Some(events) = choose(parts, number)? else { return Ok(None) };
+    let mut reader =
+        Reader { events: events.into_iter(), line: 0, anchors: HashMap::new(), aliased: Size::default() };
+    let event = reader.next();
+    reader.node(event, 0)?.document(0).map(Some)
+}
+
+/// Returns the events of each document.
+fn parse(text: &str) -> Result<Vec<Part<Events<'_>>>, FormatError> {
     let has_end = text.trim_end_matches([' ', '\t']).ends_with('\n');
     let open_end = (!has_end).then(|| text.chars().count());
-    let mut reader = Reader { parser, open_end, line: 0, anchors: HashMap::new(), aliased_keys: 0 };
-    let mut document = None;
-    loop {
-        match reader.next()? {
-            Event::StreamEnd => return Ok(document),
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
+    let (mut parts, mut events) = (Vec::new(), Events::new());
+    for parsed in Parser::new_from_str(text) {
+        let (mut event, span) = parsed.map_err(|error| {
+            let (line, info) = (error.marker().line(), error.info());
+            FormatError::new(format_args!("not YAML: line {line}: {info}{}", hint(info)))
+        })?;
+        match &mut event {
+            Event::StreamStart | Event::StreamEnd | Event::DocumentStart(_) | Event::Nothing => continue,
             // The parser returns an empty scalar for a document that has only comments.
-            Event::Scalar(text, ScalarStyle::Plain, _, None) if text.is_empty() => {}
-            _ if document.is_some() => {
-                let reason = "the file has several documents, separated by ---; import them one by one";
-                return Err(FormatError::new(reason));
+            Event::Scalar(text, ScalarStyle::Plain, _, None) if text.is_empty() && events.is_empty() => {
+                continue;
             }
-            event => document = Some(reader.node(event, 0)?),
+            Event::DocumentEnd => {
+                let line = events.first().map(|(_, line)| *line);
+                parts.extend(line.map(|line| Part { line, content: std::mem::take(&mut events) }));
+                continue;
+            }
+            // The parser adds a line break to a block that the file ends without. In Kubernetes, Ansible and Spring, the
+            // value has none.
+            Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..)
+                if open_end == Some(span.end.index()) && text.ends_with('\n') =>
+            {
+                text.to_mut().pop();
+            }
+            _ => {}
         }
+        events.push((event, span.start.line()));
     }
+    Ok(parts)
 }
 
 /// Returns the way out of an error of the parser.
@@ -52,45 +100,26 @@ fn hint(info: &str) -> &'static str {
 }
 
 struct Reader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    /// Number of characters, if the last line has no line break.
-    open_end: Option<usize>,
+    events: std::vec::IntoIter<(Event<'a>, usize)>,
     /// Line where the last event starts.
     line: usize,
-    /// Value of each anchor, with its number of keys.
-    anchors: HashMap<usize, (Document, usize)>,
-    /// Number of keys from aliases so far.
-    aliased_keys: usize,
+    anchors: HashMap<usize, Node>,
+    /// Keys and bytes from aliases so far.
+    aliased: Size,
 }
 
 impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, FormatError> {
-        match self.parser.next_event() {
-            Some(Ok((mut event, span))) => {
-                self.line = span.start.line();
-                // The parser adds a line break to a block that the file ends without. In Kubernetes, Ansible and Spring, the
-                // value has none.
-                if let Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..) = &mut event
-                    && self.open_end == Some(span.end.index())
-                    && text.ends_with('\n')
-                {
-                    text.to_mut().pop();
-                }
-                Ok(event)
-            }
-            Some(Err(error)) => {
-                let (line, info) = (error.marker().line(), error.info());
-                Err(FormatError::new(format_args!("not YAML: line {line}: {info}{}", hint(info))))
-            }
-            None => Ok(Event::StreamEnd),
-        }
+    fn next(&mut self) -> Event<'a> {
+        let Some((event, line)) = self.events.next() else { return Event::StreamEnd };
+        self.line = line;
+        event
     }
 
     /// Reads the node that starts with `event`.
-    fn node(&mut self, event: Event<'a>, level: usize) -> Result<Document, FormatError> {
+    fn node(&mut self, event: Event<'a>, level: usize) -> Result<Node, FormatError> {
         check_level(level)?;
-        let (anchor, document) = match event {
-            Event::Alias(anchor) => return self.alias(anchor),
+        let (anchor, node) = match event {
+            Event::Alias(anchor) => return self.alias(anchor, level),
             // A password, for example.
             Event::Scalar(text, ScalarStyle::Plain, 1.., None) if text.is_empty() => {
                 return Err(FormatError::new(
@@ -104,59 +133,58 @@ impl<'a> Reader<'a> {
             }
             Event::MappingStart(anchor, tag) => {
                 check_tag(tag.as_deref())?;
-                (anchor, self.directory(level)?)
+                (anchor, self.mapping(level)?)
             }
             _ => return Err(FormatError::new("not YAML: a value is missing")),
         };
         if anchor > 0 {
-            self.anchors.insert(anchor, (document.clone(), count(&document)));
+            self.anchors.insert(anchor, node.clone());
         }
-        Ok(document)
+        Ok(node)
     }
 
-    fn alias(&mut self, anchor: usize) -> Result<Document, FormatError> {
-        let Some((document, keys)) = self.anchors.get(&anchor) else {
-            return Err(FormatError::new("an alias refers to the value that contains it"));
+    fn alias(&mut self, anchor: usize, level: usize) -> Result<Node, FormatError> {
+        let Some(node) = self.anchors.get(&anchor) else {
+            return Err(FormatError::new(
+                "an alias refers to the value that contains it, or to another document",
+            ));
         };
-        self.aliased_keys += keys;
-        if self.aliased_keys > ALIASED_KEYS_MAX {
-            return Err(FormatError::new(format_args!("aliases repeat more than {ALIASED_KEYS_MAX} keys")));
+        let size = node.size();
+        check_level(level + size.levels)?;
+        self.aliased.keys += size.keys;
+        self.aliased.bytes += size.bytes;
+        if self.aliased.keys > ALIASED_KEYS_MAX || self.aliased.bytes > ALIASED_BYTES_MAX {
+            let mebibytes = ALIASED_BYTES_MAX >> 20;
+            let reason = format_args!("aliases repeat more than {ALIASED_KEYS_MAX} keys or {mebibytes} MiB");
+            return Err(FormatError::new(reason));
         }
-        Ok(document.clone())
+        Ok(node.clone())
     }
 
-    fn list(&mut self, level: usize) -> Result<Document, FormatError> {
+    fn list(&mut self, level: usize) -> Result<Node, FormatError> {
         let mut elements = Vec::new();
         loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(Document::list(elements)),
+            match self.next() {
+                Event::SequenceEnd => return Ok(Node::List(elements.into())),
                 event => {
-                    check_colon(&event).map_err(|error| error.below(&elements.len().to_string()))?;
-                    let element = self.node(event, level + 1);
+                    let element = check_colon(&event).and_then(|()| self.node(event, level + 1));
                     elements.push(element.map_err(|error| error.below(&elements.len().to_string()))?);
                 }
             }
         }
     }
 
-    fn directory(&mut self, level: usize) -> Result<Document, FormatError> {
+    fn mapping(&mut self, level: usize) -> Result<Node, FormatError> {
         let (mut fields, mut merged) = (Vec::new(), Vec::new());
         loop {
-            let (name, is_merge) = match self.next()? {
-                Event::MappingEnd => break,
-                Event::Scalar(name, style, _, tag) => {
-                    check_tag(tag.as_deref())?;
-                    let is_merge = style == ScalarStyle::Plain && name == "<<";
-                    (trimmed(name, style), is_merge)
-                }
-                _ => {
-                    return Err(FormatError::new(
-                        "a name is a list or a mapping; it should be text, and a template such as {{ x }} needs quotes",
-                    ));
-                }
-            };
+            let event = self.next();
+            if event == Event::MappingEnd {
+                return Node::mapping(fields, &merged);
+            }
+            let is_merge = is_merge(&event);
+            let name = self.name(event, level)?;
             let line = self.line;
-            let event = self.next()?;
+            let event = self.next();
             if self.line > line {
                 check_colon(&event).map_err(|error| error.below(&name))?;
             }
@@ -164,15 +192,26 @@ impl<'a> Reader<'a> {
             if is_merge {
                 merged.push(child);
             } else {
-                fields.push((name.into_owned(), child));
+                fields.push((name, child));
             }
         }
-        let mut children = children_of(fields)?;
-        for defaults in merged {
-            merge(&mut children, defaults)?;
-        }
-        Ok(Document::Directory(children))
     }
+
+    /// Reads the name of a field. As a value, it may have an anchor, or be an alias.
+    fn name(&mut self, event: Event<'a>, level: usize) -> Result<String, FormatError> {
+        let Node::Value(name) = self.node(event, level + 1)? else {
+            return Err(FormatError::new(
+                "a name is a list or a mapping; it should be text, and a template such as {{ x }} needs quotes",
+            ));
+        };
+        String::from_utf8(name.to_vec()).map_err(|_| FormatError::new("a name is not UTF-8"))
+    }
+}
+
+/// Returns whether a name is the `<<` of a merge. In quotes or with `!!str`, it is an ordinary name.
+fn is_merge(name: &Event<'_>) -> bool {
+    let Event::Scalar(name, ScalarStyle::Plain, _, tag) = name else { return false };
+    name == "<<" && tag.as_ref().is_none_or(|tag| tag.suffix == "merge")
 }
 
 /// Rejects a text that was meant as a mapping: `port:` is followed by a no-break space or the like, which comes from web
@@ -188,34 +227,17 @@ fn check_colon(event: &Event<'_>) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// Merges a mapping, or a list of mappings, from the field `<<`. Existing fields take precedence.
-fn merge(children: &mut Children, defaults: Document) -> Result<(), FormatError> {
-    let mappings = match defaults.elements() {
-        Some(elements) => elements.into_iter().cloned().collect(),
-        None => vec![defaults],
-    };
-    for mapping in mappings {
-        let Document::Directory(fields) = mapping else {
-            return Err(FormatError::new("should be a mapping, or a list of mappings").below("<<"));
-        };
-        for (name, field) in fields {
-            children.entry(name).or_insert(field);
-        }
-    }
-    Ok(())
-}
-
 /// Returns a value as typed, or the decoded bytes of a `!!binary` value.
-fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Document, FormatError> {
+fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Node, FormatError> {
     check_tag(tag)?;
     if tag.is_some_and(|tag| tag.suffix == "binary") {
         let encoded: String = text.split_ascii_whitespace().collect();
         let bytes = BASE64.decode(encoded);
         return bytes
-            .map(Document::Value)
+            .map(|bytes| Node::Value(bytes.into()))
             .map_err(|error| FormatError::new(format_args!("not base64: {error}")));
     }
-    Ok(Document::text(trimmed(text, style)))
+    Ok(Node::Value(trimmed(text, style).as_bytes().into()))
 }
 
 /// Removes no-break spaces and the like around a plain scalar, which come from web pages. YAML removes only spaces and
@@ -251,102 +273,13 @@ fn check_tag(tag: Option<&Tag>) -> Result<(), FormatError> {
     Err(FormatError::new(format_args!("the tag {handle}{suffix} is not supported; write the value itself")))
 }
 
-/// Returns the number of keys in a document.
-fn count(document: &Document) -> usize {
-    match document {
-        Document::Value(_) => 1,
-        Document::Directory(children) => 1 + children.values().map(count).sum::<usize>(),
-    }
-}
-
-pub(super) fn write(document: &Document, lists: bool) -> String {
-    let mut text = String::new();
-    match document {
-        Document::Directory(children) if !children.is_empty() => block(&mut text, document, lists, 0),
-        _ => inline(&mut text, document),
-    }
-    text
-}
-
-/// Appends the children of a directory, each on its own lines.
-fn block(text: &mut String, document: &Document, lists: bool, level: usize) {
-    if lists && let Some(elements) = document.elements() {
-        for element in elements {
-            indent(text, level);
-            text.push('-');
-            child(text, element, lists, level);
-        }
-        return;
-    }
-    let Document::Directory(children) = document else { return };
-    for (name, document) in children {
-        indent(text, level);
-        if needs_no_quotes(name) {
-            text.push_str(name)
-        } else {
-            quote(text, name)
-        }
-        text.push(':');
-        child(text, document, lists, level);
-    }
-}
-
-/// Appends the value after a name or a dash.
-fn child(text: &mut String, document: &Document, lists: bool, level: usize) {
-    if let Document::Directory(children) = document
-        && !children.is_empty()
-    {
-        text.push('\n');
-        return block(text, document, lists, level + 1);
-    }
-    text.push(' ');
-    inline(text, document);
-}
-
-fn inline(text: &mut String, document: &Document) {
-    match document {
-        Document::Directory(_) => text.push_str("{}"),
-        Document::Value(bytes) => match str::from_utf8(bytes) {
-            Ok(value) => quote(text, value),
-            Err(_) => {
-                text.push_str("!!binary ");
-                text.push_str(&BASE64.encode(bytes));
-            }
-        },
-    }
-    text.push('\n');
-}
-
-fn indent(text: &mut String, level: usize) {
-    text.extend(std::iter::repeat_n("  ", level));
-}
-
-/// Returns whether all versions of YAML read a name without quotes as the same text.
-fn needs_no_quotes(name: &str) -> bool {
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    let special = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
-    name.starts_with(|first: char| first.is_ascii_alphabetic())
-        && name.bytes().all(is_part)
-        && !special.contains(&name.to_ascii_lowercase().as_str())
-}
-
-/// Appends a text in double quotes. YAML accepts the escapes of JSON there.
-fn quote(text: &mut String, value: &str) {
-    let json = serde_json::to_string(value).expect("text can be written as JSON");
-    for character in json.chars() {
-        match character {
-            // Characters that are not printable in YAML, or that end a line.
-            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
-                text.push_str(&format!("\\u{:04x}", character as u32));
-            }
-            _ => text.push(character),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(text: &str) -> Result<Option<Document>, FormatError> {
+        super::read(text, None)
+    }
 
     fn at(text: &str, path: &str) -> String {
         let mut document = &read(text).unwrap().unwrap();
@@ -408,6 +341,69 @@ mod tests {
     }
 
     #[test]
+    fn merges_compare_names_as_typed() {
+        for (merged, written_out) in [
+            ("<<: {a/b: 1, a/c: 2}\na/c: 3", "a: {b: 1, c: 3}"),
+            ("<<: [{a/b: 1}, {a/b: 2, a/c: 3}]", "a: {b: 1, c: 3}"),
+            ("<<: {<<: {a/b: 1}, a/c: 2}\na: {d: 3}", "a: {b: 1, c: 2, d: 3}"),
+            ("<<: {a: {b: 1}}\na: {c: 2}", "a: {c: 2}"),
+            ("<<: {0: {a: 1}, 1: b}", "[{a: 1}, b]"),
+            ("<<: {a: 1, b: 2}\n<<: {a: 1, b: 3, c: 4}\nb: 5", "{a: 1, b: 5, c: 4}"),
+            ("!!str <<: {a: 1}", "'<<': {a: 1}"),
+        ] {
+            assert_eq!(read(merged).unwrap(), read(written_out).unwrap(), "{merged}");
+        }
+    }
+
+    #[test]
+    fn names_may_have_anchors_and_be_aliases() {
+        assert_eq!(at("&main primary: db1\nactive: *main\n", "active"), "primary");
+        assert_eq!(at("a: &name port\nb:\n  *name : 80\n", "b/port"), "80");
+    }
+
+    #[test]
+    fn lines_in_brackets_and_quotes_need_no_indentation() {
+        for (text, on_one_line) in [
+            ("a:\n  b: [\n    \"c\",\n    'd'\n  ]\n  e: 1\n", "a: {b: [c, d], e: 1}"),
+            ("a: [\nb, # c\n\t[d]\n]\ne: |\n  [\n  f", "{a: [b, [d]], e: \"[\\nf\"}"),
+            ("- a: {\n  \"b\": 1\n}\n- 2\n", "[{a: {b: 1}}, 2]"),
+            ("a:\n  b: \"c\nd\n\ne\"\n", "a: {b: \"c d\\ne\"}"),
+        ] {
+            assert_eq!(read(text).unwrap(), read(on_one_line).unwrap(), "{text}");
+        }
+        let error = read("a: [\n'b'\n]\nc: @d\n").unwrap_err().at("/");
+        assert!(error.contains("line 4: unexpected character"), "{error}");
+    }
+
+    #[test]
+    fn a_number_chooses_among_documents() {
+        let text = "# a\n---\na: 1\n---\n---\na: !vault x\n---\na: 3\n";
+        let chosen = |number| super::read(text, NonZeroUsize::new(number)).map_err(|error| error.at("/"));
+        assert_eq!(chosen(1), Ok(read("a: 1").unwrap()));
+        assert_eq!(chosen(3), Ok(read("a: 3").unwrap()));
+        assert!(chosen(0).unwrap_err().contains("begin in the lines 3, 6, 8; choose one"));
+        assert_eq!(chosen(4).unwrap_err(), "--document is 4, but the file has 3 documents");
+    }
+
+    #[test]
+    fn aliases_cannot_repeat_a_large_value_without_limit() {
+        let text = format!(
+            "a: &a {}\nb: &b [{}]\nc: [{}]\n",
+            "x".repeat(10_000),
+            "*a,".repeat(200),
+            "*b,".repeat(200)
+        );
+        assert!(read(&text).unwrap_err().at("/").contains("keys or 256 MiB"));
+    }
+
+    #[test]
+    fn long_names_survive_a_round_trip() {
+        let field = |name: String, child| Document::Directory([(name, child)].into());
+        let document = field("a".repeat(1025), field("\u{1}".repeat(200), Document::text("1")));
+        assert_eq!(read(&write(&document, false)).unwrap(), Some(document));
+    }
+
+    #[test]
     #[ignore = "long"]
     fn nested_aliases_cannot_fill_the_memory() {
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
@@ -446,6 +442,10 @@ mod tests {
             ("a: &secret\nb: 1\n", "/a: has a name after & but no value"),
             ("a: !!python/name:b.c\n", "/a: the tag !!python/name:b.c is not supported"),
             ("a: 1\na: 2\n", "/a: occurs twice"),
+            ("<<: {a: 1, a: 2}\n", "/a: occurs twice"),
+            ("<<: {a: 1}\n<<: {a: 2}\n", "/a: has different values from two <<"),
+            ("<<: [a]\n", "/<<: should be a mapping"),
+            ("a: &a [*a]\n", "/a/0: an alias refers to the value that contains it"),
             ("a: b: c\n", "not YAML: line 1: "),
             ("a: \"x\n", "not YAML: line "),
             ("a: *b\n", "not YAML: line 1: "),

@@ -1,0 +1,81 @@
+//! Comments and trailing commas in JSON, which .NET, VS Code and TypeScript accept in their settings.
+
+use crate::cli::commands::document::FormatError;
+
+/// Returns `text` with spaces in place of its comments and trailing commas. Lines and columns stay, for errors.
+///
+/// # Errors
+///
+/// A comment has no end.
+pub(super) fn blanked(text: &str) -> Result<String, FormatError> {
+    let mut bytes = text.as_bytes().to_vec();
+    // The last byte that is no white space or comment, and its position if it is a comma after a value.
+    let (mut last, mut comma) = (b',', None);
+    let mut at = 0;
+    while let Some(&byte) = bytes.get(at) {
+        if let Some(len) = comment_len(text, at)? {
+            bytes[at..at + len].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
+            at += len;
+            continue;
+        }
+        if let (b']' | b'}', Some(comma)) = (byte, comma) {
+            bytes[comma] = b' ';
+        }
+        if !byte.is_ascii_whitespace() {
+            comma = (byte == b',' && !b",:[{".contains(&last)).then_some(at);
+            last = byte;
+        }
+        at += if byte == b'"' { string_len(&bytes[at..]) } else { 1 };
+    }
+    Ok(String::from_utf8(bytes).expect("only whole characters are replaced"))
+}
+
+/// Returns the length of the comment that starts at the byte `at`, if one does.
+fn comment_len(text: &str, at: usize) -> Result<Option<usize>, FormatError> {
+    match text.as_bytes()[at..] {
+        [b'/', b'/', ..] => Ok(Some(text[at..].find(['\n', '\r']).unwrap_or(text.len() - at))),
+        [b'/', b'*', ..] => text[at + 2..].find("*/").map(|len| Some(len + 4)).ok_or_else(|| {
+            let line = text[..at].matches('\n').count() + 1;
+            FormatError::new(format_args!("the comment in line {line} has no */; was the file cut off?"))
+        }),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the length of the string at the start of `bytes`, with its quotes.
+fn string_len(bytes: &[u8]) -> usize {
+    let mut is_escaped = false;
+    let is_end = |byte: &u8| {
+        let is_end = !is_escaped && *byte == b'"';
+        is_escaped = !is_escaped && *byte == b'\\';
+        is_end
+    };
+    bytes[1..].iter().position(is_end).map_or(bytes.len(), |len| len + 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_and_trailing_commas_become_spaces() {
+        for (text, expected) in [
+            ("[1, // \"ä\n2,]", "[1,       \n2 ]"),
+            ("{\"a\": 1, /* b\n*/ }//", "{\"a\": 1      \n   }  "),
+            ("[1/*/*/2]", "[1     2]"),
+            ("[[1,],{},]", "[[1 ],{} ]"),
+        ] {
+            assert_eq!(blanked(text).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn strings_and_commas_without_a_value_stay() {
+        for text in
+            [r#"{"//": "http://a/*b*/", "\\": "\" // ,]"}"#, "[,]", "[1,,]", "{\"a\":,}", "\"a // b", "/"]
+        {
+            assert_eq!(blanked(text).unwrap(), text);
+        }
+        assert!(blanked("{}\n/* a").unwrap_err().at("/").starts_with("the comment in line 2 has no */"));
+    }
+}

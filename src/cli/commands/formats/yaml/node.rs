@@ -1,0 +1,118 @@
+//! Values of a YAML file, with their names as typed.
+//!
+//! A merge compares whole names, so a name with slashes becomes a path only after all merges.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use crate::cli::commands::document::{Document, FormatError, check_level, children_of, levels};
+
+/// Name and value in a mapping.
+pub(super) type Field = (String, Node);
+
+/// A value. An alias shares the content of its anchor.
+#[derive(Clone, PartialEq)]
+pub(super) enum Node {
+    Value(Rc<[u8]>),
+    List(Rc<[Node]>),
+    Mapping(Rc<[Field]>),
+}
+
+/// Size of a node with all nodes below it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Size {
+    pub(super) keys: usize,
+    /// Bytes of names and values.
+    pub(super) bytes: usize,
+    /// Levels below the node.
+    pub(super) levels: usize,
+}
+
+impl Node {
+    /// Returns the mapping with `fields`, and with the other fields of `merged`, which are the values of `<<`.
+    ///
+    /// # Errors
+    ///
+    /// A value of `<<` is no mapping, or two of them disagree about a field.
+    pub(super) fn mapping(mut fields: Vec<Field>, merged: &[Self]) -> Result<Self, FormatError> {
+        let own: BTreeSet<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
+        let (mut inherited, mut earlier) = (Vec::new(), BTreeMap::<&str, &Self>::new());
+        for defaults in merged {
+            let mut new = defaults.merged_fields()?;
+            new.retain(|(name, _)| !own.contains(name.as_str()));
+            for field @ (name, node) in &new {
+                match earlier.get(name.as_str()) {
+                    None => inherited.push((*field).clone()),
+                    Some(other) if *other == node => {}
+                    // In Spring, the first one takes precedence. In Ansible, the last one does.
+                    Some(_) => {
+                        let reason =
+                            "has different values from two <<; write <<: [*a, *b], where a takes precedence";
+                        return Err(FormatError::new(reason).below(name));
+                    }
+                }
+            }
+            earlier.extend(new.iter().map(|(name, node)| (name.as_str(), node)));
+        }
+        fields.append(&mut inherited);
+        Ok(Self::Mapping(fields.into()))
+    }
+
+    /// Returns the fields of a mapping, or of a list of mappings, where the first one takes precedence.
+    fn merged_fields(&self) -> Result<Vec<&Field>, FormatError> {
+        let mappings = match self {
+            Self::List(elements) => elements,
+            _ => std::slice::from_ref(self),
+        };
+        let (mut merged, mut names) = (Vec::new(), BTreeSet::new());
+        for mapping in mappings {
+            let Self::Mapping(fields) = mapping else {
+                return Err(FormatError::new("should be a mapping, or a list of mappings").below("<<"));
+            };
+            merged.extend(fields.iter().filter(|(name, _)| !names.contains(name)));
+            names.extend(fields.iter().map(|(name, _)| name));
+        }
+        Ok(merged)
+    }
+
+    pub(super) fn size(&self) -> Size {
+        let add = |size: Size, name: &str, child: &Self| {
+            let child = child.size();
+            Size {
+                keys: size.keys + child.keys,
+                bytes: size.bytes + name.len() + child.bytes,
+                levels: size.levels.max(child.levels + 1),
+            }
+        };
+        let own = Size { keys: 1, ..Size::default() };
+        match self {
+            Self::Value(value) => Size { bytes: value.len(), ..own },
+            Self::List(elements) => elements.iter().fold(own, |size, element| add(size, "", element)),
+            Self::Mapping(fields) => fields.iter().fold(own, |size, (name, child)| add(size, name, child)),
+        }
+    }
+
+    /// Converts a node that is `level` levels below the top of the file.
+    pub(super) fn document(&self, level: usize) -> Result<Document, FormatError> {
+        check_level(level)?;
+        let child =
+            |name: &str, node: &Self| node.document(level + levels(name)).map_err(|error| error.below(name));
+        match self {
+            Self::Value(value) => Ok(Document::Value(value.to_vec())),
+            Self::List(elements) => {
+                let mut documents = Vec::new();
+                for (number, element) in elements.iter().enumerate() {
+                    documents.push(child(&number.to_string(), element)?);
+                }
+                Ok(Document::list(documents))
+            }
+            Self::Mapping(fields) => {
+                let mut children = Vec::new();
+                for (name, node) in fields.iter() {
+                    children.push((name.clone(), child(name, node)?));
+                }
+                children_of(children).map(Document::Directory)
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Writes YAML that all its versions read alike.
+
+use base64::Engine as _;
+
+use super::BASE64;
+use crate::cli::commands::document::Document;
+
+/// Maximum size of a name on the line of its colon. YAML allows 1,024 characters there; a longer name follows a `?`.
+const INLINE_NAME_BYTES_MAX: usize = 1_000;
+
+pub(in crate::cli::commands::formats) fn write(document: &Document, lists: bool) -> String {
+    let mut text = String::new();
+    match document {
+        Document::Directory(children) if !children.is_empty() => block(&mut text, document, lists, 0),
+        _ => inline(&mut text, document),
+    }
+    text
+}
+
+/// Appends the children of a directory, each on its own lines.
+fn block(text: &mut String, document: &Document, lists: bool, level: usize) {
+    if lists && let Some(elements) = document.elements() {
+        for element in elements {
+            indent(text, level);
+            text.push('-');
+            child(text, element, lists, level);
+        }
+        return;
+    }
+    let Document::Directory(children) = document else { return };
+    for (name, document) in children {
+        indent(text, level);
+        let start = text.len();
+        if needs_no_quotes(name) {
+            text.push_str(name)
+        } else {
+            quote(text, name)
+        }
+        if text.len() - start > INLINE_NAME_BYTES_MAX {
+            text.insert_str(start, "? ");
+            text.push('\n');
+            indent(text, level);
+        }
+        text.push(':');
+        child(text, document, lists, level);
+    }
+}
+
+/// Appends the value after a name or a dash.
+fn child(text: &mut String, document: &Document, lists: bool, level: usize) {
+    if let Document::Directory(children) = document
+        && !children.is_empty()
+    {
+        text.push('\n');
+        return block(text, document, lists, level + 1);
+    }
+    text.push(' ');
+    inline(text, document);
+}
+
+fn inline(text: &mut String, document: &Document) {
+    match document {
+        Document::Directory(_) => text.push_str("{}"),
+        Document::Value(bytes) => match str::from_utf8(bytes) {
+            Ok(value) => quote(text, value),
+            Err(_) => {
+                text.push_str("!!binary ");
+                text.push_str(&BASE64.encode(bytes));
+            }
+        },
+    }
+    text.push('\n');
+}
+
+fn indent(text: &mut String, level: usize) {
+    text.extend(std::iter::repeat_n("  ", level));
+}
+
+/// Returns whether all versions of YAML read a name without quotes as the same text.
+fn needs_no_quotes(name: &str) -> bool {
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    let special = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
+    name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.bytes().all(is_part)
+        && !special.contains(&name.to_ascii_lowercase().as_str())
+}
+
+/// Appends a text in double quotes. YAML accepts the escapes of JSON there.
+fn quote(text: &mut String, value: &str) {
+    let json = serde_json::to_string(value).expect("text can be written as JSON");
+    for character in json.chars() {
+        match character {
+            // Characters that are not printable in YAML, or that end a line.
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                text.push_str(&format!("\\u{:04x}", character as u32));
+            }
+            _ => text.push(character),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The lines that `import` prints about its changes, and about the keys that it does not change.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use super::current::Current;
+use super::export::list;
+use super::import_plan::ImportPlan;
+use crate::cli::output::count;
+use crate::cli::terminal;
+
+/// Returns the keys that the file has `omitted` and the target lacks. A key that is not UTF-8 in the target, too, was
+/// copied in another way.
+pub(super) fn left_behind(mut omitted: Vec<String>, current: Option<&Current>) -> Vec<String> {
+    let mut copied = BTreeMap::<&str, usize>::new();
+    for node in current.into_iter().flat_map(Current::leaves).filter(|node| !node.is_text()) {
+        *copied.entry(&node.key).or_default() += 1;
+    }
+    omitted.retain(|key| {
+        copied.get_mut(key.as_str()).filter(|left| **left > 0).map(|left| *left -= 1).is_none()
+    });
+    omitted
+}
+
+pub(super) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Result<()> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let (number, keys) = (count(keys.len(), "key of the source is", "keys of the source are"), list(keys));
+    writeln!(
+        out,
+        "{number} left behind ({keys}): the file omits what is not UTF-8; use `spinney set KEY < FILE` for each"
+    )
+}
+
+/// Prints the changes, and the keys that stay though they are not in the file.
+pub(super) fn show_plan(out: &mut impl Write, plan: &ImportPlan, key: &str, prune: bool) -> io::Result<()> {
+    plan.show(out)?;
+    if !plan.kept.is_empty() {
+        let why = if prune { "they have a TTL" } else { "use --prune to remove those without a TTL" };
+        let (number, keys) = (count(plan.kept.len(), "key that is", "keys that are"), list(&plan.kept));
+        writeln!(out, "kept {number} not in the file ({keys}): {why}")?;
+    }
+    if !plan.expiring.is_empty() {
+        let (number, keys) = (count(plan.expiring.len(), "key", "keys"), list(&plan.expiring));
+        writeln!(
+            out,
+            "kept the TTL of {number} ({keys}): use `spinney set` for a key that shall not expire"
+        )?;
+    }
+    if !plan.leased.is_empty() {
+        let (number, keys) = (count(plan.leased.len(), "key", "keys"), list(&plan.leased));
+        writeln!(
+            out,
+            "skipped {number} of locks and leases ({keys}): only the holder writes or removes such a key"
+        )?;
+    }
+    let hidden = plan.new_hidden_keys(key);
+    if !hidden.is_empty() {
+        let (number, keys) = (count(hidden.len(), "new key is", "new keys are"), list(&hidden));
+        writeln!(
+            out,
+            "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _, and `export` needs --all"
+        )?;
+    }
+    for key in &plan.kept_bytes {
+        let key = terminal::name(key);
+        writeln!(
+            out,
+            "kept {key}, which is not in the file, because it is not UTF-8; use `spinney rm` to remove it"
+        )?;
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! `import` with the settings of other programs and the dumps of other stores, and directories as variables.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::own::{Outcome, good, run};
+use crate::servers::{Server, spinney};
+use crate::support::directory;
+use crate::support::manual::transcript;
+
+/// A data directory, whose key `/app` the commands use.
+struct App(TempDir);
+
+impl App {
+    fn with(keys: &Value) -> Self {
+        let app = Self(directory());
+        assert_eq!(app.import("keys.json", &keys.to_string(), &[]).0, 0);
+        app
+    }
+
+    fn run(&self, command: &str, words: &[&str]) -> Outcome {
+        let data = self.0.path().join("data");
+        run(spinney(), &[&[command, "--data-dir", data.to_str().unwrap(), "/app"], words].concat(), "")
+    }
+
+    fn import(&self, name: &str, text: &str, flags: &[&str]) -> Outcome {
+        let file = self.0.path().join(name);
+        fs::write(&file, text).unwrap();
+        self.run("import", &[&[file.to_str().unwrap(), "--yes"], flags].concat())
+    }
+
+    fn keys(&self) -> Value {
+        serde_json::from_str(&self.run("export", &[]).1).unwrap()
+    }
+}
+
+/// Imports a file to an empty directory. Returns the keys, and the output of `import`.
+fn imported(name: &str, text: &str, flags: &[&str]) -> (Value, String) {
+    let app = App(directory());
+    let (code, out, err) = app.import(name, text, flags);
+    assert_eq!((code, err.as_str()), (0, ""), "{text}");
+    (app.keys(), out)
+}
+
+#[test]
+fn json_may_have_comments_and_trailing_commas() {
+    let text = "{\n  // Orders\n  \"Orders\": {\"Url\": \"https://orders.example/v1\",},\n  /* at most */ \"Retries\": 3, // 4\n}\n";
+    let expected = json!({"Orders": {"Url": "https://orders.example/v1"}, "Retries": "3"});
+    assert_eq!(imported("appsettings.json", text, &[]).0, expected);
+}
+
+#[test]
+fn yaml_is_read_as_by_compose_and_kubernetes() {
+    for (text, expected) in [
+        ("&main primary: db1\nactive: *main\n", json!({"primary": "db1", "active": "primary"})),
+        (
+            "health:\n  test: [\n    \"CMD\",\n    \"true\"\n  ]\n  retries: 3\n",
+            json!({"health": {"test": {"0": "CMD", "1": "true"}, "retries": "3"}}),
+        ),
+        (
+            "a: &a\n  x.io/scrape: on\n  x.io/port: 80\nb:\n  <<: *a\n  x.io/port: 90\n",
+            json!({"a": {"x.io": {"scrape": "on", "port": "80"}}, "b": {"x.io": {"scrape": "on", "port": "90"}}}),
+        ),
+    ] {
+        assert_eq!(imported("app.yaml", text, &[]).0, expected);
+    }
+}
+
+#[test]
+fn a_flag_chooses_among_the_documents_of_a_file() {
+    let yaml = "port: 80\nname: shop\n---\nspring.config.activate.on-profile: test\nport: 81\n";
+    let properties = "port=80\nname=shop\n#---\nspring.config.activate.on-profile=test\nport=81\n";
+    for (name, text) in [("application.yml", yaml), ("application.properties", properties)] {
+        let app = App(directory());
+        let (code, _, err) = app.import(name, text, &[]);
+        assert!(code == 1 && err.contains("lines 1, 4; choose one with `import --document N`"), "{err}");
+        for number in ["1", "2"] {
+            assert_eq!(app.import(name, text, &["--document", number]).0, 0);
+        }
+        assert_eq!(
+            app.keys(),
+            json!({"port": "81", "name": "shop", "spring.config.activate.on-profile": "test"})
+        );
+    }
+}
+
+#[test]
+fn flags_that_do_not_fit_the_file_are_rejected() {
+    let app = App::with(&json!({"a": "1"}));
+    for (name, flags, why) in [
+        ("a.yaml", ["--document", "0"], "the first document is 1"),
+        ("a.yaml", ["--document", "2"], "--document is 2, but the file has 1 document"),
+        ("a.json", ["--document", "1"], "remove --document"),
+        ("a.json", ["--env-prefix", "APP"], "--env-prefix is for .env files"),
+        ("a.env", ["--env-prefix", "APP__"], "such as APP for APP__DB__URL"),
+    ] {
+        let (code, _, err) = app.import(name, "{}\n", &flags);
+        assert!(code == 1 && err.contains(why), "{flags:?}: {err}");
+    }
+    assert!(app.run("export", &["--env-prefix", "APP"]).2.contains("set --format env"));
+}
+
+#[test]
+fn values_of_a_env_file_keep_their_meaning_or_get_a_note() {
+    let (keys, out) = imported(".env", "COLOR=#ff8800\nTITLE=Shop\nSENDER=\"${TITLE} team\"\n", &[]);
+    assert_eq!(keys, json!({"COLOR": "#ff8800", "TITLE": "Shop", "SENDER": "${TITLE} team"}));
+    assert!(
+        out.starts_with("1 value has a reference such as ${NAME} (SENDER), which is stored as text"),
+        "{out}"
+    );
+}
+
+#[test]
+fn the_transcript_of_variables_is_correct() {
+    let server = Server::spinney(&[]);
+    for (command, printed) in transcript("docs/cli.md", "Directories as variables") {
+        let words: Vec<_> = command.split(' ').skip(1).collect();
+        assert_eq!(good(&server, &words), printed, "{command}");
+    }
+}
+
+#[test]
+fn directories_survive_a_round_trip_as_variables() {
+    let keys = json!({"db": {"url": "pg://a b", "hosts": {"0": "x"}}, "log_level": "info"});
+    let (code, text, err) = App::with(&keys).run("export", &["--format", "env"]);
+    let expected =
+        "# spinney --env-prefix APP\nAPP__DB__HOSTS__0=x\nAPP__DB__URL='pg://a b'\nAPP__LOG_LEVEL=info\n";
+    assert_eq!((code, text.as_str()), (0, expected));
+    assert!(err.contains("use --env-prefix for another prefix"), "{err}");
+    assert_eq!(imported(".env", &text, &[]).0, keys);
+}
+
+#[test]
+fn names_without_directories_stay_unless_there_is_a_prefix() {
+    let app = App::with(&json!({"port": "80"}));
+    assert_eq!(app.run("export", &["--format", "env"]), (0, "port=80\n".to_owned(), String::new()));
+    assert!(app.run("export", &["--format", "env", "--env-prefix", "SHOP"]).1.ends_with("\nSHOP__PORT=80\n"));
+
+    let text = "APP__DB__URL=x\nHOME=/\n";
+    let (keys, out) = imported(".env", text, &[]);
+    assert_eq!(keys, json!({"APP__DB__URL": "x", "HOME": "/"}));
+    assert!(out.contains("use --env-prefix APP to read it as a path"), "{out}");
+    let (keys, out) = imported(".env", text, &["--env-prefix", "APP"]);
+    assert_eq!(keys, json!({"db": {"url": "x"}}));
+    assert!(out.starts_with("omitted 1 variable without the form APP__NAME (HOME)\n"), "{out}");
+}
+
+#[test]
+fn variables_change_the_keys_that_they_stand_for() {
+    let app =
+        App::with(&json!({"Db": {"maxConns": "5", "note": ""}, "log-level": "info", "none": {}, "old": "1"}));
+    let (_, text, err) = app.run("export", &["--format", "env"]);
+    assert!(err.contains("omitted 2 empty keys (/app/Db/note, /app/none)"), "{err}");
+    assert!(err.contains("2 keys have capitals or - (/app/Db/maxConns, /app/log-level)"), "{err}");
+    let edited = text.replace("MAXCONNS=5", "MAXCONNS=6").replace("APP__OLD=1", "APP__DB__NEW=2");
+    assert_eq!(app.import(".env", &edited, &["--prune"]).0, 0);
+    assert_eq!(
+        app.keys(),
+        json!({"Db": {"maxConns": "6", "new": "2", "note": ""}, "log-level": "info", "none": {}})
+    );
+    let (code, _, err) = app.run("export", &["--format", "env", "--all"]);
+    assert!(code == 1 && err.contains("--all makes an exact copy"), "{err}");
+}
+
+/// The library reads the variables of its process, so the test starts itself again with them.
+#[test]
+fn the_library_reads_exported_variables() {
+    const NAME: &str = "files_of_programs::the_library_reads_exported_variables";
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Settings {
+        max_conns: u16,
+        #[serde(rename = "db-hosts")]
+        hosts: Vec<String>,
+    }
+    if std::env::var_os("EXPORTED__MAXCONNS").is_some() {
+        let store = spinney::Store::in_memory();
+        let live = store.settings::<Settings>("/app").environment("EXPORTED").start().wait().unwrap();
+        return assert_eq!(*live.load(), Settings { max_conns: 5, hosts: vec!["it's".into(), "$b".into()] });
+    }
+    let app = App::with(&json!({"maxConns": "5", "db-hosts": ["it's", "$b"]}));
+    let (_, text, _) = app.run("export", &["--format", "env", "--env-prefix", "EXPORTED"]);
+    assert!(text.contains("\nEXPORTED__MAXCONNS="), "{text}");
+    let script = format!("set -a\n{text}exec \"$0\" --exact {NAME}");
+    let output =
+        Command::new("sh").args(["-c", &script]).arg(std::env::current_exe().unwrap()).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
+}
+
+#[test]
+fn incomplete_dumps_remove_nothing() {
+    let keys = json!({"a": "1", "b": "2"});
+    let app = App::with(&keys);
+    let header = json!({"cluster_id": 7, "member_id": 8, "revision": 3, "raft_term": 2});
+    let partial =
+        json!({"header": header, "kvs": [{"key": "L2E=", "value": "MQ=="}], "more": true, "count": 2});
+    for (dump, why) in [
+        (&partial, "it says that etcd has more keys"),
+        (&json!({"header": header}), "is empty, as a dump with a mistyped prefix"),
+        (
+            &json!({"header": header, "kvs": [{"key": "L2E="}, {"key": "L2I="}]}),
+            "2 values would become empty",
+        ),
+        (&json!([]), "it has no keys"),
+    ] {
+        let (code, _, err) = app.import("dump.json", &dump.to_string(), &["--prune"]);
+        assert!(code == 1 && err.contains(why), "{dump}: {err}");
+        assert_eq!(app.keys(), keys, "{dump}");
+    }
+    assert_eq!(app.import("dump.json", &partial.to_string(), &["--prune", "--complete"]).0, 0);
+    assert_eq!(app.keys(), json!({"a": "1"}));
+}
+
+#[test]
+fn the_value_of_a_folder_of_consul_is_reported() {
+    let (keys, out) = imported("consul.json", r#"[{"key": "billing/", "flags": 0, "value": "b24="}]"#, &[]);
+    assert_eq!(keys, json!({"billing": {}}));
+    assert!(out.contains("\nomitted the value of 1 directory (billing/)"), "{out}");
+}
