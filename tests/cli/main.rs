@@ -10,6 +10,7 @@
 
 mod faults;
 mod files;
+mod files_of_programs;
 mod first_version;
 mod guards;
 mod history;
