@@ -198,7 +198,7 @@ pub(crate) struct Serve {
     pub(crate) limits: StoreLimits,
 }
 
-/// Limits of a store. Each flag has the name of the setting in the store's messages.
+/// Limits of a store and its server. Each flag has the name of the setting in their messages.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Limits, in bytes or as 5M")]
 pub(crate) struct StoreLimits {
@@ -226,4 +226,7 @@ pub(crate) struct StoreLimits {
     /// Maximum memory for these changes
     #[arg(long, env = "ETCD_HISTORY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "64M")]
     pub(crate) history_bytes: u64,
+    /// Maximum memory for all large requests and responses together; beyond it, they wait or get status 503
+    #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "256M")]
+    pub(crate) buffer_bytes: u64,
 }

@@ -77,6 +77,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     let tls: Vec<_> = tls.collect();
     let mut limits = descriptors.bound(Limits::default(), 1);
     limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
+    limits.buffer_bytes = usize::try_from(serve.limits.buffer_bytes).unwrap_or(usize::MAX);
     let startup = Startup::begin(listeners, for_metrics, config.hosts.clone(), limits.clone());
     let startup = startup.map_err(|error| cannot_serve(&error))?;
     for url in metrics_urls {

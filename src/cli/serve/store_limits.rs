@@ -119,6 +119,7 @@ mod tests {
         for setting in [
             "advertise",
             "body_bytes",
+            "buffer_bytes",
             "cluster_token",
             "cors",
             "dir",
