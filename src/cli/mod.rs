@@ -42,6 +42,8 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use args::go_flags::{self, ParsedArguments};
 use args::{Arguments, Command, SnapshotCommand, TextFormat, is_client, values};
+#[cfg(feature = "cli")]
+pub(crate) use commands::formats::plain as plain_files;
 use context::CommandContext;
 use failure::{Failure, exit};
 use output::Format;
