@@ -1,8 +1,11 @@
 //! [`Key`]: the path of a node. It is validated once, when it is parsed.
 
 use std::borrow::{Borrow, Cow};
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
+use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -25,8 +28,23 @@ use smol_str::SmolStr;
 /// assert!(Key::parse("/message//1").is_err());
 /// # Ok::<(), spinney::KeyError>(())
 /// ```
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(SmolStr);
+#[derive(Clone)]
+pub struct Key(Text);
+
+/// Memory of a key.
+#[derive(Clone)]
+enum Text {
+    Own(SmolStr),
+    /// The start of a longer key, at least half of it. With a copy for each, the directories above a deep key
+    /// would take the square of its length.
+    Prefix {
+        of: Arc<str>,
+        len: u32,
+    },
+}
+
+/// Minimum length of a key that shares the memory of a longer one. A shorter copy is smaller than its node.
+pub(crate) const SHARED_BYTES_MIN: usize = 128;
 
 /// Key of the flag that enables authentication for clients. Its value is `true` or `false`.
 #[cfg(any(feature = "cluster", feature = "http"))]
@@ -71,7 +89,7 @@ impl Key {
     /// Returns the key of the root directory.
     #[must_use]
     pub fn root() -> Self {
-        Self(SmolStr::new_static("/"))
+        Self(Text::Own(SmolStr::new_static("/")))
     }
 
     /// Parses a key.
@@ -82,37 +100,54 @@ impl Key {
     /// many parts. The store limits the length of keys: see
     /// [`Builder::key_bytes`](crate::Builder::key_bytes).
     pub fn parse(text: &str) -> Result<Self, KeyError> {
-        canonical(text).map(|path| Self(SmolStr::new(path)))
+        canonical(text).map(|path| Self::copy_of(&path))
     }
 
     /// Creates a key from a path in canonical form.
     pub(crate) fn from_canonical(path: &str) -> Self {
         debug_assert_eq!(canonical(path).as_deref(), Ok(path));
-        Self(SmolStr::new(path))
+        Self::copy_of(path)
+    }
+
+    fn copy_of(path: &str) -> Self {
+        Self(Text::Own(SmolStr::new(path)))
     }
 
     /// Returns the key as text. It starts with `/`, and only the root ends with one.
     #[must_use]
+    #[inline]
     pub fn as_str(&self) -> &str {
-        &self.0
+        match &self.0 {
+            Text::Own(path) => path,
+            Text::Prefix { of, len } => &of[..*len as usize],
+        }
     }
 
     /// Whether this is the root.
     #[must_use]
     pub fn is_root(&self) -> bool {
-        self.0.len() == 1
+        self.len() == 1
     }
 
     /// Last part of the key. Empty for the root.
     #[must_use]
     pub fn name(&self) -> &str {
-        name(&self.0)
+        name(self)
     }
 
     /// Key of the parent directory. `None` for the root.
     #[must_use]
     pub fn parent(&self) -> Option<Self> {
-        parent(&self.0).map(|path| Self(SmolStr::new(path)))
+        let path = parent(self)?;
+        let shares = |whole: &str| path.len() >= SHARED_BYTES_MIN.max(whole.len() / 2);
+        let shared = match &self.0 {
+            Text::Own(whole) => shares(whole).then(|| whole.clone().into()),
+            Text::Prefix { of, .. } => shares(of).then(|| Arc::clone(of)),
+        };
+        Some(match (shared, u32::try_from(path.len())) {
+            (Some(of), Ok(len)) => Self(Text::Prefix { of, len }),
+            _ => Self::copy_of(path),
+        })
     }
 
     /// Returns the key of a child. A `name` with several parts, such as `b/c`, leads further down.
@@ -136,7 +171,7 @@ impl Key {
 
     /// Iterates over the parts, from the top down. The root has none.
     pub fn parts(&self) -> impl Iterator<Item = &str> {
-        parts(&self.0)
+        parts(self)
     }
 
     /// Whether this key is below `directory`, at any depth.
@@ -270,6 +305,32 @@ impl AsRef<str> for Key {
     }
 }
 
+impl PartialEq for Key {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+impl Eq for Key {}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Key {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_str().cmp(other.as_str())
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
+    }
+}
+
 impl PartialEq<str> for Key {
     fn eq(&self, other: &str) -> bool {
         self.as_str() == other
@@ -321,7 +382,7 @@ impl<'de> Deserialize<'de> for Key {
 
             fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Key, E> {
                 match canonical(text) {
-                    Ok(Cow::Borrowed(path)) if path.len() == text.len() => Ok(Key(SmolStr::new(path))),
+                    Ok(Cow::Borrowed(path)) if path.len() == text.len() => Ok(Key::copy_of(path)),
                     Ok(_) => Err(E::custom("key not in canonical form")),
                     Err(error) => Err(E::custom(format_args!("key {text:?} {error}"))),
                 }
@@ -380,6 +441,24 @@ mod tests {
     fn depth_is_bounded() {
         assert!(Key::parse(&"/a".repeat(KEY_PARTS_MAX)).is_ok());
         assert_eq!(Key::parse(&"/a".repeat(KEY_PARTS_MAX + 1)), Err(KeyError::TooDeep));
+    }
+
+    #[test]
+    fn a_parent_that_shares_memory_equals_a_parsed_key() {
+        let deep = Key::parse(&"/äb".repeat(KEY_PARTS_MAX)).unwrap();
+        let keys: Vec<_> = std::iter::successors(Some(deep), Key::parent).collect();
+        let all: std::collections::HashSet<_> = keys.iter().cloned().collect();
+        for (depth, key) in keys.iter().rev().enumerate().skip(1).step_by(37) {
+            let parsed = Key::parse(&"/äb".repeat(depth)).unwrap();
+            assert!(*key == parsed && key.cmp(&parsed).is_eq() && all.contains(parsed.as_str()), "{depth}");
+        }
+    }
+
+    /// Each node has a key.
+    #[test]
+    #[cfg(target_pointer_width = "64")]
+    fn a_key_takes_three_words() {
+        assert_eq!(size_of::<Key>(), 24);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::Tree;
 use super::nodes::Nodes;
 use crate::codec::{self, DecodeError, Slice};
-use crate::key::Key;
+use crate::key::{Key, SHARED_BYTES_MIN};
 use crate::node::{Children, Content, Node};
 use crate::types::{Index, Timestamp};
 
@@ -182,7 +182,14 @@ impl Loader {
     /// Adds complete directories to their parents until the path has `depth` directories.
     fn shorten_path_to(&mut self, depth: usize) {
         while self.path.len() > depth {
-            let complete = self.path.pop().expect("the path has more than one directory");
+            let mut complete = self.path.pop().expect("the path has more than one directory");
+            // The same key, in the memory of a child's key.
+            if complete.key().len() >= SHARED_BYTES_MIN
+                && let Some(key) =
+                    complete.entries().and_then(Children::last).and_then(|last| last.key().parent())
+            {
+                complete.make_mut().key = key;
+            }
             self.append(complete);
         }
     }

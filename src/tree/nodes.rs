@@ -77,10 +77,18 @@ impl Nodes {
     pub(super) fn insert(&mut self, node: Node, index: Index) {
         let above = key::parent(node.key()).expect("the root is always there");
         let mut directory = &mut self.root;
+        // Keys of the missing directories, the deepest first. Each is derived from the one below it, so that long
+        // ones share their memory.
+        let mut missing = Vec::new();
         for (path, name) in key::prefixes(above) {
             let children = children_of(directory);
             if children.get(name).is_none() {
-                let made = Node::directory(Key::from_canonical(path), index, index, None);
+                if missing.is_empty() {
+                    let upwards = std::iter::successors(node.key().parent(), Key::parent);
+                    missing.extend(upwards.take_while(|key| key.len() >= path.len()));
+                }
+                let key = missing.pop().expect("all directories below a missing one are missing");
+                let made = Node::directory(key, index, index, None);
                 self.edits.push_back(Edit::Inserted(made.clone()));
                 children.insert(made);
             }

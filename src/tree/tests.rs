@@ -51,6 +51,27 @@ fn in_order_creation_respects_the_maximum_depth() {
     assert_eq!(refused, TreeError::TooDeep { key, index: Index::new(1) });
 }
 
+/// Returns the size of all allocations that hold the keys of `tree`.
+fn memory_of_keys(tree: &Tree) -> usize {
+    let keys = tree.root().descendants().map(|node| (node.key().as_ptr(), node.key().len()));
+    // A longer key comes later, and replaces those that share its memory.
+    keys.collect::<std::collections::BTreeMap<_, _>>().values().sum()
+}
+
+#[test]
+fn the_directories_of_a_deep_key_share_its_memory() {
+    let (mut tree, path) = (Tree::new(), "/abc".repeat(KEY_PARTS_MAX));
+    apply(&mut tree, 1, Command::Put(put(&path, None, false))).unwrap();
+    let mut loader = Loader::new();
+    NodeImages::new(tree.root(), 0).for_each(|chunk| loader.chunk(&chunk[1..]).unwrap());
+    let loaded = loader.finish(tree.index(), tree.time());
+    for tree in [tree, loaded] {
+        let keys = tree.root().descendants().map(Node::key);
+        assert!(keys.zip(1..).all(|(key, depth)| **key == path[..4 * depth]));
+        assert!(memory_of_keys(&tree) <= 3 * path.len(), "{}", memory_of_keys(&tree));
+    }
+}
+
 /// Result and changes of one command.
 type CommandResult = (Result<usize, TreeError>, Vec<Change>);
 
