@@ -77,6 +77,10 @@ pub(crate) enum Content {
     Directory(Children<Node>),
 }
 
+/// Approximate memory of a node besides its key and value: its allocations, and its entries in the parent
+/// directory and the path index.
+pub(crate) const NODE_BYTES: usize = 192;
+
 impl Node {
     pub(crate) fn new(data: NodeData) -> Self {
         Self(Arc::new(data))
@@ -122,6 +126,11 @@ impl Node {
             }
             _ => self.clone(),
         }
+    }
+
+    /// Approximate memory of this node in bytes, without its children.
+    pub(crate) fn bytes(&self) -> usize {
+        NODE_BYTES + self.key().len() + self.value().len()
     }
 
     pub(crate) fn content(&self) -> &Content {

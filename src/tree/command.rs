@@ -156,6 +156,42 @@ pub enum Operation {
     CreateInOrder(CreateInOrder),
 }
 
+/// Operation of any command, borrowed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OperationRef<'a> {
+    Put(&'a Put),
+    Delete(&'a Delete),
+    CreateInOrder(&'a CreateInOrder),
+}
+
+impl OperationRef<'_> {
+    pub(crate) fn is_delete(self) -> bool {
+        matches!(self, Self::Delete(_))
+    }
+
+    /// Whether the operation only sets the TTL of an existing node.
+    pub(crate) fn is_renewal(self) -> bool {
+        let Self::Put(Put { mode, ttl_ms: Some(_), dir, refresh: true, .. }) = self else { return false };
+        match mode {
+            PutMode::Update | PutMode::Swap(_) => true,
+            // With `dir`, a directory replaces the file.
+            PutMode::Set => !dir,
+            PutMode::Create => false,
+        }
+    }
+}
+
+impl Transaction {
+    /// Iterates over the operations.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = OperationRef<'_>> + Clone {
+        self.operations.iter().map(|operation| match operation {
+            Operation::Put(put) => OperationRef::Put(put),
+            Operation::Delete(delete) => OperationRef::Delete(delete),
+            Operation::CreateInOrder(create) => OperationRef::CreateInOrder(create),
+        })
+    }
+}
+
 /// Value of a file.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Value(#[serde(with = "crate::codec::bytes")] pub Box<[u8]>);
@@ -205,6 +241,17 @@ impl Command {
         }
     }
 
+    /// Iterates over the operations: the only one, or those of the transaction.
+    pub(crate) fn operations(&self) -> impl Iterator<Item = OperationRef<'_>> + Clone {
+        let only = match self {
+            Self::Put(put) => Some(OperationRef::Put(put)),
+            Self::Delete(delete) => Some(OperationRef::Delete(delete)),
+            Self::CreateInOrder(create) => Some(OperationRef::CreateInOrder(create)),
+            Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Expire => None,
+        };
+        only.into_iter().chain(self.transaction().into_iter().flat_map(Transaction::iter))
+    }
+
     /// Oldest version of the protocol between members that knows the command.
     #[must_use]
     pub fn protocol_version(&self) -> u16 {
@@ -219,12 +266,6 @@ impl Command {
     /// Whether the command can only free space. A full disk still accepts such commands.
     #[must_use]
     pub fn is_freeing(&self) -> bool {
-        match self {
-            Self::Delete(_) | Self::Expire => true,
-            Self::Transaction(transaction) | Self::AdvanceIndex(AdvanceIndex { transaction, .. }) => {
-                transaction.operations.iter().all(|operation| matches!(operation, Operation::Delete(_)))
-            }
-            Self::Put(_) | Self::CreateInOrder(_) => false,
-        }
+        self.operations().all(OperationRef::is_delete)
     }
 }

@@ -23,9 +23,11 @@
 mod command;
 mod delete;
 mod error;
+mod growth;
 mod image;
 mod nodes;
 mod path_index;
+mod preview;
 mod put;
 #[cfg(test)]
 mod tests;
@@ -38,11 +40,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hint::black_box;
 
+pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
     Put, PutMode, Transaction, Value,
 };
 pub use error::{Mismatch, TreeError};
+pub(crate) use growth::{growth, growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
 
 pub use crate::event::Effect;
@@ -51,6 +55,7 @@ use crate::node::Node;
 use crate::types::{Index, Timestamp};
 use nodes::{Edit, LookupError, Nodes};
 use path_index::PathIndex;
+pub(crate) use preview::preview;
 use timers::Timers;
 pub use transaction::newest_and_count;
 pub(crate) use undo::undo;
@@ -198,17 +203,7 @@ impl Tree {
     ///
     /// [`TreeError`] if the tree would refuse the transaction.
     pub fn preview(&self, transaction: Transaction) -> Result<Node, TreeError> {
-        let mut scratch = Self {
-            nodes: Nodes::new(self.root().clone()),
-            path_index: PathIndex::default(),
-            timers: Timers::unused(),
-            due: BinaryHeap::new(),
-            index: self.index,
-            time: self.time,
-            bytes: 0,
-        };
-        scratch.run_transaction(transaction, &mut Vec::new())?;
-        Ok(scratch.nodes.root().clone())
+        preview(self.root().clone(), self.index, self.time, transaction)
     }
 
     /// Index of the newest change.
@@ -332,7 +327,7 @@ impl Tree {
     }
 
     fn track(&mut self, node: &Node) {
-        self.bytes += bytes_of(node);
+        self.bytes += node.bytes();
         if let Some(deadline) = node.deadline() {
             self.timers.set(node.key(), Some(deadline));
         }
@@ -342,7 +337,7 @@ impl Tree {
     }
 
     fn untrack(&mut self, node: &Node) {
-        self.bytes -= bytes_of(node);
+        self.bytes -= node.bytes();
         if node.deadline().is_some() {
             self.timers.cancel(node.key());
         }
@@ -362,11 +357,4 @@ pub fn find<'a>(root: &'a Node, path: &str, index: Index) -> Result<&'a Node, Tr
         LookupError::Missing(key) => TreeError::KeyNotFound { key, index },
         LookupError::File(key) => TreeError::NotADirectory { key, index },
     })
-}
-
-/// Approximate size of a node in bytes: its allocations, and its entries in the parent directory and the path
-/// index.
-fn bytes_of(node: &Node) -> usize {
-    const EACH: usize = 192;
-    EACH + node.key().len() + node.value().len()
 }

@@ -30,7 +30,7 @@ impl Tree {
         Ok(())
     }
 
-    fn run_operation(&mut self, operation: Operation) -> Result<Effect, TreeError> {
+    pub(super) fn run_operation(&mut self, operation: Operation) -> Result<Effect, TreeError> {
         match operation {
             Operation::Put(put) => self.put(put),
             Operation::Delete(delete) => self.delete(delete),
@@ -38,7 +38,7 @@ impl Tree {
         }
     }
 
-    fn check(&self, check: &Check) -> Result<(), TreeError> {
+    pub(super) fn check(&self, check: &Check) -> Result<(), TreeError> {
         let current = self.get(&check.key).ok();
         let mismatch = match &check.expect {
             Expect::Present => current.is_none().then(Mismatch::default),

@@ -1,0 +1,117 @@
+//! The growth of random transactions, compared with the nodes that the tree creates for them.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+use crate::key::{KEY_PARTS_MAX, Key};
+use crate::tree::nodes::Edit;
+use crate::tree::{Command, Condition, Delete, Operation, Transaction, Tree, Value};
+use crate::types::Timestamp;
+
+fn key() -> impl Strategy<Value = Key> {
+    vec(select(&["/a", "/bb"][..]), 0..5)
+        .prop_map(|parts| Key::parse(&parts.concat()).unwrap_or_else(|_| Key::root()))
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    let value = || select(&[0, 0, 1, 50, 1_000][..]).prop_map(|len| Value::new(vec![0; len]));
+    let rarely = || proptest::bool::weighted(0.25);
+    let swap = PutMode::Swap(Condition::default());
+    let mode = select(vec![PutMode::Set, PutMode::Set, PutMode::Create, PutMode::Update, swap]);
+    prop_oneof![
+        6 => (key(), mode, value(), rarely(), rarely()).prop_map(|(key, mode, value, dir, refresh)| {
+            Operation::Put(Put { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh })
+        }),
+        2 => key().prop_map(|key| Operation::Delete(Delete { key, dir: true, recursive: true, condition: None })),
+        1 => (key(), value(), rarely()).prop_map(|(directory, value, dir)| {
+            Operation::CreateInOrder(CreateInOrder { directory, value, ttl_ms: None, dir })
+        }),
+    ]
+}
+
+fn transaction(operations: Vec<Operation>) -> Transaction {
+    Transaction { checks: Vec::new(), operations }
+}
+
+/// Returns the operations that succeed in `tree`, one after the other.
+fn successful(tree: &Tree, operations: Vec<Operation>) -> Transaction {
+    let mut kept = transaction(Vec::new());
+    for operation in operations {
+        kept.operations.push(operation);
+        if tree.preview(kept.clone()).is_err() {
+            kept.operations.pop();
+        }
+    }
+    kept
+}
+
+fn tree_after(operations: Vec<Operation>) -> Tree {
+    let mut tree = Tree::new();
+    for operation in operations {
+        let _ = tree.apply(Timestamp::default(), operation.into(), &mut Vec::new());
+    }
+    tree
+}
+
+/// Runs `transaction`, and returns the growth by the nodes that the tree has created.
+fn measured_growth(mut tree: Tree, transaction: Transaction) -> usize {
+    let index = tree.index();
+    let command = Command::Transaction(transaction);
+    tree.apply_to_nodes(Timestamp::default(), command, &mut Vec::new()).unwrap();
+    let replaced_bytes = |old: &Node| if old.modified() <= index { old.bytes() } else { 0 };
+    let edits = std::iter::from_fn(|| tree.nodes.next_edit());
+    let bytes_of = |edit| match edit {
+        Edit::Inserted(new) => new.bytes(),
+        Edit::Replaced(old, new) => new.bytes().saturating_sub(replaced_bytes(&old)),
+        Edit::Removed(..) | Edit::DeadlineChanged(..) => 0,
+    };
+    edits.map(bytes_of).sum()
+}
+
+proptest! {
+    #[test]
+    fn growth_is_what_the_tree_creates(before in vec(operation(), 0..20), operations in vec(operation(), 0..20)) {
+        // The edits do not tell whether a directory has replaced a file, or followed its deletion.
+        let may_replace_file =
+            |operation: &Operation| matches!(operation, Operation::Put(Put { mode: PutMode::Set, dir: true, .. }));
+        let tree = tree_after(before);
+        let transaction = successful(&tree, operations.into_iter().filter(|one| !may_replace_file(one)).collect());
+        let estimate = growth(tree.root(), transaction.iter(), usize::MAX);
+        prop_assert_eq!(estimate, measured_growth(tree, transaction));
+    }
+
+    #[test]
+    fn the_tree_grows_by_no_more(before in vec(operation(), 0..20), operations in vec(operation(), 0..20)) {
+        let mut tree = tree_after(before);
+        let transaction = successful(&tree, operations);
+        let bytes_max = tree.bytes() + growth(tree.root(), transaction.iter(), usize::MAX);
+        tree.apply(Timestamp::default(), Command::Transaction(transaction), &mut Vec::new()).unwrap();
+        prop_assert!(tree.bytes() <= bytes_max);
+    }
+
+    #[test]
+    fn the_bound_and_the_limit_hold_for_any_operations(
+        before in vec(operation(), 0..20),
+        operations in vec(operation(), 0..6),
+        limit in 0_usize..3_000,
+    ) {
+        let (tree, transaction) = (tree_after(before), transaction(operations));
+        let whole = growth(tree.root(), transaction.iter(), usize::MAX);
+        prop_assert!(whole <= growth_bound(transaction.iter()));
+        let limited = growth(tree.root(), transaction.iter(), limit);
+        prop_assert!(limited == whole || limit < limited && limited < whole);
+    }
+}
+
+#[test]
+fn the_count_stops_at_the_limit() {
+    let deep = |n| {
+        let key = Key::parse(&format!("/{n}{}", "/abc".repeat(KEY_PARTS_MAX - 1))).unwrap();
+        let (mode, value) = (PutMode::Set, Value::default());
+        Operation::Put(Put { key, mode, value, ttl_ms: None, dir: false, refresh: false })
+    };
+    let one = tree_after(vec![deep(0)]).bytes();
+    assert_eq!(growth(Tree::new().root(), transaction((0..10).map(deep).collect()).iter(), one), 2 * one);
+}

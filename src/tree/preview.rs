@@ -1,0 +1,40 @@
+//! Previews: the content that a transaction would leave, computed on a view.
+
+use std::collections::BinaryHeap;
+
+use super::nodes::Nodes;
+use super::path_index::PathIndex;
+use super::timers::Timers;
+use super::{Transaction, Tree, TreeError};
+use crate::node::Node;
+use crate::types::{Index, Timestamp};
+
+/// Returns the root that `transaction` would leave in the view of `root` at `index` and `time`.
+///
+/// It takes the memory that [`growth`](super::growth()) returns, and a copy of the nodes that it changes.
+///
+/// # Errors
+///
+/// [`TreeError`] if the tree would refuse the transaction.
+pub(crate) fn preview(
+    root: Node,
+    index: Index,
+    time: Timestamp,
+    transaction: Transaction,
+) -> Result<Node, TreeError> {
+    let mut scratch = Tree {
+        nodes: Nodes::new(root),
+        path_index: PathIndex::default(),
+        timers: Timers::unused(),
+        due: BinaryHeap::new(),
+        index,
+        time,
+        bytes: 0,
+    };
+    transaction.checks.iter().try_for_each(|check| scratch.check(check))?;
+    for operation in transaction.operations {
+        scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?;
+        scratch.nodes.discard_edits();
+    }
+    Ok(scratch.root().clone())
+}
