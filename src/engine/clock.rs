@@ -30,7 +30,7 @@ impl ClockFaults {
 }
 
 /// Maximum timeout: a thousand years. It keeps sums with an `Instant` from overflowing.
-const TIMEOUT_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
 
 /// Log time: the wall clock when the store was opened, plus the monotonic time since then. So log time
 /// neither jumps nor goes back when the wall clock is changed.
@@ -72,6 +72,18 @@ impl Clock {
     #[cfg(feature = "cluster")]
     pub(crate) fn read(&self) -> ClockReading {
         ClockReading { wall: self.faults.wall(Self::wall), running: self.running() }
+    }
+
+    /// The current instant of this member's monotonic clock, by which its requests have their deadlines.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn monotonic(&self) -> Instant {
+        self.faults.instant(Instant::now)
+    }
+
+    /// The instant of [`Clock::monotonic`] at which `reading` was taken.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn monotonic_at(&self, reading: ClockReading) -> Instant {
+        self.started + reading.running
     }
 
     /// Time since the start, by the monotonic clock.

@@ -3,25 +3,33 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::Mutex;
 
 #[cfg(feature = "cluster")]
 use super::ClusterEngine;
+use super::admission::{Admission, Reservation, Ticket};
 use super::clock::{ClockFaults, Moment};
 use super::guards::{self, GuardedDirectory, Guards};
 use super::pending::{Answer, Outcome, Pending};
 use super::{BackupFacts, LogStats, Settings, StandaloneEngine};
 use crate::error::Error;
+use crate::node::Node;
 use crate::replica::StateMachine;
 use crate::system::Process;
-use crate::tree::{Command, Tree};
-use crate::types::Timestamp;
+use crate::tree::{self, Command, Transaction, Tree};
+use crate::types::{Index, Timestamp};
 #[cfg(feature = "http")]
 use crate::types::{LogIndex, Term};
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};
+
+/// Maximum time that closing waits for the cluster to answer one guarded write. It is longer than an election with
+/// the default timeouts.
+#[cfg(feature = "cluster")]
+const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Engine of a store, with or without a cluster. Each call goes to the engine in `kind`, after a check that
 /// the process is the one that opened the store.
@@ -39,6 +47,19 @@ pub(crate) struct Engine {
     guards: Arc<Guards>,
     /// Keys of the records that the settings of this store write.
     settings_records: Arc<Mutex<BTreeSet<String>>>,
+}
+
+/// Moment by which a request has its result, counted from the call. `None` without a cluster, where a write waits
+/// for nothing but the disk.
+pub(super) type Deadline = Option<Instant>;
+
+/// A view, and the content that a transaction would leave in it.
+pub(crate) struct Preview {
+    pub(crate) before: Node,
+    pub(crate) after: Node,
+    /// Index of the view.
+    pub(crate) index: Index,
+    _memory: Reservation,
 }
 
 #[derive(Clone)]
@@ -107,17 +128,27 @@ impl Engine {
         self.warning.as_deref()
     }
 
-    /// Checks that a write may be queued.
-    ///
-    /// # Errors
-    ///
-    /// That of [`Engine::check_process`], and [`Error::NoSpace`] for a write that needs room in a full tree.
-    fn check_write(&self, command: &Command) -> Result<(), Error> {
-        self.check_process()?;
-        if command.is_freeing() {
-            return Ok(());
+    fn admission(&self) -> &Admission {
+        dispatch!(self, engine => &engine.admission)
+    }
+
+    /// Returns the deadline of a request that begins now.
+    pub(crate) fn deadline(&self) -> Deadline {
+        match &self.kind {
+            EngineKind::Standalone(_) => None,
+            #[cfg(feature = "cluster")]
+            EngineKind::Cluster(engine) => Some(engine.request_deadline()),
         }
-        self.settings().check_tree_space(self.state().tree_bytes()).map_err(|what| Error::NoSpace { what })
+    }
+
+    /// Whether `deadline` has passed.
+    #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "a store alone has no deadlines"))]
+    pub(crate) fn has_passed(&self, deadline: Deadline) -> bool {
+        match &self.kind {
+            EngineKind::Standalone(_) => false,
+            #[cfg(feature = "cluster")]
+            EngineKind::Cluster(engine) => deadline.is_some_and(|deadline| engine.until(deadline).is_zero()),
+        }
     }
 
     /// # Errors
@@ -153,13 +184,27 @@ impl Engine {
         &self,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
     ) -> Pending<T> {
-        self.guards.submit_prepared(prepare)
+        self.guards.submit_prepared(prepare, self.deadline())
     }
 
     /// Returns the error that the guards or the tree have for `command` at present.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
-        let transaction = command.transaction().cloned().unwrap_or_default();
-        guards::check(self, &transaction, &self.guards.concerned(command)).map(drop)
+        let guards = self.guards.concerned(command, self.state());
+        guards::check(self, command.transaction().cloned().unwrap_or_default(), &guards).map(drop)
+    }
+
+    /// Runs `transaction` on a view of the tree. Other reads and writes do not wait for it.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Admission::reserve_preview`], and that of the tree.
+    pub(crate) fn preview(&self, transaction: Transaction) -> Result<Preview, Error> {
+        let tree = self.tree();
+        let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
+        drop(tree);
+        let memory = self.admission().reserve_preview(&before, &transaction)?;
+        let after = tree::preview(before.clone(), index, time, transaction)?;
+        Ok(Preview { before, after, index, _memory: memory })
     }
 
     /// Whether all members know this version of the protocol.
@@ -174,50 +219,60 @@ impl Engine {
 
     /// Writes and waits for the result.
     pub(crate) fn write(&self, command: Command) -> Answer {
-        self.check_write(&command)?;
-        let guards = self.guards.concerned(&command);
-        if !guards.is_empty() {
-            return self.guards.write(command, guards);
+        self.check_process()?;
+        let deadline = self.deadline();
+        let guards = self.guards.concerned(&command, self.state());
+        if guards.is_empty() {
+            self.write_unguarded(command, deadline)
+        } else {
+            self.guards.write(command, guards, deadline)
         }
+    }
+
+    /// Writes without asking the guards, and waits for the result.
+    #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "a store alone has no deadlines"))]
+    pub(super) fn write_unguarded(&self, command: Command, deadline: Deadline) -> Answer {
+        let _growth = self.admission().reserve_growth(&command)?;
         match &self.kind {
             EngineKind::Standalone(engine) => engine.write(command),
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.write(&command),
+            EngineKind::Cluster(engine) => {
+                engine.write(&command, deadline.unwrap_or_else(|| engine.request_deadline()))
+            }
         }
     }
 
     /// Queues a write.
     pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        if let Err(refused) = self.check_write(&command) {
-            return Pending::ready(Err(refused));
-        }
-        let guards = self.guards.concerned(&command);
-        if !guards.is_empty() {
-            return self.guards.submit(command, guards);
-        }
-        match &self.kind {
-            EngineKind::Standalone(engine) => engine.submit(command),
-            #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.submit(&command),
-        }
+        self.try_submit(command, StandaloneEngine::submit).unwrap_or_else(|error| Pending::ready(Err(error)))
     }
 
     /// Writes on this thread if that is quick, else queues the write. For threads that other requests wait
     /// for.
     #[cfg(feature = "http")]
     pub(crate) fn write_or_submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        if let Err(refused) = self.check_write(&command) {
-            return Pending::ready(Err(refused));
-        }
-        let guards = self.guards.concerned(&command);
+        let submitted = self.try_submit(command, StandaloneEngine::write_or_submit);
+        submitted.unwrap_or_else(|error| Pending::ready(Err(error)))
+    }
+
+    /// Admits a write and queues it. Without a cluster, `submit_alone` does the latter.
+    fn try_submit<T: Outcome>(
+        &self,
+        command: Command,
+        submit_alone: impl FnOnce(&StandaloneEngine, Command, Ticket) -> Pending<T>,
+    ) -> Result<Pending<T>, Error> {
+        self.check_process()?;
+        let queued = self.admission().reserve_queue(&command)?;
+        let guards = self.guards.concerned(&command, self.state());
         if !guards.is_empty() {
-            return self.guards.submit(command, guards);
+            return Ok(self.guards.submit(command, guards, queued, self.deadline()));
         }
-        match &self.kind {
-            EngineKind::Standalone(engine) => engine.write_or_submit(command),
+        let ticket = Ticket::new(queued, self.admission().reserve_growth(&command)?);
+        Ok(match &self.kind {
+            EngineKind::Standalone(engine) => submit_alone(engine, command, ticket),
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.submit(&command),
-        }
+            EngineKind::Cluster(engine) => engine.submit(&command, ticket),
+        })
     }
 
     /// Starts a linearizable read: once the result is there, the tree has all that was committed before this
@@ -229,17 +284,22 @@ impl Engine {
         match &self.kind {
             EngineKind::Standalone(_) => None,
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => Some(engine.start_linearizable_read()),
+            EngineKind::Cluster(engine) => Some(engine.start_linearizable_read(engine.request_deadline())),
         }
     }
 
     /// Waits until the tree has all that was committed before this call.
     pub(crate) fn wait_for_linearizable_read(&self) -> Result<(), Error> {
         self.check_process()?;
-        match &self.kind {
-            EngineKind::Standalone(_) => Ok(()),
+        self.wait_for_linearizable_read_until(self.deadline())
+    }
+
+    /// Does the same as [`Engine::wait_for_linearizable_read`], as a step of a request that has a deadline already.
+    pub(super) fn wait_for_linearizable_read_until(&self, deadline: Deadline) -> Result<(), Error> {
+        match (&self.kind, deadline) {
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.wait_for_linearizable_read(),
+            (EngineKind::Cluster(engine), Some(deadline)) => engine.wait_for_linearizable_read(deadline),
+            _ => Ok(()),
         }
     }
 
@@ -330,7 +390,11 @@ impl Engine {
         if self.check_process().is_err() {
             return std::mem::forget(self.clone());
         }
-        self.guards.close();
-        dispatch!(self, engine => engine.close());
+        let patience = match self.kind {
+            EngineKind::Standalone(_) => Duration::MAX,
+            #[cfg(feature = "cluster")]
+            EngineKind::Cluster(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
+        };
+        self.guards.close(patience, || dispatch!(self, engine => engine.close()));
     }
 }

@@ -13,24 +13,35 @@
 //! Guarded writes of one member run one after the other, so they do not disturb each other. A lone caller runs
 //! its write on its own thread. Submitted writes, and those that have to wait, run on the guard thread. So do writes
 //! whose command depends on the present content, if other writers were faster: see [`Guards::submit_prepared`].
+//!
+//! In a cluster, the wait in the queue and all tries of a write count towards its one deadline.
+//!
+//! The renewal of a TTL changes no content, so it concerns no guard.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::{Mutex, ReentrantMutex, RwLock};
 
 use super::Engine;
+use super::admission::{Reservation, Ticket};
 use super::callbacks::Callbacks;
+use super::dispatch::{Deadline, Preview};
 use super::oneshot::Oneshot;
 use super::pending::{self, Answer, Outcome, Pending, WriteResult};
+use super::responder::Responder;
 use crate::error::Error;
 use crate::key::Key;
 use crate::node::Node;
+use crate::replica::StateMachine;
 use crate::threads::spawn;
-use crate::tree::{AdvanceIndex, Check, Command, Expect, Operation, Transaction, newest_and_count};
+use crate::tree::{
+    AdvanceIndex, Check, Command, Expect, Operation, OperationRef, Transaction, newest_and_count,
+};
 use crate::types::Index;
 
 /// Maximum number of tries, if other members change the directory at the same time.
@@ -76,6 +87,8 @@ pub(crate) struct Guards {
 struct Worker {
     jobs: Sender<Job>,
     thread: JoinHandle<()>,
+    /// Gets a message when the thread has done a job, and is disconnected when it has ended.
+    progress: Receiver<()>,
     writer: Arc<GuardedWriter>,
 }
 
@@ -92,7 +105,7 @@ struct GuardedWriter {
 /// Guarded write.
 struct Job {
     write: Box<dyn FnOnce(&Engine) -> Answer + Send>,
-    result: Arc<Oneshot<Answer>>,
+    responder: Responder<Answer>,
 }
 
 impl Guards {
@@ -104,13 +117,13 @@ impl Guards {
     pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
         let mut worker = self.worker.lock();
         if worker.is_none() {
-            let (jobs, received) = unbounded();
+            let ((jobs, received), (done, progress)) = (unbounded(), bounded(1));
             let (turn, queued) = (ReentrantMutex::new(()), AtomicUsize::new(0));
             let writer = Arc::new(GuardedWriter { engine, turn, queued });
             let running = Arc::clone(&writer);
-            let thread = spawn("spinney-guard", move || running.run(&received));
+            let thread = spawn("spinney-guard", move || running.run(&received, &done));
             let thread = thread.map_err(|source| Error::NoThread { source })?;
-            *worker = Some(Worker { jobs, thread, writer });
+            *worker = Some(Worker { jobs, thread, progress, writer });
         }
         drop(worker);
         self.directories.write().push(directory);
@@ -123,16 +136,25 @@ impl Guards {
     }
 
     /// Returns the guards that `command` concerns. Usually there are none.
-    pub(super) fn concerned(&self, command: &Command) -> Vec<Arc<GuardedDirectory>> {
+    pub(super) fn concerned(&self, command: &Command, state: &StateMachine) -> Vec<Arc<GuardedDirectory>> {
         if !self.is_used.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let directories = self.directories.read();
-        directories.iter().filter(|directory| concerns(command, &directory.dir)).cloned().collect()
+        // Only renewals need a look at the tree.
+        let root = command.operations().any(OperationRef::is_renewal).then(|| state.tree().root().clone());
+        let is_concerned = |directory: &&Arc<GuardedDirectory>| {
+            command.operations().any(|operation| edits(operation, &directory.dir, root.as_ref()))
+        };
+        self.directories.read().iter().filter(is_concerned).cloned().collect()
     }
 
     /// Writes and waits for the result.
-    pub(super) fn write(&self, command: Command, directories: Vec<Arc<GuardedDirectory>>) -> Answer {
+    pub(super) fn write(
+        &self,
+        command: Command,
+        directories: Vec<Arc<GuardedDirectory>>,
+        deadline: Deadline,
+    ) -> Answer {
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
         // Behind the writes that this thread has submitted.
@@ -140,43 +162,52 @@ impl Guards {
             && !writer.turn.is_owned_by_current_thread()
             && let Some(_turn) = writer.turn.try_lock()
         {
-            return write(&writer.engine, command, &directories);
+            return write(&writer.engine, command, &directories, deadline);
         }
-        pending::wait(&*self.queue(move |engine| write(engine, command, &directories))?)
+        let write = move |engine: &Engine| write(engine, command, &directories, deadline);
+        pending::wait(&*self.queue(write, Ticket::default())?)
     }
 
-    /// Queues a write for the guard thread.
+    /// Queues a write for the guard thread. `queued` is the reservation of its memory.
     pub(super) fn submit<T: Outcome>(
         &self,
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
+        queued: Reservation,
+        deadline: Deadline,
     ) -> Pending<T> {
-        self.submit_job(move |engine| write(engine, command, &directories))
+        let write = move |engine: &Engine| write(engine, command, &directories, deadline);
+        self.pending(self.queue(write, Ticket::new(queued, Reservation::default())))
     }
 
     /// Queues a write whose command depends on the present content. No other write to a guarded directory runs at
     /// this member meanwhile. If another member is faster, `prepare` runs again. It returns `None` if there is
-    /// nothing to write.
+    /// nothing to write. If it panics, the write fails.
     pub(super) fn submit_prepared<T: Outcome>(
         self: &Arc<Self>,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
+        deadline: Deadline,
     ) -> Pending<T> {
         let guards = Arc::clone(self);
-        self.submit_job(move |engine| {
+        let panicked = |_| Error::InvalidRequest { reason: "the edit panicked: nothing was written" };
+        let write = move |engine: &Engine| {
             for _ in 0..PREPARATIONS_MAX {
-                let Some(command) = prepare()? else { return Ok(WriteResult::Many(Vec::new())) };
-                let directories = guards.concerned(&command);
-                match write(engine, command, &directories) {
+                let Some(command) = catch_unwind(AssertUnwindSafe(&prepare)).map_err(panicked)?? else {
+                    return Ok(WriteResult::Many(Vec::new()));
+                };
+                let directories = guards.concerned(&command, engine.state());
+                match write(engine, command, &directories, deadline) {
                     Err(Error::CompareFailed { .. }) => {}
                     result => return result,
                 }
             }
             Err(Error::Busy)
-        })
+        };
+        self.pending(self.queue(write, Ticket::default()))
     }
 
-    fn submit_job<T: Outcome>(&self, write: impl FnOnce(&Engine) -> Answer + Send + 'static) -> Pending<T> {
-        match self.queue(write) {
+    fn pending<T: Outcome>(&self, queued: Result<Arc<Oneshot<Answer>>, Error>) -> Pending<T> {
+        match queued {
             Ok(result) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
             Err(error) => Pending::ready(Err(error)),
         }
@@ -185,6 +216,7 @@ impl Guards {
     fn queue(
         &self,
         write: impl FnOnce(&Engine) -> Answer + Send + 'static,
+        ticket: Ticket,
     ) -> Result<Arc<Oneshot<Answer>>, Error> {
         let worker = self.worker.lock();
         let Worker { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
@@ -194,22 +226,30 @@ impl Guards {
                 reason: "the check of a guard cannot write to its directory",
             });
         }
-        let result = Oneshot::new();
+        let (responder, result) = Responder::new();
         writer.queued.fetch_add(1, Ordering::Release);
-        jobs.send(Job { write: Box::new(write), result: Arc::clone(&result) }).map_err(|_| Error::Closed)?;
+        let job = Job { write: Box::new(write), responder: responder.holding(ticket) };
+        jobs.send(job).map_err(|_| Error::Closed)?;
         Ok(result)
     }
 
-    /// Completes the queued writes, and ends the thread.
-    pub(super) fn close(&self) {
+    /// Completes the queued writes, calls `close_engine`, and ends the thread. If a write has no result within
+    /// `patience`, closes the engine at once, so that the remaining writes fail.
+    pub(super) fn close(&self, patience: Duration, close_engine: impl FnOnce()) {
         // The lock must be free: a check that still runs may try to write.
         let worker = self.worker.lock().take();
-        if let Some(Worker { jobs, thread, .. }) = worker {
+        let mut running = None;
+        if let Some(Worker { jobs, thread, progress, writer }) = worker {
             drop(jobs);
-            // A check may have dropped the last handle of the store.
-            if thread.thread().id() != thread::current().id() {
-                let _ = thread.join();
+            // A check may have closed the store. The thread cannot go on before that check returns.
+            if thread.thread().id() != thread::current().id() && !writer.turn.is_owned_by_current_thread() {
+                while progress.recv_timeout(patience).is_ok() {}
+                running = Some(thread);
             }
+        }
+        close_engine();
+        if let Some(thread) = running {
+            let _ = thread.join();
         }
         self.callbacks.close();
     }
@@ -217,23 +257,39 @@ impl Guards {
 
 impl GuardedWriter {
     /// Runs the guard thread.
-    fn run(&self, jobs: &Receiver<Job>) {
-        for Job { write, result } in jobs {
+    fn run(&self, jobs: &Receiver<Job>, done: &Sender<()>) {
+        for Job { write, responder } in jobs {
             let turn = self.turn.lock();
-            let answer = write(&self.engine);
+            // Dropping an edit and waking a task run code of the program, too. A panic there ends only this write.
+            let answer = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
             drop(turn);
             self.queued.fetch_sub(1, Ordering::Release);
-            result.send(answer);
+            let _ = catch_unwind(AssertUnwindSafe(|| responder.send(answer.unwrap_or_else(|_| unknown()))));
+            let _ = done.try_send(());
         }
     }
 }
 
+/// Result of a write that a panic has interrupted.
+fn unknown() -> Answer {
+    let cause = Arc::new(Error::InvalidRequest { reason: "code of the program panicked during the write" });
+    Err(Error::Unavailable { may_have_applied: true, cause })
+}
+
 /// Writes `command` if the guards of `directories` agree.
-fn write(engine: &Engine, command: Command, directories: &[Arc<GuardedDirectory>]) -> Answer {
+fn write(
+    engine: &Engine,
+    command: Command,
+    directories: &[Arc<GuardedDirectory>],
+    deadline: Deadline,
+) -> Answer {
+    if engine.has_passed(deadline) {
+        return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
+    }
     let directories: Vec<_> =
         directories.iter().filter(|directory| directory.check.is_some()).cloned().collect();
     if directories.is_empty() {
-        return engine.write(command);
+        return engine.write_unguarded(command, deadline);
     }
     let is_transaction = command.transaction().is_some();
     let (transaction, index) = match command {
@@ -242,15 +298,15 @@ fn write(engine: &Engine, command: Command, directories: &[Arc<GuardedDirectory>
         Command::Put(put) => (one(Operation::Put(put)), None),
         Command::Delete(delete) => (one(Operation::Delete(delete)), None),
         Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
-        Command::Expire => return engine.write(Command::Expire),
+        Command::Expire => return engine.write_unguarded(Command::Expire, deadline),
     };
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
-        let view = match check(engine, &transaction, &directories) {
+        let view = match check(engine, transaction.clone(), &directories) {
             Ok(view) => view,
             // This member may lack writes that the caller has seen.
             Err(_) if !is_latest => {
-                engine.wait_for_linearizable_read()?;
+                engine.wait_for_linearizable_read_until(deadline)?;
                 is_latest = true;
                 continue;
             }
@@ -264,11 +320,11 @@ fn write(engine: &Engine, command: Command, directories: &[Arc<GuardedDirectory>
             };
             transaction.checks.extend(directories.iter().zip(&view.contents).map(unchanged));
         }
-        let result = engine.write(match index {
+        let command = match index {
             Some(to) => Command::AdvanceIndex(AdvanceIndex { transaction, to }),
             None => Command::Transaction(transaction),
-        });
-        match result {
+        };
+        match engine.write_unguarded(command, deadline) {
             // A condition of the caller can have the same key. The next try returns its error.
             Err(Error::CompareFailed { key, .. })
                 if directories.iter().zip(&view.contents).any(|(directory, before)| {
@@ -313,21 +369,21 @@ impl Content {
 ///
 /// # Errors
 ///
-/// [`Error::Refused`], or the error of an operation.
+/// [`Error::Refused`], and those of [`Engine::preview`].
 pub(super) fn check(
     engine: &Engine,
-    transaction: &Transaction,
+    transaction: Transaction,
     directories: &[Arc<GuardedDirectory>],
 ) -> Result<CheckedView, Error> {
-    if let Some(key) = expiring(transaction, directories) {
+    let root = engine.tree().root().clone();
+    let expiring = expiring(&transaction, directories, &root).cloned();
+    drop(root);
+    // The error of the tree comes first: the renewal of a missing key gives no key a TTL.
+    let Preview { before, after, index, .. } = &engine.preview(transaction)?;
+    if let Some(key) = expiring {
         let reason = "a key in a guarded directory cannot have a TTL, because no guard can refuse its expiry";
-        return Err(Error::Refused { key: key.clone(), reason: reason.to_owned() });
+        return Err(Error::Refused { key, reason: reason.to_owned() });
     }
-    let tree = engine.tree();
-    let (before, index) = (tree.root().clone(), tree.index());
-    let after = tree.preview(transaction.clone());
-    drop(tree);
-    let after = after?;
     for GuardedDirectory { dir, check } in directories.iter().map(|directory| &**directory) {
         let Some(check) = check else { continue };
         let run = |root: &Node| {
@@ -336,48 +392,40 @@ pub(super) fn check(
                 .unwrap_or_else(|panic| Err(panicked(panic)))
         };
         // If the directory is bad already, edits must be able to repair it step by step.
-        if let Err(Refusal { key, reason }) = run(&after)
-            && run(&before).is_ok()
+        if let Err(Refusal { key, reason }) = run(after)
+            && run(before).is_ok()
         {
             return Err(Error::Refused { key, reason });
         }
     }
-    let contents = directories.iter().map(|directory| Content::of(&before, &directory.dir)).collect();
-    Ok(CheckedView { index, contents })
+    let contents = directories.iter().map(|directory| Content::of(before, &directory.dir)).collect();
+    Ok(CheckedView { index: *index, contents })
 }
 
-/// Returns the first key that `transaction` lets expire, if that would change a guarded directory.
-fn expiring<'a>(transaction: &'a Transaction, directories: &[Arc<GuardedDirectory>]) -> Option<&'a Key> {
-    transaction.operations.iter().find_map(|operation| {
-        let (key, ttl_ms) = match operation {
-            Operation::Put(put) => (&put.key, put.ttl_ms),
-            Operation::CreateInOrder(create) => (&create.directory, create.ttl_ms),
-            Operation::Delete(_) => return None,
+/// Returns the first key that `transaction` lets expire, if that would change a guarded directory below `root`.
+fn expiring<'a>(
+    transaction: &'a Transaction,
+    directories: &[Arc<GuardedDirectory>],
+    root: &Node,
+) -> Option<&'a Key> {
+    transaction.iter().find_map(|operation| {
+        let key = match operation {
+            OperationRef::Put(put) => put.ttl_ms.and(Some(&put.key))?,
+            OperationRef::CreateInOrder(create) => create.ttl_ms.and(Some(&create.directory))?,
+            OperationRef::Delete(_) => return None,
         };
-        let is_guarded =
-            directories.iter().any(|guarded| guarded.check.is_some() && touches(operation, &guarded.dir));
-        (ttl_ms.is_some() && is_guarded).then_some(key)
+        let mut checked = directories.iter().filter(|guarded| guarded.check.is_some());
+        checked.any(|guarded| edits(operation, &guarded.dir, Some(root))).then_some(key)
     })
 }
 
-/// Whether `command` can change the directory `dir`.
-fn concerns(command: &Command, dir: &Key) -> bool {
-    match command {
-        Command::Put(put) => is_near(&put.key, dir),
-        Command::Delete(delete) => is_near(&delete.key, dir),
-        Command::CreateInOrder(create) => is_within(&create.directory, dir),
-        Command::Transaction(transaction) | Command::AdvanceIndex(AdvanceIndex { transaction, .. }) => {
-            transaction.operations.iter().any(|operation| touches(operation, dir))
-        }
-        Command::Expire => false,
-    }
-}
-
-fn touches(operation: &Operation, dir: &Key) -> bool {
+/// Whether `operation` can change the directory `dir`. A renewal cannot, if its node below `root` has a TTL already.
+fn edits(operation: OperationRef<'_>, dir: &Key, root: Option<&Node>) -> bool {
+    let has_ttl = |key: &Key| root.and_then(|root| root.descendant(key)?.deadline()).is_some();
     match operation {
-        Operation::Put(put) => is_near(&put.key, dir),
-        Operation::Delete(delete) => is_near(&delete.key, dir),
-        Operation::CreateInOrder(create) => is_within(&create.directory, dir),
+        OperationRef::Put(put) => is_near(&put.key, dir) && !(operation.is_renewal() && has_ttl(&put.key)),
+        OperationRef::Delete(delete) => is_near(&delete.key, dir),
+        OperationRef::CreateInOrder(create) => is_within(&create.directory, dir),
     }
 }
 

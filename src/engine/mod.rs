@@ -26,7 +26,7 @@
 //!
 //! Callers that wait for the same batch are woken together: see [`latch`].
 //!
-//! A full tree is refused before a write is queued ([`Engine::write`]), a full disk or log by the replica
+//! A full queue or tree is refused before a write is queued ([`admission`]), a full disk or log by the replica
 //! (`replica/admission.rs`).
 //!
 //! Invariants:
@@ -34,6 +34,7 @@
 //! - Each write gets one result. If it succeeded, the write is durable, applied and published by then.
 //! - After the log has failed, no write succeeds. Reads go on.
 
+mod admission;
 mod backup;
 mod callbacks;
 mod clock;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::admission::Admission;
 use super::clock::Clock;
 use super::latch::NextLatch;
 use super::write_batch::Writer;
@@ -111,6 +112,7 @@ impl StandaloneEngine {
         let replica = Replica::new(identity, recovered, wal, replica_settings(&settings), random());
         let engine = Arc::new_cyclic(|weak_self| Self {
             identity,
+            admission: Admission::new(replica.state(), &settings),
             settings,
             clock,
             state: Arc::clone(replica.state()),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::admission::Ticket;
 use super::latch::Opener;
 use super::oneshot::Oneshot;
 use super::pending::Answer;
@@ -13,6 +14,8 @@ pub(super) struct Responder<R: ResultIfDropped> {
     oneshot: Option<Arc<Oneshot<R>>>,
     /// Opener of the latch at which the caller waits, if it does. Dropped after the result is sent.
     opener: Option<Opener>,
+    /// Dropped before the result is sent, so that the caller's next write finds the space.
+    ticket: Ticket,
 }
 
 /// Result of a request whose responder is dropped, as when the store is closed.
@@ -35,7 +38,13 @@ impl<R: ResultIfDropped> Responder<R> {
     /// Does the same as [`Responder::new`], for a caller that may wait at a latch.
     pub(super) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
-        (Self { oneshot: Some(Arc::clone(&oneshot)), opener }, oneshot)
+        (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: Ticket::default() }, oneshot)
+    }
+
+    /// Keeps the reservations of a write until it has its result.
+    pub(super) fn holding(mut self, ticket: Ticket) -> Self {
+        self.ticket = ticket;
+        self
     }
 
     /// Sends one of the results of a batch. A caller at a latch wakes when the returned opener is dropped.
@@ -46,6 +55,7 @@ impl<R: ResultIfDropped> Responder<R> {
     }
 
     pub(super) fn send(mut self, result: R) {
+        self.ticket = Ticket::default();
         if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(result);
         }

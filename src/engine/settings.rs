@@ -23,7 +23,7 @@ pub(crate) struct Settings {
     pub(crate) log_grows: bool,
     /// Size of a segment, which is one file of the log.
     pub(crate) segment_bytes: u32,
-    /// Maximum size of the queued writes.
+    /// Maximum size of the submitted writes without a result.
     pub(crate) queue_bytes: usize,
 }
 
@@ -77,15 +77,6 @@ impl Settings {
     /// Maximum size of an encoded write that fits into a log record.
     pub(crate) fn record_bytes_max(&self) -> usize {
         (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::codec::ENCODED_BYTES_MAX / 2)
-    }
-
-    /// Checks that a tree of `used` bytes may grow. The error is the reason for [`Error::NoSpace`].
-    pub(super) fn check_tree_space(&self, used: usize) -> Result<(), String> {
-        let limit = self.tree_bytes;
-        if used < limit {
-            return Ok(());
-        }
-        Err(format!("the tree takes {used} bytes (setting `tree_bytes`: {limit})"))
     }
 
     /// Checks each setting, and the settings together.

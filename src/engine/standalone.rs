@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
 
+use super::admission::{Admission, Ticket};
 use super::callbacks::Callbacks;
 use super::clock::Clock;
 use super::latch::NextLatch;
@@ -41,6 +42,7 @@ const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the 
 pub(crate) struct StandaloneEngine {
     pub(super) identity: Identity,
     pub(super) settings: Settings,
+    pub(super) admission: Arc<Admission>,
     pub(super) clock: Clock,
     pub(super) state: Arc<StateMachine>,
     pub(super) queue: WriteQueue<Writer, QueuedWrite>,
@@ -79,24 +81,20 @@ impl StandaloneEngine {
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer)?
         {
-            return self.write_here(writer, write).unwrap_or_else(|result| pending::wait(&result));
+            let written = self.write_here(writer, write, Ticket::default());
+            return written.unwrap_or_else(|result| pending::wait(&result));
         }
         let (latch, opener) = self.next_latch.join();
-        let result = write.respond(Some(opener));
+        let result = write.respond(Some(opener), Ticket::default());
         self.push(write)?;
         latch.wait();
         pending::wait(&result)
     }
 
-    /// Queues a write. Backpressure: refuses it with [`Error::Busy`] if the queue exceeds the setting
-    /// `queue_bytes`.
-    pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        let (_, bytes) = self.queue.size();
-        if bytes > self.settings.queue_bytes {
-            return Pending::ready(Err(Error::Busy));
-        }
+    /// Queues a write.
+    pub(super) fn submit<T: Outcome>(&self, command: Command, ticket: Ticket) -> Pending<T> {
         let mut write = QueuedWrite::new(command);
-        let result = write.respond(None);
+        let result = write.respond(None, ticket);
         match self.push(write) {
             Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
             Err(Closed) => Pending::ready(Err(Error::Closed)),
@@ -106,18 +104,18 @@ impl StandaloneEngine {
     /// Writes on this thread if there are no concurrent writes and the last batch was quick. Otherwise the
     /// same as [`StandaloneEngine::submit`].
     #[cfg(feature = "http")]
-    pub(crate) fn write_or_submit<T: Outcome>(&self, command: Command) -> Pending<T> {
+    pub(super) fn write_or_submit<T: Outcome>(&self, command: Command, ticket: Ticket) -> Pending<T> {
         if self.is_quick.load(Ordering::Relaxed)
             && let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer) == Ok(true)
         {
-            return match self.write_here(writer, QueuedWrite::new(command)) {
+            return match self.write_here(writer, QueuedWrite::new(command), ticket) {
                 Ok(answer) => Pending::ready(answer),
                 Err(result) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
             };
         }
-        self.submit(command)
+        self.submit(command, ticket)
     }
 
     fn push(&self, write: QueuedWrite) -> Result<(), Closed> {
@@ -150,7 +148,7 @@ impl StandaloneEngine {
 
     /// Number of queued writes.
     pub(crate) fn pending_requests(&self) -> usize {
-        self.queue.size().0
+        self.queue.len()
     }
 
     /// State of the log, if there is one, and the problems that keep writes from working. While the disk

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Replica::step ─► append ─► Output::Sync, run on this thread ─► committed ─► tree, watchers ─► result
-//!     └── disk, log or tree full: `Error::NoSpace`
+//!     └── disk or log full: `Error::NoSpace`
 //! ```
 //! All of this runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
 
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
+use super::admission::Ticket;
 use super::clock::Clock;
 use super::latch::Opener;
 use super::log_maintenance::DiskThreads;
@@ -72,9 +73,9 @@ impl QueuedWrite {
     }
 
     /// Has the result sent to the returned channel. `opener` is for a caller that waits at a latch.
-    pub(super) fn respond(&mut self, opener: Option<Opener>) -> Arc<Oneshot<Answer>> {
+    pub(super) fn respond(&mut self, opener: Option<Opener>, ticket: Ticket) -> Arc<Oneshot<Answer>> {
         let (responder, result) = Responder::with_opener(opener);
-        self.responder = Some(responder);
+        self.responder = Some(responder.holding(ticket));
         result
     }
 }
@@ -123,11 +124,12 @@ impl WaitingCallers {
 
     /// Returns the result of this thread's own write. If the write waits for room in the log, returns the
     /// channel that will have the result.
-    fn take_own_result(&mut self) -> Result<Answer, Arc<Oneshot<Answer>>> {
+    fn take_own_result(&mut self, ticket: Ticket) -> Result<Answer, Arc<Oneshot<Answer>>> {
         self.own_result.take().ok_or_else(|| {
             let (responder, result) = Responder::new();
             let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
-            own.expect("a write has a result, or it waits for one").responder = Some(responder);
+            own.expect("a write has a result, or it waits for one").responder =
+                Some(responder.holding(ticket));
             result
         })
     }
@@ -218,10 +220,11 @@ impl StandaloneEngine {
         &self,
         mut writer: MutexGuard<'_, Writer>,
         write: QueuedWrite,
+        ticket: Ticket,
     ) -> Result<Answer, Arc<Oneshot<Answer>>> {
         writer.batch.push(write);
         self.write_batch(&mut writer);
-        writer.callers.take_own_result()
+        writer.callers.take_own_result(ticket)
     }
 
     /// Writes the batch with one sync.

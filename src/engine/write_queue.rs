@@ -33,8 +33,6 @@ pub(super) struct WriteQueue<W, T> {
 struct Queue<T> {
     /// Each item with its weight.
     items: VecDeque<(T, usize)>,
-    /// Sum of the weights.
-    weight: usize,
     is_closed: bool,
     /// `Some` while the worker sleeps: until this instant, or until it is woken.
     sleeps_until: Option<Option<Instant>>,
@@ -46,7 +44,7 @@ pub(super) struct Closed;
 
 impl<W, T> WriteQueue<W, T> {
     pub(super) fn new(writer: W) -> Self {
-        let queue = Queue { items: VecDeque::new(), weight: 0, is_closed: false, sleeps_until: None };
+        let queue = Queue { items: VecDeque::new(), is_closed: false, sleeps_until: None };
         Self { writer: Mutex::new(writer), queue: Mutex::new(queue), worker_wake: Condvar::new() }
     }
 
@@ -77,7 +75,6 @@ impl<W, T> WriteQueue<W, T> {
         if queue.is_closed {
             return Err(Closed);
         }
-        queue.weight += weight;
         queue.items.push_back((item, weight));
         self.wake_worker(queue);
         Ok(())
@@ -93,15 +90,13 @@ impl<W, T> WriteQueue<W, T> {
             if !batch.is_empty() && (batch.len() >= count_max || total > weight_max) {
                 return;
             }
-            queue.weight -= weight;
             batch.extend(queue.items.pop_front().map(|(item, _)| item));
         }
     }
 
-    /// Number of queued items, and their weight.
-    pub(super) fn size(&self) -> (usize, usize) {
-        let queue = self.queue.lock();
-        (queue.items.len(), queue.weight)
+    /// Number of queued items.
+    pub(super) fn len(&self) -> usize {
+        self.queue.lock().items.len()
     }
 
     /// Puts the worker thread to sleep until there is an item or a timer is due. `next_timer` is read again

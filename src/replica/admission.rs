@@ -251,8 +251,11 @@ impl Replica {
                     for (token, _) in all.extract_if(.., is_late) {
                         answer(token, Answer::Refused(ProposalError::Late), outputs);
                     }
-                    if !all.is_empty() {
-                        self.propose(now, all, outputs);
+                    match self.raft.leader() {
+                        _ if all.is_empty() => {}
+                        Some(_) => self.propose(now, all, outputs),
+                        // The core refuses them. One that stayed here would overtake those that are proposed again.
+                        None => self.propose_now(now, all, outputs),
                     }
                 }
                 Blocked::Forwarded(envelope) => self.receive(now, envelope, outputs),

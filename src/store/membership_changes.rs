@@ -100,32 +100,35 @@ impl Cluster {
     /// [`Error::Denied`] if the member is not a voter. [`Error::TimedOut`] if leadership was not transferred
     /// in time.
     pub fn transfer(&self, to: Option<MemberId>) -> Result<(), Error> {
+        let end = self.engine.request_deadline();
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
         let before = self.leader();
-        let wanted = match self.engine.ask_leader(Request::Transfer(to)) {
+        let wanted = match self.engine.ask_leader(Request::Transfer(to), end) {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
             // This member may learn of the election before the old leader's answer arrives.
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
             Err(error) => return Err(error),
         };
-        self.engine.wait_for(self.engine.request_timeout(), |head| {
+        self.engine.wait_for(self.engine.until(end), |head| {
             head.leader.is_some() && (head.leader == wanted || to.is_none() && head.leader != before)
         })
     }
 
     /// Makes one change. If another change is in progress, waits for its end.
     fn change(&self, change: Change) -> Result<LeaderResponse, Error> {
-        let end = self.engine.deadline(self.engine.request_timeout());
+        let end = self.engine.request_deadline();
+        // The last try needs time for its answer. Without that, a refusal would become an unknown outcome.
+        let retries = self.engine.request_timeout() / 5 * 4;
         let retry_until =
-            if self.fails_fast { self.engine.deadline(FAIL_FAST_TIMEOUT).min(end) } else { end };
+            self.engine.deadline(if self.fails_fast { retries.min(FAIL_FAST_TIMEOUT) } else { retries });
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
         loop {
             let request = Request::Change { changes: vec![change.clone()], expected: None };
-            let denied = match self.engine.ask_leader(request) {
+            let denied = match self.engine.ask_leader(request, end) {
                 Err(Error::Denied { reason }) => reason,
                 Ok(granted) => return self.wait_until_complete(granted, &change, end),
                 Err(error) => return Err(error),

@@ -10,6 +10,7 @@ mod copies;
 mod faults;
 mod founding;
 mod health;
+mod limits;
 mod locks;
 mod members;
 mod membership;

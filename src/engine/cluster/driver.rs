@@ -6,24 +6,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
-use super::super::QUEUED_WRITE_BYTES;
 use super::super::clock::Clock;
 use super::super::latch::{NextLatch, Opener};
 use super::super::pending::WriteResult;
 use super::super::responder::Responder;
 use super::HandleRequest;
 use super::catch_up::CATCH_UP;
+use super::forwarded::ForwardedWrites;
 use super::health::Health;
 use super::join::JoinState;
 use super::message_codec;
-use super::pending_requests::{PendingRequest, PendingRequests, RequestError, read_confirmed};
+use super::pending_requests::{Kind, PendingRequest, PendingRequests, RequestError, Stage, read_confirmed};
 use super::publish::PublishedState;
 use super::replication_stats::StatsRecorder;
+use super::settings::TICK;
 use super::status::SharedStatus;
 use super::threads::{WakeSignal, Workers};
 use crate::codec;
@@ -32,7 +32,7 @@ use crate::error::{Error, explain};
 use crate::net::{self, Endpoint, SessionId};
 use crate::raft::{Envelope, InitialMemberReply, LeaderError, Message, ProposalError, Request, Role};
 use crate::replica::wire::{Extras, RoomReport, VERSION_WITH_EXTRAS, VERSION_WITH_ROOM_REPORT};
-use crate::replica::{Answer, Input, JobResult, Output, Proposal, Replica};
+use crate::replica::{Answer, Input, JobResult, Output, Replica};
 use crate::tree::Command;
 use crate::types::{LogIndex, MemberId};
 use crate::wal::WalError;
@@ -69,8 +69,7 @@ pub(super) struct Driver {
     /// Woken when the driver has ended.
     pub(super) tick_thread: WakeSignal,
     pub(super) requests: PendingRequests,
-    /// Size of the writes in the event queue.
-    pub(super) queued_bytes: Arc<AtomicUsize>,
+    pub(super) forwarded: ForwardedWrites,
     pub(super) status: Arc<SharedStatus>,
     pub(super) join: JoinState,
     /// Dropping this ends the thread of the bootstrap probe.
@@ -78,12 +77,8 @@ pub(super) struct Driver {
     pub(super) health: Health,
     pub(super) stats: StatsRecorder,
     pub(super) outputs: Vec<Output>,
-    /// Writes that the replica gets as one batch.
-    pub(super) writes: Vec<Proposal>,
-    /// Latch of the callers of these writes.
+    /// Latch of the callers whose writes gather for the next batch.
     pub(super) next_latch: Arc<NextLatch>,
-    /// Reads that the replica gets as one batch.
-    pub(super) reads: Vec<Input>,
     /// Newest session with each connected peer.
     pub(super) sessions: BTreeMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
@@ -133,9 +128,6 @@ impl Driver {
     }
 
     fn turn_with(&mut self, is_tick: bool) -> bool {
-        // A member that is frozen begins no request, whose timeout would run meanwhile.
-        #[cfg(feature = "testing")]
-        self.clock.read();
         let is_new = self.replica.raft().last() == EntryId::default();
         let mut has_more = self.handle_events();
         if is_tick {
@@ -153,8 +145,7 @@ impl Driver {
             std::thread::yield_now();
             has_more |= self.handle_events();
         }
-        self.start_reads();
-        self.propose_writes();
+        self.begin_requests();
         self.execute_outputs();
         let now = self.clock.read();
         self.replica.flush(now, &mut self.outputs);
@@ -186,10 +177,7 @@ impl Driver {
 
     fn tick(&mut self) {
         self.step(Input::Tick);
-        let replica = &self.replica;
-        let timed_out = || replica.why_blocked().map_or(Error::TimedOut, |what| Error::NoSpace { what });
-        self.requests.expire(Clock::instant(), timed_out, || Error::NoLeader);
-        if self.replica.raft().leader().is_some() {
+        if self.replica.raft().leader().is_some() || self.replica.raft().is_stopped() {
             self.resume_parked();
         }
         self.note_progress();
@@ -222,11 +210,8 @@ impl Driver {
                 self.close_deadline.get_or_insert_with(|| Clock::deadline(CLOSE_TIMEOUT));
                 self.transfer_leadership();
             }
-            DriverEvent::Request(HandleRequest::Submit(request)) => {
-                if let PendingRequest::Write { command, .. } = &request {
-                    self.queued_bytes.fetch_sub(command.len() + QUEUED_WRITE_BYTES, Ordering::Relaxed);
-                }
-                self.begin_new(request);
+            DriverEvent::Request(HandleRequest::Submit { request, deadline }) => {
+                self.begin(request, deadline)
             }
             DriverEvent::Request(HandleRequest::Capture { responder }) => {
                 responder.send(Some(self.replica.capture()));
@@ -238,63 +223,56 @@ impl Driver {
         }
     }
 
+    /// Adds a request whose timeout begins now.
     pub(super) fn begin_new(&mut self, request: PendingRequest) {
-        let now = Clock::instant();
+        self.begin(request, self.requests.deadline(self.clock.monotonic()));
+    }
+
+    /// Adds a request that has a deadline already. The replica gets it at the end of the turn, or later.
+    pub(super) fn begin(&mut self, request: PendingRequest, deadline: Instant) {
         if self.close_deadline.is_some() {
             request.fail(false, Error::Closed);
-        } else if self.requests.has_parked() {
-            self.requests.park_new(request, now);
         } else {
-            let input = self.requests.begin_new(request, now);
-            self.batch(input);
+            self.requests.add(request, deadline);
         }
     }
 
-    /// Adds a write or a read to its batch, and gives other inputs to the replica at once. A batch of writes
-    /// takes one log record, one sync, and one message to each peer. A batch of reads takes one heartbeat
-    /// round.
-    fn batch(&mut self, input: Input) {
-        match input {
-            Input::ProposeAll(mut proposals) => self.writes.append(&mut proposals),
-            Input::Read { .. } => self.reads.push(input),
-            _ => self.step(input),
-        }
-    }
-
-    /// Gives the waiting reads to the replica, unless the heartbeat round of earlier reads is in progress. In
-    /// the replica they would wait for its end too, but then the next round would begin at once, with few
-    /// reads.
-    fn start_reads(&mut self) {
-        let is_round_in_progress = self.requests.reads() > self.reads.len();
-        if is_round_in_progress && self.reads.len() < BATCH_REQUESTS {
+    /// Fails the requests whose deadlines have passed, and gives the queued ones to the replica with the time that
+    /// they have left. A batch of writes takes one log record, one sync, and one message to each peer. A batch of
+    /// reads takes one heartbeat round.
+    fn begin_requests(&mut self) {
+        if self.requests.is_empty() {
             return;
         }
-        let mut reads = std::mem::take(&mut self.reads);
-        reads.drain(..).for_each(|input| self.step(input));
-        self.reads = reads;
-    }
-
-    /// Proposes the waiting writes, unless a sync is running. Writes gather meanwhile, because each message
-    /// costs every member the work of several threads.
-    fn propose_writes(&mut self) {
-        if !self.writes.is_empty() && (!self.replica.is_syncing() || self.writes.len() >= BATCH_REQUESTS) {
-            self.next_latch.renew();
-            let writes = std::mem::take(&mut self.writes);
-            self.step(Input::ProposeAll(writes));
+        // One reading for the time that is left and for the step. A pause between two would extend the deadlines.
+        let reading = self.clock.read();
+        let now = self.clock.monotonic_at(reading);
+        let replica = &self.replica;
+        self.requests.expire(now, |stage| match stage {
+            Stage::Parked => Error::NoLeader,
+            _ => replica.why_blocked().map_or(Error::TimedOut, |what| Error::NoSpace { what }),
+        });
+        // In the replica, reads would wait for the end of a heartbeat round, too. But then the next round would
+        // begin at once, with few reads.
+        let has_round = self.requests.reads() > 0;
+        // Writes gather during a sync, because each message costs every member the work of several threads.
+        let is_syncing = self.replica.is_syncing();
+        for (kind, gathers) in [(Kind::Read, has_round), (Kind::Write, is_syncing), (Kind::ToLeader, false)] {
+            if self.requests.ready(kind) < if gathers { BATCH_REQUESTS } else { 1 } {
+                continue;
+            }
+            if kind == Kind::Write {
+                self.next_latch.renew();
+            }
+            for input in self.requests.begin(kind, now) {
+                self.replica.step(reading, input, &mut self.outputs);
+            }
         }
     }
 
-    /// Begins a request that has a deadline already.
-    pub(super) fn begin(&mut self, request: PendingRequest, deadline: Instant) {
-        let input = self.requests.begin(request, deadline);
-        self.step(input);
-    }
-
-    /// Begins the requests that waited for a leader, in order.
+    /// Lets the requests begin that waited for a leader.
     pub(super) fn resume_parked(&mut self) {
-        while let Some(input) = self.requests.begin_parked() {
-            self.batch(input);
-        }
+        self.requests.resume();
     }
 
     fn handle_peer_event(&mut self, event: net::Event) {
@@ -318,7 +296,7 @@ impl Driver {
             net::Event::Messages { from, frames, .. } => {
                 let local = self.replica.identity().member;
                 for (_, bytes) in frames.iter() {
-                    let Some((envelope, extras)) = message_codec::decode(bytes, from, local) else {
+                    let Some((mut envelope, extras)) = message_codec::decode(bytes, from, local) else {
                         let problem = "a message that this version does not understand";
                         self.endpoint.count_bad_message(from, problem);
                         continue;
@@ -342,7 +320,9 @@ impl Driver {
                             self.handle_room_report(from, room);
                         }
                     }
+                    let reservations = self.forwarded.admit(self.replica.raft(), &mut envelope.message);
                     self.step(Input::Receive(envelope));
+                    self.forwarded.hold(self.replica.raft(), reservations);
                 }
             }
             net::Event::Join(request) => self.handle_join_request(request),
@@ -360,6 +340,7 @@ impl Driver {
 
     /// Executes the replica's outputs in order. Returns the number of results that it sent.
     fn execute_outputs(&mut self) -> AnswerCount {
+        self.forwarded.release(self.replica.raft());
         let mut answered = AnswerCount::default();
         // Dropped after the last output, so that callers at a latch wake together.
         let mut openers = Vec::new();
@@ -423,7 +404,14 @@ impl Driver {
         let Some((request, deadline)) = self.requests.take(token) else { return };
         match (request, answer) {
             (request, Answer::Refused(ProposalError::NoLeader)) if self.close_deadline.is_none() => {
-                self.requests.park(request, deadline);
+                self.requests.park(token, request, deadline);
+            }
+            // Before its deadline, only the leader withdraws a write: see `forwarded`.
+            (PendingRequest::Write { responder, .. }, Answer::Refused(ProposalError::Late))
+                if deadline > self.clock.monotonic() + TICK =>
+            {
+                let what = "the tree of the leader cannot take the write (setting `tree_bytes`)".to_owned();
+                responder.send(Err(Error::NoSpace { what }));
             }
             (request, Answer::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),
             (request, Answer::Refused(ProposalError::Busy)) => request.fail(false, Error::Busy),
@@ -431,7 +419,7 @@ impl Driver {
             (request, Answer::Refused(ProposalError::Stopped)) => request.fail(false, self.stop_error()),
             (request, Answer::Unknown) => request.fail(true, self.stop_error()),
             (PendingRequest::Write { responder, .. }, Answer::Written { result, .. }) => {
-                self.health.commits.add(self.requests.waited(deadline));
+                self.health.commits.add(self.waited(deadline));
                 let result = result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from);
                 openers.extend(responder.send_in_batch(result));
             }
@@ -450,7 +438,7 @@ impl Driver {
             (request @ PendingRequest::AskLeader { .. }, Answer::FromLeader(Err(LeaderError::NoLeader)))
                 if self.close_deadline.is_none() =>
             {
-                self.requests.park(request, deadline);
+                self.requests.park(token, request, deadline);
             }
             (
                 request @ PendingRequest::AskLeader { .. },
@@ -475,19 +463,9 @@ impl Driver {
         status.why_stopped().map_or(Error::NoLeader, |why| Error::Stopped { why })
     }
 
-    /// Sets the peers of the network. Members of the applied membership stay peers until a change is applied:
-    /// a leader that removes itself must receive the acknowledgements for that change.
-    pub(super) fn connect(&mut self) {
-        let raft = self.replica.raft();
-        let mut members = raft.applied_membership().contacts.clone();
-        members.extend(raft.membership().contacts.clone());
-        let local = self.replica.identity().member;
-        let peers = members
-            .iter()
-            .filter(|(member, _)| **member != local)
-            .map(|(member, addresses)| (*member, addresses.peer_addresses.clone()))
-            .collect();
-        self.endpoint.set_peers(&peers);
+    /// Time since the arrival of the request with this deadline.
+    pub(super) fn waited(&self, deadline: Instant) -> Duration {
+        self.requests.waited(deadline, self.clock.monotonic())
     }
 
     /// Whether the member is closing and need not wait any longer.

@@ -28,12 +28,15 @@
 //! Lock order: the combiner's lock comes first. The driver takes all other locks under it: status, tree, hub,
 //! net.
 //!
-//! Admission control: a full disk or log is refused by the replica of the leader (`replica/admission.rs`).
+//! Admission control: a full tree is refused by the member that is asked, and by the leader ([`forwarded`]). A full
+//! disk or log is refused by the replica of the leader (`replica/admission.rs`).
 //!
 //! Invariants:
 //! - Writes of one caller enter the replica in the order in which they were submitted: see
 //!   [`pending_requests`].
 //! - Each request gets one result: its own, or an error at its deadline or when the store is closed.
+//! - The deadline of a request is fixed at the call, by this member's monotonic clock. No queue extends it, and no
+//!   leader appends a write after it.
 //! - A successful write is applied on this member, and its watchers have the event, before the caller gets
 //!   the result.
 
@@ -41,6 +44,7 @@ mod bootstrap_probe;
 mod catch_up;
 mod combiner;
 mod driver;
+mod forwarded;
 mod health;
 mod join;
 pub(crate) mod join_protocol;
@@ -58,20 +62,19 @@ mod threads;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::Mutex;
 
+use super::admission::{Admission, Ticket};
 use super::callbacks::Callbacks;
-use super::clock::{Clock, Moment};
-use super::latch::{NextLatch, Opener};
-use super::oneshot::Oneshot;
+use super::clock::{Clock, Moment, TIMEOUT_MAX};
+use super::latch::NextLatch;
 use super::pending::{self, Answer, Outcome, Pending};
 use super::responder::Responder;
-use super::{BackupFacts, LogStats, QUEUED_WRITE_BYTES, Settings, TREE_FULL};
+use super::{BackupFacts, LogStats, Settings, TREE_FULL};
 use crate::codec;
 #[cfg(feature = "http")]
 use crate::entry::EntryId;
@@ -99,7 +102,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Request of the store to the driver.
 enum HandleRequest {
-    Submit(PendingRequest),
+    Submit { request: PendingRequest, deadline: Instant },
     Capture { responder: Responder<Option<Captured>> },
     TakeSnapshot { responder: Responder<Result<(), String>> },
     Close,
@@ -112,8 +115,7 @@ pub(crate) struct ClusterEngine {
     clock: Clock,
     state: Arc<StateMachine>,
     event_queue: Arc<EventQueue>,
-    /// Size of the writes in the event queue.
-    queued_bytes: Arc<AtomicUsize>,
+    pub(super) admission: Arc<Admission>,
     /// Latch for callers that wait for their write. The driver renews it with each batch.
     next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
@@ -142,29 +144,32 @@ impl ClusterEngine {
     }
 
     /// Writes and waits for the result.
-    pub(crate) fn write(&self, command: &Command) -> Answer {
+    pub(super) fn write(&self, command: &Command, deadline: Instant) -> Answer {
         let (latch, opener) = self.next_latch.join();
-        let result = self.queue_write(command, Some(opener))?;
+        let (responder, result) = Responder::with_opener(Some(opener));
+        self.queue_write(command, responder, deadline)?;
         latch.wait();
         pending::wait(&result)
     }
 
-    /// Queues a write. Backpressure: refuses it with [`Error::Busy`] if the queued writes exceed the setting
-    /// `queue_bytes`.
-    pub(crate) fn submit<T: Outcome>(&self, command: &Command) -> Pending<T> {
-        if self.queued_bytes.load(Ordering::Relaxed) > self.settings.queue_bytes {
-            return Pending::ready(Err(Error::Busy));
+    /// Queues a write.
+    pub(super) fn submit<T: Outcome>(&self, command: &Command, ticket: Ticket) -> Pending<T> {
+        let (responder, result) = Responder::new();
+        match self.queue_write(command, responder.holding(ticket), self.request_deadline()) {
+            Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
+            Err(error) => Pending::ready(Err(error)),
         }
-        self.pending(self.queue_write(command, None))
     }
 
-    fn queue_write(&self, command: &Command, opener: Option<Opener>) -> Result<Arc<Oneshot<Answer>>, Error> {
+    fn queue_write(
+        &self,
+        command: &Command,
+        responder: Responder<Answer>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         self.check_versions(command.protocol_version())?;
-        let command = codec::encode_shared(command);
-        self.queued_bytes.fetch_add(command.len() + QUEUED_WRITE_BYTES, Ordering::Relaxed);
-        let (responder, result) = Responder::with_opener(opener);
-        self.send(HandleRequest::Submit(PendingRequest::Write { command, responder }))?;
-        Ok(result)
+        let request = PendingRequest::Write { command: codec::encode_shared(command), responder };
+        self.send(HandleRequest::Submit { request, deadline })
     }
 
     /// Checks that all members know the commands of this `version` of the protocol.
@@ -183,30 +188,28 @@ impl ClusterEngine {
         }
     }
 
-    fn pending<T: Outcome>(&self, result: Result<Arc<Oneshot<Answer>>, Error>) -> Pending<T> {
-        match result {
-            Ok(result) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
+    /// Starts a linearizable read. When the result is there, this member has applied all that was committed
+    /// before this call, and the caller may read the tree.
+    pub(super) fn start_linearizable_read<T: Outcome>(&self, deadline: Instant) -> Pending<T> {
+        let (responder, result) = Responder::new();
+        match self.send(HandleRequest::Submit { request: PendingRequest::Read { responder }, deadline }) {
+            Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
             Err(error) => Pending::ready(Err(error)),
         }
     }
 
-    /// Starts a linearizable read. When the result is there, this member has applied all that was committed
-    /// before this call, and the caller may read the tree.
-    pub(crate) fn start_linearizable_read<T: Outcome>(&self) -> Pending<T> {
-        let (responder, result) = Responder::new();
-        let sent = self.send(HandleRequest::Submit(PendingRequest::Read { responder }));
-        self.pending(sent.map(|()| result))
-    }
-
     /// Waits until [`ClusterEngine::start_linearizable_read`] is done.
-    pub(crate) fn wait_for_linearizable_read(&self) -> Result<(), Error> {
-        self.start_linearizable_read::<()>().wait_soon()
+    pub(super) fn wait_for_linearizable_read(&self, deadline: Instant) -> Result<(), Error> {
+        self.start_linearizable_read::<()>(deadline).wait_soon()
     }
 
-    /// Sends a request to the leader, and waits for its response.
-    pub(crate) fn ask_leader(&self, request: Request) -> Result<LeaderResponse, Error> {
+    /// Sends a request to the leader, and waits for its response until `deadline`.
+    pub(crate) fn ask_leader(&self, request: Request, deadline: Instant) -> Result<LeaderResponse, Error> {
         let (responder, result) = Responder::new();
-        self.send(HandleRequest::Submit(PendingRequest::AskLeader { request, responder }))?;
+        self.send(HandleRequest::Submit {
+            request: PendingRequest::AskLeader { request, responder },
+            deadline,
+        })?;
         result.wait(|| None).expect(ALWAYS_ANSWERED).map_err(|error| match error {
             RequestError::Denied(LeaderError::NoLeader) => Error::NoLeader,
             RequestError::Denied(reason) => Error::Denied { reason },
@@ -361,21 +364,25 @@ impl ClusterEngine {
         if self.status.wait_for(Clock::deadline(timeout), condition) { Ok(()) } else { Err(Error::TimedOut) }
     }
 
-    /// The instant at which a timeout that begins now is over.
+    /// The instant at which a timeout that begins now is over, by this member's clock.
     pub(crate) fn deadline(&self, timeout: Duration) -> Instant {
-        Clock::deadline(timeout)
+        self.clock.monotonic() + timeout.min(TIMEOUT_MAX)
+    }
+
+    /// The deadline of a request that begins now.
+    pub(crate) fn request_deadline(&self) -> Instant {
+        self.deadline(self.request_timeout)
     }
 
     /// Time until `deadline`; zero if it has passed.
     pub(crate) fn until(&self, deadline: Instant) -> Duration {
-        Clock::until(deadline)
+        deadline.saturating_duration_since(self.clock.monotonic())
     }
 
     /// Pauses before a retry. Returns false if `deadline` has passed.
     pub(crate) fn pause_before_retry(&self, deadline: Instant) -> bool {
-        let pause = Clock::deadline(RETRY_PAUSE).min(deadline);
-        self.status.wait_for(pause, |_| false);
-        !Clock::until(deadline).is_zero()
+        self.status.wait_for(Clock::deadline(RETRY_PAUSE.min(self.until(deadline))), |_| false);
+        !self.until(deadline).is_zero()
     }
 
     /// Takes a snapshot and returns when it is on disk.

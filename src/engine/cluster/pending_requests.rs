@@ -1,19 +1,25 @@
-//! Requests without a result yet: those in progress, and those that wait for a leader.
+//! Requests without a result yet. This file reads no clock: times are arguments.
 //!
 //! ```text
-//!   submitted ─┬─ no leader ──► parked until there is one ─┐
-//!              └───────────────────────────────────────────┴─► in progress, with a token ─► result
+//!   added, with a token ─► queued for the next batch ─► in progress: the replica has it ─► result
+//!                               ▲                           │ no leader
+//!                               └── parked until there is one ◄┘
 //! ```
-//! Once a request is parked, all later ones park behind it, so that writes keep their order through an
-//! election. A write in progress stays so until it is applied on this member, even if the leader changes.
+//! Writes begin in the order of their tokens, and a parked write keeps its token. Later writes park behind it, so
+//! that writes keep their order through an election. A write in progress stays so until it is applied on this member,
+//! even if the leader changes.
 //!
-//! At its deadline, a parked request fails and was not applied. Of a write in progress it is unknown.
+//! At its deadline, a request that is queued or parked fails, and was not applied. Of a write in progress it is
+//! unknown.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::super::clock::Clock;
+use super::super::clock::TIMEOUT_MAX;
 use super::super::pending::{Answer, WriteResult};
 use super::super::responder::{Responder, ResultIfDropped};
 use crate::entry::MemberAddresses;
@@ -98,60 +104,86 @@ impl PendingRequest {
         }
     }
 
-    fn is_read(&self) -> bool {
-        matches!(self, Self::Read { .. } | Self::CheckJoin { .. })
-    }
-
-    /// The replica's input for this request. A write that no leader has accepted within `timeout` is never
-    /// applied.
-    pub(super) fn input(&self, token: u64, timeout: Duration) -> Input {
+    fn kind(&self) -> Kind {
         match self {
-            Self::Write { command, .. } => {
-                Input::ProposeAll(vec![Proposal { token, command: Arc::clone(command), timeout }])
-            }
-            Self::Read { .. } | Self::CheckJoin { .. } => Input::Read { token },
-            Self::AskLeader { request, .. } | Self::Join { change: request, .. } => {
-                Input::Ask { token, request: request.clone() }
-            }
+            Self::Write { .. } => Kind::Write,
+            Self::Read { .. } | Self::CheckJoin { .. } => Kind::Read,
+            Self::AskLeader { .. } | Self::Join { .. } => Kind::ToLeader,
         }
     }
+}
+
+/// Kind of a request. Each has its own queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Write,
+    Read,
+    ToLeader,
+}
+
+/// Place of a request at its deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Queued,
+    Parked,
+    InProgress,
 }
 
 /// All requests of a member without a result yet, with their deadlines.
 pub(super) struct PendingRequests {
     timeout: Duration,
     next_token: u64,
-    /// Number of reads among those in progress.
+    by_token: HashMap<u64, Slot, foldhash::fast::RandomState>,
+    /// Requests that are not in progress, by [`Kind`].
+    queues: [Queue; 3],
+    /// Number of reads in progress.
     reads: usize,
-    /// Requests in progress, by token.
-    in_progress: HashMap<u64, (PendingRequest, Instant), foldhash::fast::RandomState>,
-    /// Deadlines of requests in progress, in the order in which they began. Some have their result by now.
-    deadlines: VecDeque<(Instant, u64)>,
-    /// Requests that wait for a leader, in the order in which they were submitted.
-    parked: BTreeMap<u64, (PendingRequest, Instant)>,
-    next_parked: u64,
+    /// No request has an earlier deadline. In a healthy cluster it passes once per timeout, so the search for late
+    /// requests costs next to nothing.
+    earliest: Option<Instant>,
+}
+
+struct Slot {
+    request: PendingRequest,
+    deadline: Instant,
+    is_in_progress: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    tokens: Vec<u64>,
+    /// Whether the requests wait for a leader. False if there are none.
+    is_parked: bool,
 }
 
 impl PendingRequests {
     pub(super) fn new(timeout: Duration) -> Self {
         Self {
-            timeout,
+            timeout: timeout.min(TIMEOUT_MAX),
             next_token: 1,
+            by_token: HashMap::default(),
+            queues: Default::default(),
             reads: 0,
-            in_progress: HashMap::default(),
-            deadlines: VecDeque::new(),
-            parked: BTreeMap::new(),
-            next_parked: 1,
+            earliest: None,
         }
     }
 
+    /// Deadline of a request that arrives at `now`.
+    pub(super) fn deadline(&self, now: Instant) -> Instant {
+        now + self.timeout
+    }
+
     /// Time since the arrival of the request with this deadline.
-    pub(super) fn waited(&self, deadline: Instant) -> Duration {
-        self.timeout.saturating_sub(Clock::until(deadline))
+    pub(super) fn waited(&self, deadline: Instant, now: Instant) -> Duration {
+        self.timeout.saturating_sub(deadline.saturating_duration_since(now))
     }
 
     pub(super) fn len(&self) -> usize {
-        self.in_progress.len() + self.parked.len()
+        self.by_token.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_token.is_empty()
     }
 
     /// Number of reads in progress.
@@ -159,89 +191,101 @@ impl PendingRequests {
         self.reads
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.len() == 0
+    /// Number of the requests that [`PendingRequests::begin`] would begin.
+    pub(super) fn ready(&self, kind: Kind) -> usize {
+        let queue = &self.queues[kind as usize];
+        if queue.is_parked { 0 } else { queue.tokens.len() }
     }
 
-    /// Whether requests are parked. A new request must park behind them.
-    pub(super) fn has_parked(&self) -> bool {
-        !self.parked.is_empty()
-    }
-
-    /// Parks a new request.
-    pub(super) fn park_new(&mut self, request: PendingRequest, now: Instant) {
-        self.park(request, now + self.timeout);
-    }
-
-    /// Parks a request until there is a leader.
-    pub(super) fn park(&mut self, request: PendingRequest, deadline: Instant) {
-        self.parked.insert(self.next_parked, (request, deadline));
-        self.next_parked += 1;
-    }
-
-    /// Begins the first parked request. Returns the replica's input for it.
-    pub(super) fn begin_parked(&mut self) -> Option<Input> {
-        let (_, (request, deadline)) = self.parked.pop_first()?;
-        Some(self.begin(request, deadline))
-    }
-
-    /// Begins a new request. Returns the replica's input for it.
-    pub(super) fn begin_new(&mut self, request: PendingRequest, now: Instant) -> Input {
-        self.begin(request, now + self.timeout)
-    }
-
-    /// Begins a request that has a deadline already. Returns the replica's input for it.
-    pub(super) fn begin(&mut self, request: PendingRequest, deadline: Instant) -> Input {
-        let token = self.next_token;
+    /// Queues a new request.
+    pub(super) fn add(&mut self, request: PendingRequest, deadline: Instant) {
+        self.queue(self.next_token, request, deadline);
         self.next_token += 1;
-        let input = request.input(token, Clock::until(deadline));
-        self.reads += usize::from(request.is_read());
-        self.in_progress.insert(token, (request, deadline));
-        self.deadlines.push_back((deadline, token));
-        input
     }
 
-    /// Removes the request with this token. Returns `None` if its deadline has passed.
-    pub(super) fn take(&mut self, token: u64) -> Option<(PendingRequest, Instant)> {
-        let taken = self.in_progress.remove(&token)?;
-        self.reads -= usize::from(taken.0.is_read());
-        Some(taken)
+    /// Parks a request that was in progress with `token`, and all queued ones of its kind.
+    pub(super) fn park(&mut self, token: u64, request: PendingRequest, deadline: Instant) {
+        self.queues[request.kind() as usize].is_parked = true;
+        self.queue(token, request, deadline);
     }
 
-    /// Fails the requests whose deadlines have passed.
-    pub(super) fn expire(
-        &mut self,
-        now: Instant,
-        timed_out: impl Fn() -> Error,
-        no_leader: impl Fn() -> Error,
-    ) {
-        debug_assert_eq!(
-            self.reads,
-            self.in_progress.values().filter(|(request, _)| request.is_read()).count()
-        );
-        while let Some(&(deadline, token)) = self.deadlines.front() {
-            if deadline > now && self.in_progress.contains_key(&token) {
-                break;
-            }
-            self.deadlines.pop_front();
-            if let Some((request, _)) = self.take(token) {
-                request.fail(true, timed_out());
+    fn queue(&mut self, token: u64, request: PendingRequest, deadline: Instant) {
+        self.queues[request.kind() as usize].tokens.push(token);
+        self.by_token.insert(token, Slot { request, deadline, is_in_progress: false });
+        self.earliest = Some(self.earliest.map_or(deadline, |earliest| earliest.min(deadline)));
+    }
+
+    /// Makes the parked requests ready again.
+    pub(super) fn resume(&mut self) {
+        self.queues.iter_mut().for_each(|queue| queue.is_parked = false);
+    }
+
+    /// Begins the requests of this kind, unless they are parked. Returns the replica's inputs for them.
+    ///
+    /// Call [`PendingRequests::expire`] with the same time first, so that no late request begins.
+    pub(super) fn begin(&mut self, kind: Kind, now: Instant) -> Vec<Input> {
+        let Queue { tokens, is_parked: false } = &mut self.queues[kind as usize] else { return Vec::new() };
+        tokens.sort_unstable();
+        let (mut inputs, mut proposals) = (Vec::new(), Vec::new());
+        for token in tokens.drain(..) {
+            let slot = self.by_token.get_mut(&token).expect("a request leaves its queue when it fails");
+            slot.is_in_progress = true;
+            match &slot.request {
+                PendingRequest::Write { command, .. } => {
+                    let timeout = slot.deadline.saturating_duration_since(now);
+                    proposals.push(Proposal { token, command: Arc::clone(command), timeout });
+                }
+                PendingRequest::Read { .. } | PendingRequest::CheckJoin { .. } => {
+                    self.reads += 1;
+                    inputs.push(Input::Read { token });
+                }
+                PendingRequest::AskLeader { request, .. } | PendingRequest::Join { change: request, .. } => {
+                    inputs.push(Input::Ask { token, request: request.clone() });
+                }
             }
         }
-        while let Some(first) = self.parked.first_entry().filter(|first| first.get().1 <= now) {
-            first.remove().0.fail(false, no_leader());
+        inputs.extend((!proposals.is_empty()).then_some(Input::ProposeAll(proposals)));
+        inputs
+    }
+
+    /// Removes the request in progress with this token. Returns `None` if its deadline has passed.
+    pub(super) fn take(&mut self, token: u64) -> Option<(PendingRequest, Instant)> {
+        let Slot { request, deadline, is_in_progress } = self.by_token.remove(&token)?;
+        debug_assert!(is_in_progress, "the replica answers each input once");
+        self.reads -= usize::from(request.kind() == Kind::Read);
+        Some((request, deadline))
+    }
+
+    /// Fails the requests whose deadlines have passed, with the error that `cause` returns.
+    pub(super) fn expire(&mut self, now: Instant, cause: impl Fn(Stage) -> Error) {
+        if self.earliest.is_some_and(|earliest| earliest <= now) {
+            self.fail_where(|deadline| deadline <= now, cause);
         }
     }
 
     /// Fails all requests.
     pub(super) fn close(&mut self) {
-        self.reads = 0;
-        for (_, (request, _)) in self.in_progress.drain() {
-            request.fail(true, Error::Closed);
+        self.fail_where(|_| true, |_| Error::Closed);
+    }
+
+    fn fail_where(&mut self, fails: impl Fn(Instant) -> bool, cause: impl Fn(Stage) -> Error) {
+        let mut failed: Vec<_> = self.by_token.extract_if(|_, slot| fails(slot.deadline)).collect();
+        // Callbacks run in this order.
+        failed.sort_unstable_by_key(|(token, _)| *token);
+        for (_, Slot { request, is_in_progress, .. }) in failed {
+            let stage = match (is_in_progress, self.queues[request.kind() as usize].is_parked) {
+                (true, _) => Stage::InProgress,
+                (false, true) => Stage::Parked,
+                (false, false) => Stage::Queued,
+            };
+            self.reads -= usize::from(is_in_progress && request.kind() == Kind::Read);
+            request.fail(is_in_progress, cause(stage));
         }
-        for (request, _) in std::mem::take(&mut self.parked).into_values() {
-            request.fail(false, Error::Closed);
+        for queue in &mut self.queues {
+            queue.tokens.retain(|token| self.by_token.contains_key(token));
+            queue.is_parked &= !queue.tokens.is_empty();
         }
+        self.earliest = self.by_token.values().map(|slot| slot.deadline).min();
     }
 }
 

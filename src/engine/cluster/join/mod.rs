@@ -33,7 +33,6 @@ use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, O
 use super::pending_requests::PendingRequest;
 use super::settings::ClusterSettings;
 use crate::codec;
-use crate::engine::clock::Clock;
 use crate::entry::MemberAddresses;
 use crate::key::{AUTH_ENABLED, Key};
 use crate::net::JoinRequest;
@@ -109,9 +108,8 @@ impl JoinState {
         }
     }
 
-    /// Whether the server whose request has this deadline may wait longer for the end of the member that it replaces.
-    fn may_wait_to_replace(&self, deadline: Instant) -> bool {
-        let waited = Clock::deadline(self.request_timeout).saturating_duration_since(deadline);
+    /// Whether the server whose request has waited this long may wait longer for the end of the member that it replaces.
+    fn may_wait_to_replace(&self, waited: Duration) -> bool {
         waited < REPLACE_WAIT_MAX.min(self.request_timeout / 2)
     }
 }
@@ -183,7 +181,7 @@ impl Driver {
 
     /// Requests the membership change that lets a server join.
     fn add_member(&mut self, (addresses, joiner, deadline): Joiner) {
-        if Clock::until(deadline).is_zero() {
+        if deadline <= self.clock.monotonic() {
             return refuse(joiner, "another membership change takes too long: try again later".to_owned());
         }
         if !self.is_membership_settled() {
@@ -196,7 +194,8 @@ impl Driver {
         }
         if let Some(replaced) = place.replaced() {
             let is_running = replaced == raft.id() || self.sessions.contains_key(&replaced);
-            let is_starting = self.join.newcomers.awaits(replaced) && self.join.may_wait_to_replace(deadline);
+            let is_starting =
+                self.join.newcomers.awaits(replaced) && self.join.may_wait_to_replace(self.waited(deadline));
             if is_running || is_starting {
                 return self.wait_to_replace((addresses, joiner, deadline));
             }
@@ -221,7 +220,7 @@ impl Driver {
 
     /// Lets a server wait for the end of the running member whose name it has, or refuses it if it has waited enough.
     fn wait_to_replace(&mut self, (addresses, joiner, deadline): Joiner) {
-        if self.join.may_wait_to_replace(deadline) {
+        if self.join.may_wait_to_replace(self.waited(deadline)) {
             self.join.retries.push((addresses, joiner, deadline));
         } else {
             refuse(joiner, Refused::NameInUse(addresses.name).to_string());
@@ -341,7 +340,7 @@ impl Driver {
     /// Answers the servers whose membership is applied.
     fn welcome_added(&mut self) {
         let membership = self.replica.raft().applied_membership();
-        let (cluster, now) = (self.replica.identity().cluster, Clock::instant());
+        let (cluster, now) = (self.replica.identity().cluster, self.clock.monotonic());
         for (member, joiner, deadline) in std::mem::take(&mut self.join.added) {
             // A member that was added in advance gets its name with the change that lets it join.
             if membership.contacts.get(&member).is_some_and(|addresses| !addresses.name.is_empty()) {

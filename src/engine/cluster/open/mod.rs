@@ -7,11 +7,11 @@ mod wait_for_peers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use crossbeam_channel::{bounded, unbounded};
 use parking_lot::Mutex;
 
+use super::super::admission::Admission;
 use super::super::callbacks::Callbacks;
 use super::super::clock::Clock;
 use super::super::open::random;
@@ -19,6 +19,7 @@ use super::super::{Settings, SyncTimes};
 use super::ClusterEngine;
 use super::bootstrap_probe::{BootstrapProbe, RESPONSE_TIMEOUT};
 use super::driver::Driver;
+use super::forwarded::ForwardedWrites;
 use super::health::Health;
 use super::join::{JoinState, MEMBERS_MAX, PeerCheck};
 use super::join_request::{self, JoinFailure};
@@ -261,7 +262,7 @@ fn start(
     let peer_check =
         peer_check.map(|check| check.start(&status, &mut threads)).transpose().map_err(no_thread)?;
     let peer_addresses = addresses.peer_addresses.clone();
-    let (state, queued_bytes) = (Arc::clone(replica.state()), Arc::new(AtomicUsize::new(0)));
+    let (state, admission) = (Arc::clone(replica.state()), Admission::new(replica.state(), &settings));
     let next_latch = Arc::default();
     let mut driver = Box::new(Driver {
         replica,
@@ -272,16 +273,14 @@ fn start(
         workers,
         tick_thread,
         requests: PendingRequests::new(cluster.request_timeout),
-        queued_bytes: Arc::clone(&queued_bytes),
+        forwarded: ForwardedWrites::new(&admission),
         status: Arc::clone(&status),
         join: JoinState::new(addresses, cluster, unused_identity, peer_check),
         probe: probe_stop,
         health: Health::default(),
         stats: StatsRecorder::default(),
         outputs,
-        writes: Vec::new(),
         next_latch: Arc::clone(&next_latch),
-        reads: Vec::new(),
         sessions: BTreeMap::new(),
         versions: BTreeMap::new(),
         room_reporters: BTreeSet::new(),
@@ -307,7 +306,7 @@ fn start(
         clock,
         state,
         event_queue,
-        queued_bytes,
+        admission,
         next_latch,
         status,
         callbacks: Arc::new(Callbacks::default()),

@@ -1,0 +1,162 @@
+//! Limits of requests in a cluster: one deadline from the call on, the size of the queues, and that of the tree.
+
+use std::time::Duration;
+
+use spinney::testing::Cluster;
+use spinney::{Builder, Error, Pending, Store};
+
+use crate::start_cluster;
+use crate::support::wait_until;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Longer than any test runs.
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Longer than a busy machine needs for a result.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Writes until the write succeeds: a busy machine can miss a short timeout.
+fn set(store: &Store, key: &str, value: &str) {
+    wait_until("a write succeeds", || store.set(key, value).is_ok());
+}
+
+/// Returns a cluster, and the store of its only running member, which knows no leader.
+fn without_leader(configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> (Cluster, Store) {
+    let cluster = start_cluster(3, configure);
+    cluster.kill(1);
+    cluster.kill(2);
+    let store = cluster.store(0);
+    wait_until("there is no leader", || store.cluster().unwrap().leader().is_none());
+    (cluster, store)
+}
+
+/// Returns the leader and a follower.
+fn roles(cluster: &Cluster) -> (usize, usize) {
+    let mut leader = None;
+    wait_until("there is a leader", || {
+        leader = cluster.leader();
+        leader.is_some()
+    });
+    leader.map(|leader| (leader, (leader + 1) % 3)).unwrap()
+}
+
+fn result<T: spinney::Outcome>(write: Pending<T>) -> Result<T, Error> {
+    write.wait_timeout(PATIENCE).unwrap()
+}
+
+#[test]
+fn a_write_that_failed_on_a_stalled_disk_never_undoes_a_later_one() {
+    let cluster = start_cluster(3, |builder| builder.request_timeout(SECOND));
+    let (leader, follower) = roles(&cluster);
+    let (healthy, stalled) = (cluster.store(leader), cluster.store(follower));
+    cluster.slow_disk(follower, HOUR);
+    // Writes gather from the first sync on.
+    wait_until("a write fails", || stalled.set("/other", "").is_err());
+    let failed = stalled.set("/k", "old").unwrap_err();
+    assert!(matches!(failed, Error::Unavailable { .. }), "{failed}");
+    set(&healthy, "/k", "new");
+    cluster.slow_disk(follower, Duration::ZERO);
+    // This write follows all earlier ones of the member.
+    set(&stalled, "/other", "");
+    assert_eq!(stalled.get("/k").unwrap().text(), Some("new"));
+}
+
+#[test]
+fn guarded_writes_share_the_time_that_they_wait() {
+    let (_cluster, store) = without_leader(|builder| builder.request_timeout(SECOND));
+    let _guard = store.guard("/app", |_| Ok(())).wait().unwrap();
+    // One after the other, their timeouts would take a quarter of an hour.
+    let mut writes: Vec<_> = (0..1_000).map(|n| store.put("/app/k").value(n).submit()).collect();
+    while let Some(write) = writes.pop() {
+        let failed = result(write).unwrap_err();
+        assert!(matches!(failed, Error::Unavailable { may_have_applied: false, .. }), "{failed}");
+    }
+}
+
+#[test]
+fn closing_does_not_wait_for_the_timeout_of_guarded_writes() {
+    let (_cluster, store) = without_leader(|builder| builder.request_timeout(HOUR));
+    let _guard = store.guard("/app", |_| Ok(())).wait().unwrap();
+    let writes: Vec<_> = (0..8).map(|n| store.put("/app/k").value(n).submit()).collect();
+    let closing = std::thread::spawn(move || store.close());
+    for write in writes {
+        assert!(matches!(result(write).unwrap_err().root_cause(), Error::Closed));
+    }
+    closing.join().unwrap();
+}
+
+#[test]
+fn writes_count_until_they_have_a_result() {
+    for key in ["/guarded/k", "/other/k"] {
+        let (cluster, store) = without_leader(|builder| builder.queue_bytes(10_000).request_timeout(HOUR));
+        let _guard = store.guard("/guarded", |_| Ok(())).wait().unwrap();
+        let submit = || store.put(key).value([0; 3_000]).submit();
+        let waiting: Vec<_> = (0..4).map(|_| submit()).collect();
+        assert!(matches!(result(submit()), Err(Error::Busy)));
+        let renewal = store.put("/session").ttl(HOUR).refresh().submit();
+        assert!(!renewal.is_done() && !waiting.iter().any(Pending::is_done));
+        cluster.restart(1, false).unwrap();
+        waiting.into_iter().for_each(|write| drop(result(write).unwrap()));
+        result(submit()).unwrap();
+    }
+}
+
+#[test]
+fn writes_keep_their_order_beside_changes_of_members_without_a_leader() {
+    let (cluster, store) = without_leader(|builder| builder.request_timeout(PATIENCE));
+    let first = store.put("/k").value(1).submit();
+    std::thread::scope(|scope| {
+        scope.spawn(|| store.cluster().unwrap().promote(99.into()).unwrap_err());
+        wait_until("the change waits", || store.status().waiting >= 2);
+        let second = store.put("/k").value(2).submit();
+        cluster.restart(1, false).unwrap();
+        assert!(result(first).unwrap().index() < result(second).unwrap().index());
+    });
+}
+
+#[test]
+fn a_timeout_without_end_serves_all_requests() {
+    let cluster = start_cluster(1, |builder| builder.request_timeout(Duration::MAX));
+    let store = cluster.store(0);
+    let _guard = store.guard("/guarded", |_| Ok(())).wait().unwrap();
+    result(store.put("/guarded/k").submit()).unwrap();
+    for ttl in [Duration::MAX, Duration::from_millis(u64::MAX / 2)] {
+        result(store.put("/k").ttl(ttl).submit()).unwrap();
+        store.get_latest("/k").unwrap();
+    }
+    let members = store.cluster().unwrap();
+    members.wait_for_leader(Duration::MAX).unwrap();
+    assert!(matches!(members.promote(99.into()), Err(Error::Denied { .. })));
+    cluster.restart(0, false).unwrap().get_latest("/k").unwrap();
+}
+
+#[test]
+fn a_heartbeat_or_election_timeout_without_end_is_refused() {
+    let configurations: [fn(Builder) -> Builder; 3] = [
+        |builder| builder.heartbeat(Duration::MAX),
+        |builder| builder.election_timeout(SECOND, Duration::MAX),
+        |builder| builder.election_timeout(Duration::MAX, Duration::MAX),
+    ];
+    for configure in configurations {
+        assert!(matches!(Cluster::start_with(1, configure), Err(Error::InvalidSetting { .. })));
+    }
+}
+
+#[test]
+fn writes_at_several_members_share_the_limit_of_the_tree() {
+    const TREE_BYTES: usize = 100_000;
+    // The leader stays, even on a busy machine.
+    let configure = |builder: Builder| {
+        builder.tree_bytes(TREE_BYTES).request_timeout(PATIENCE).election_timeout(SECOND, 2 * SECOND)
+    };
+    let cluster = start_cluster(3, configure);
+    // No write is applied before all members have admitted theirs.
+    (0..3).for_each(|member| cluster.slow_disk(member, SECOND / 5));
+    let submit = |member| cluster.store(member).put(format!("/{member}")).value(vec![0; 70_000]).submit();
+    let results = [0, 1, 2].map(submit).map(result);
+    assert_eq!(results.iter().flatten().count(), 1);
+    for refused in results.iter().filter_map(|result| result.as_ref().err()) {
+        assert!(matches!(refused, Error::NoSpace { what } if what.contains("tree_bytes")), "{refused}");
+    }
+}
