@@ -94,11 +94,13 @@ fn write_members(text: &mut MetricsText, Membership { members, leader, .. }: &Me
 /// Writes the dates of the certificates: those of the listeners, and that for members.
 #[cfg(feature = "tls")]
 fn write_certificates(text: &mut MetricsText, context: &ApiContext) {
-    let ends = context.info().tls.iter().filter_map(Tls::certificate_end);
+    let ends = context.info().tls.iter().flat_map(Tls::certificate_ends);
     #[cfg(feature = "cluster")]
     let ends = {
         let cluster = context.store().cluster();
-        ends.chain(cluster.and_then(|cluster| cluster.peer_tls()?.certificate_end()))
+        ends.chain(
+            cluster.and_then(|cluster| Some(cluster.peer_tls()?.certificate_ends())).unwrap_or_default(),
+        )
     };
     text.certificate_ends(ends);
 }

@@ -58,11 +58,13 @@ impl MetricsText {
     /// Writes when certificates expire, each with its file. Writes nothing if there are none.
     #[cfg(feature = "tls")]
     pub(in crate::http) fn certificate_ends(&mut self, ends: impl Iterator<Item = (String, Timestamp)>) {
-        // Several listeners may have the same certificate.
-        let ends: BTreeMap<_, _> = ends.collect();
+        // Listeners and members may have the same file. Its first end is inserted last.
+        let mut ends: Vec<_> = ends.collect();
+        ends.sort_unstable();
+        let ends: BTreeMap<_, _> = ends.into_iter().rev().collect();
         if !ends.is_empty() {
             let ends = ends.into_iter().map(|(file, end)| (label("file", &file), end.get() / 1000));
-            let help = "Time when the certificate in use expires, in seconds since 1970.";
+            let help = "Time when the first certificate in the file expires, in seconds since 1970.";
             self.gauges("spinney_certificate_expiry_timestamp_seconds", help, ends);
         }
     }
