@@ -140,24 +140,16 @@ impl Clock {
 pub(crate) struct Moment {
     wall: Timestamp,
     running: Instant,
-    faults: ClockFaults,
 }
 
 impl Moment {
     /// The present moment, by clocks with these faults.
     pub(crate) fn read(faults: ClockFaults) -> Self {
-        Self { wall: faults.wall(Clock::wall), running: faults.instant(Instant::now), faults }
+        Self { wall: faults.wall(Clock::wall), running: faults.instant(Instant::now) }
     }
 
-    /// Time since this moment, by the clock that shows more. The monotonic clock stops while the machine is
-    /// suspended, and the wall clock can be set back.
-    pub(crate) fn elapsed(self) -> Duration {
-        let now = Self::read(self.faults);
-        now.running.saturating_duration_since(self.running).max(now.wall.since(self.wall))
-    }
-
-    /// The later one of two moments.
-    pub(crate) fn max(self, other: Self) -> Self {
-        if other.running > self.running { other } else { self }
+    /// Returns the monotonic time since `origin`, and the wall clock.
+    pub(crate) fn readings(self, origin: Self) -> (Duration, Timestamp) {
+        (self.running.saturating_duration_since(origin.running), self.wall)
     }
 }

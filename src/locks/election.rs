@@ -69,13 +69,13 @@ impl Election {
         LockBuilder::new(&self.store, &self.key, None).ttl(self.ttl).value(value).acquire()
     }
 
-    /// The present leader, as this member has it. `None` if there is none.
+    /// The current leader, as this member has it. `None` if there is none.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         leader(&self.store, &self.key)
     }
 
-    /// Returns the present leader, and then the newest one after each change.
+    /// Returns the current leader, and then the newest one after each change.
     ///
     /// # Errors
     ///
@@ -88,7 +88,7 @@ impl Election {
 
 /// The first contender for the lock at `key`.
 fn leader(store: &Store, key: &str) -> Option<Leader> {
-    let queue = queue::read(&store.view(), &super::parse(key).ok()?).ok()?;
+    let queue = queue::read(&store.view(), &super::parse(key).ok()?);
     let first = queue.into_iter().next()?;
     Some(Leader { value: String::from_utf8_lossy(&first.value).into_owned(), token: first.token })
 }

@@ -7,8 +7,9 @@ use std::hash::BuildHasher;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::lease::{Kind, Lease};
-use super::queue::{self, Contender, Mode};
+use super::lease::Lease;
+use super::ledger::{Kind, Target};
+use super::queue::{self, Mode};
 use super::{Loss, TTL_DEFAULT};
 use crate::error::Error;
 use crate::key::Key;
@@ -70,7 +71,10 @@ impl LockBuilder {
     pub fn acquire(self) -> Waiter<Lock> {
         Waiter::new(async move {
             let (lock, mode) = self.check()?;
-            let check = |view: &View| queue::blockers(&lock, &queue::read(view, &lock)?, mode).map(drop);
+            let check = |view: &View| {
+                queue::check(view, &lock)?;
+                queue::blockers(&lock, &queue::read(view, &lock), mode).map(drop)
+            };
             if check(&self.store.view()).is_err() {
                 // This member may be behind.
                 check(&self.store.latest().await?)?;
@@ -97,7 +101,10 @@ impl LockBuilder {
             let (lock, mode) = self.check()?;
             // A lock that this process has dropped is free, also if the view still has its key.
             let released = self.store.leases().released(&lock);
-            let mut queue = queue::read(&self.store.latest().await?, &lock)?;
+            let view = self.store.latest().await?;
+            queue::check(&view, &lock)?;
+            let mut queue = queue::read(&view, &lock);
+            drop(view);
             queue.retain(|contender| !released.contains(&contender.key));
             if !queue::blockers(&lock, &queue, mode)?.is_empty() {
                 return Ok(None);
@@ -128,23 +135,17 @@ impl LockBuilder {
     /// Adds a contender to the queue.
     async fn enter(&self, lock: &Key, mode: Mode) -> Result<Place, Error> {
         let lease = Lease::start(&self.store, self.ttl, Kind::Contender, Some(lock))?;
-        let (id, sent) = (random_id(), self.store.engine().moment());
-        let value = queue::encode(mode, id, &self.value);
-        let created = lease.write(None, value, |store| store.put(lock).in_order());
-        match created.await {
-            Ok(change) => Ok(Place { lease, key: change.key().clone(), token: change.index() }),
+        let value = queue::encode(mode, random_id(), &self.value);
+        let key = match lease.write(Target::InOrder(lock.clone()), value.clone()).await {
+            Ok(change) => change.key().clone(),
             Err(error @ Error::Unavailable { may_have_applied: true, .. }) => {
-                // The response was lost, but the key may exist. Otherwise nothing can hold it any more.
-                let Ok(view) = self.store.latest().await else { return Err(error) };
-                let queue = queue::read(&view, lock)?;
-                let Some(Contender { key, token, .. }) = queue.into_iter().find(|one| one.id == id) else {
-                    return Err(error);
-                };
-                lease.adopt(&view.get(&key)?, sent);
-                Ok(Place { lease, key, token })
+                // The response was lost, but the key may exist. The lease finds it by its value.
+                self.store.latest().await.ok().and_then(|_| lease.only_key()).ok_or(error)?
             }
-            Err(error) => Err(error),
-        }
+            Err(error) => return Err(error),
+        };
+        let (token, ..) = queue::decode(key.name(), &value).expect("the key is a contender");
+        Ok(Place { lease, key, token, value })
     }
 }
 
@@ -159,14 +160,17 @@ struct Place {
     lease: Lease,
     key: Key,
     token: Index,
+    /// Value of the key, with the contender's random id.
+    value: Vec<u8>,
 }
 
 impl Place {
     /// Returns the keys that this contender waits for.
     fn blockers(&self, view: &View, lock: &Key, mode: Mode) -> Result<Vec<Key>, Error> {
-        let queue = queue::read(view, lock)?;
+        let queue = queue::read(view, lock);
         let Some(position) = queue.iter().position(|contender| contender.key == self.key) else {
-            return Err(self.lease.lost_error(self.key.clone()));
+            let loss = self.lease.status().loss.unwrap_or(Loss::Expired);
+            return Err(Error::LeaseLost { key: self.key.clone(), loss });
         };
         let blockers = queue::blockers(lock, &queue[..position], mode)?;
         Ok(blockers.iter().map(|contender| contender.key.clone()).collect())
@@ -181,7 +185,7 @@ impl Place {
         let since = view.index().next();
         let start = |key| store.watch(key).since(since).buffer(1).start();
         let watches = blockers.iter().map(start).collect::<Result<Vec<Watch>, Error>>()?;
-        let mut listener = self.lease.listen();
+        let mut listener = self.lease.listen()?;
         let loss = poll_fn(|context| match listener.poll(context) {
             Poll::Ready(loss) => Poll::Ready(Some(loss)),
             // All are polled, so that each can wake this task.
@@ -199,7 +203,7 @@ impl Place {
 
     /// The lock, unless the place was lost in the meantime.
     fn into_holder(self) -> Result<Lock, Error> {
-        match self.lease.loss() {
+        match self.lease.status().loss {
             Some(loss) => Err(Error::LeaseLost { key: self.key, loss }),
             None => Ok(Lock(self)),
         }
@@ -243,17 +247,17 @@ impl Lock {
         &self.0.key
     }
 
-    /// Whether the lock is certain to be held at present, by this machine's clocks and this member's data.
+    /// Whether the lock is certain to be held now, by this machine's clocks and this member's data.
     /// Once this is false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.0.lease.loss().is_none()
+        self.0.lease.status().loss.is_none()
     }
 
     /// Duration for which the lock is certain to be held, if it cannot be renewed any more.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        if self.is_held() { self.0.lease.remaining() } else { Duration::ZERO }
+        self.0.lease.remaining()
     }
 
     /// Waits until the lock is lost, and returns the reason.
@@ -281,6 +285,8 @@ impl Transaction<'_> {
     /// Requires that `lock` is still held when the transaction is applied. This is exact, even if this
     /// process was paused: the condition is part of the transaction, and a later holder has another key.
     ///
+    /// Once [`Lock::is_held`] is false, the condition fails whatever is written to the lock's key.
+    ///
     /// ```
     /// let store = spinney::Store::in_memory();
     /// let lock = store.lock("/jobs/nightly").acquire().wait()?;
@@ -290,7 +296,9 @@ impl Transaction<'_> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn check_held(self, lock: &Lock) -> Self {
-        self.check(lock.key()).exists()
+        let transaction = self.check(lock.key()).is(&lock.0.value);
+        // No condition can tell the key from an exact copy, but the holder can. No key exists and is absent.
+        if lock.is_held() { transaction } else { transaction.check(lock.key()).absent() }
     }
 }
 

@@ -7,24 +7,27 @@
 //!     └──────────┬───────────────┘
 //!              Lease           keys that this process keeps alive
 //!                │
-//!             Renewer          one thread for each store that has used a lease: one write renews all keys
+//!             Renewer          submits writes and takes their answers, with one thread for each store ([`leases`])
+//!                │
+//!              Ledger          decides what is written, and when a lease is lost. Pure: see its invariants
 //! ```
 //!
 //! Invariants:
-//! - Each contender creates a key with a name that was never used before. So a lock is held exactly as long
-//!   as its key exists, and [`Transaction::check_held`] is exact.
-//! - A lease counts as held for nine tenths of its TTL, from the moment before the last successful renewal
-//!   was sent. So the process learns of a loss before the key expires.
-//! - The loss of a lease is final, even if the key turns out to exist.
+//! - Each contender creates a key whose name is the index of its creation, and whose value has a random id. A lock
+//!   is held as long as that node exists. A later node at the same key is no contender.
+//! - No revert, import or restore writes or deletes the keys of leases ([`leased`]).
 //! - Nothing polls: contenders and tasks that wait for a loss are woken by watches and by the renewer.
 
 mod election;
 mod lease;
 mod leased;
+mod leases;
+pub(crate) mod ledger;
 mod lock;
 mod queue;
 mod registration;
 mod renewer;
+mod sync_primitives;
 
 use std::fmt;
 use std::time::Duration;
@@ -34,9 +37,9 @@ pub use lease::Lease;
 pub(crate) use leased::is_leased;
 #[cfg(feature = "client")]
 pub(crate) use leased::{is_contender, is_renewed};
+pub(crate) use leases::Leases;
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
-pub(crate) use renewer::Leases;
 
 use crate::error::Error;
 use crate::key::Key;
@@ -87,7 +90,7 @@ impl Store {
     /// settings: a change of the leader would end the lease.
     pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
         let store = self.clone();
-        Waiter::new(async move { Lease::start(&store, ttl, lease::Kind::Keys, None) })
+        Waiter::new(async move { Lease::start(&store, ttl, ledger::Kind::Keys, None) })
     }
 
     /// Returns the lock at `key`, exclusive by default. Contenders queue in the directory `key`. See

@@ -35,64 +35,64 @@ pub(super) struct Contender {
     pub(super) key: Key,
     pub(super) token: Index,
     pub(super) mode: Mode,
-    /// Random id, by which a contender finds its key if the response to its creation was lost.
-    pub(super) id: u128,
     /// Value that the holder has set.
     pub(super) value: Vec<u8>,
 }
 
-/// Returns the value of a contender's key.
+/// Returns the value of a contender's key. By the random `id`, a contender finds its key if the response is lost.
 pub(super) fn encode(mode: Mode, id: u128, value: &[u8]) -> Vec<u8> {
     let mut bytes = format!("{mode} {id:032x}\n").into_bytes();
     bytes.extend_from_slice(value);
     bytes
 }
 
-/// Returns token, mode, id and value of a contender's key. Returns `None` if the key is something else.
-pub(super) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, u128, &'a [u8])> {
+/// Returns token, mode and value of a contender's key. Returns `None` if the key is something else.
+pub(super) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, &'a [u8])> {
     let token = Some(name).filter(|name| name.len() == 20)?.parse().ok()?;
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     let (mode, id) = std::str::from_utf8(&bytes[..end]).ok()?.split_once(' ')?;
-    Some((Index::new(token), Mode::parse(mode)?, u128::from_str_radix(id, 16).ok()?, &bytes[end + 1..]))
+    u128::from_str_radix(id, 16).ok()?;
+    Some((Index::new(token), Mode::parse(mode)?, &bytes[end + 1..]))
 }
 
 impl Contender {
-    /// Reads a contender. Returns `None` if `node` is something else.
+    /// Reads a contender. Returns `None` if `node` is something else, such as the copy of a former contender.
     fn read(node: &Node) -> Option<Self> {
-        let (token, mode, id, value) = decode(node.name(), node.value())?;
-        Some(Self { key: node.key().clone(), token, mode, id, value: value.to_vec() })
+        let (token, mode, value) = decode(node.name(), node.value())?;
+        (token == node.created()).then(|| Self {
+            key: node.key().clone(),
+            token,
+            mode,
+            value: value.to_vec(),
+        })
     }
 }
 
-/// Returns the contenders in the directory `lock`, in the order of their tokens.
+/// Returns the contenders in the directory `lock`, in the order of their tokens. Other keys there do not count.
+pub(super) fn read(view: &View, lock: &Key) -> Vec<Contender> {
+    view.root().descendant(lock).into_iter().flat_map(Node::children).filter_map(Contender::read).collect()
+}
+
+/// Checks that the key `lock` is used for nothing but locks. Other locks may be below it.
 ///
 /// # Errors
 ///
-/// [`Error::InvalidLock`] if the key holds something else.
-pub(super) fn read(view: &View, lock: &Key) -> Result<Vec<Contender>, Error> {
-    let refuse = |reason: String| Err(Error::InvalidLock { key: Some(lock.clone()), reason });
-    let directory = match view.get(lock) {
-        Ok(directory) => directory,
-        Err(Error::KeyNotFound { .. }) => return Ok(Vec::new()),
-        Err(Error::NotADirectory { key, .. }) => return refuse(format!("{key} is a file")),
+/// [`Error::InvalidLock`] if it holds something else.
+pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
+    let is_other = |node: &&Node| !node.is_dir() && decode(node.name(), node.value()).is_none();
+    let reason = match view.get(lock) {
+        Ok(directory) if directory.is_dir() => match directory.descendants().find(is_other) {
+            Some(node) => {
+                format!("{} is in its directory: use a key below which there is nothing else", node.key())
+            }
+            None => return Ok(()),
+        },
+        Ok(_) => "the key is a file, not a lock".to_owned(),
+        Err(Error::KeyNotFound { .. }) => return Ok(()),
+        Err(Error::NotADirectory { key, .. }) => format!("{key} is a file"),
         Err(error) => return Err(error),
     };
-    if !directory.is_dir() {
-        return refuse("the key is a file, not a lock".to_owned());
-    }
-    let mut contenders = Vec::new();
-    for node in directory.children() {
-        match Contender::read(node) {
-            Some(contender) => contenders.push(contender),
-            None => {
-                return refuse(format!(
-                    "{} is in its directory: use a key below which there is nothing else",
-                    node.key()
-                ));
-            }
-        }
-    }
-    Ok(contenders)
+    Err(Error::InvalidLock { key: Some(lock.clone()), reason })
 }
 
 /// Returns the keys that a contender with `mode` waits for, if `before` are those before it in the queue.
@@ -170,7 +170,7 @@ mod tests {
             .zip(before)
             .map(|(token, &mode)| {
                 let (key, token) = (Key::parse(&format!("/lock/{token:020}")).unwrap(), Index::new(token));
-                Contender { key, token, mode, id: 0, value: Vec::new() }
+                Contender { key, token, mode, value: Vec::new() }
             })
             .collect();
         let lock = Key::parse("/lock").unwrap();
@@ -204,9 +204,9 @@ mod tests {
         {
             let lock = Key::parse("/locks/a").unwrap();
             let index = store.create_in_order(&lock, encode(mode, u128::MAX - 1, value)).unwrap().index();
-            let queue = read(&store.view(), &lock).unwrap();
+            let queue = read(&store.view(), &lock);
             let [contender] = &queue[..] else { panic!("{queue:?}") };
-            assert_eq!((contender.token, contender.mode, contender.id), (index, mode, u128::MAX - 1));
+            assert_eq!((contender.token, contender.mode), (index, mode));
             assert_eq!(contender.value, value);
             store.remove(&lock).recursive().send().unwrap();
         }

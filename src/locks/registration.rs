@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::Loss;
-use super::lease::{Kind, Lease};
+use super::lease::Lease;
+use super::ledger::Kind;
 use crate::error::Error;
 use crate::key::Key;
 use crate::store::{IntoValue, Store, Waiter};
@@ -52,11 +53,11 @@ impl Registration {
         &self.key
     }
 
-    /// Changes the value.
+    /// Changes the value. Calls may overlap: the one that starts last sets the value that stays.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::set`].
+    /// [`Error::LeaseLost`] if another process has written the key. Otherwise those of [`Store::set`].
     pub fn set(&self, value: impl IntoValue) -> Waiter<()> {
         let write = self.lease.put(&self.key, value);
         Waiter::new(async move { write.await.map(drop) })

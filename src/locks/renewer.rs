@@ -1,291 +1,304 @@
-//! Renewal of all leases of a store, on one thread.
+//! [`Renewer`]: the driver of a [`Ledger`], for callers on any thread and for the thread that renews.
+//!
+//! One mutex covers each step and the submission of its writes, so they reach the store in the ledger's order. A caller
+//! submits its own write, and the thread takes the answer: no lease depends on a task being polled. Wakers of callers
+//! are woken and dropped outside the mutex, because they may own a lease.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use super::ledger::{
+    Answer, CallId, CallResult, Input, Kind, LeaseId, Ledger, Now, Output, Status, Target, Time, WriteId,
+};
+use super::sync_primitives::{Mutex, park, park_timeout};
+use crate::Key;
+use crate::tree::Transaction;
 
-use super::Loss;
-use super::lease::{Deletion, LeaseState, Renewals};
-use crate::engine::Moment;
-use crate::error::Error;
-use crate::key::Key;
-use crate::store::{Store, Unpark, Waiter, WeakStore};
-use crate::system::Process;
-use crate::threads::spawn;
+/// Store in which a renewer writes. Its functions neither wait for a write nor call the renewer.
+pub(super) trait Backend {
+    /// Write in progress.
+    type Write: Future<Output = Answer> + Unpin;
 
-/// Maximum number of leases that one transaction renews.
-const LEASES_PER_WRITE_MAX: usize = 1_000;
+    /// Reads the clocks and the local tree.
+    fn now(&self) -> Now;
 
-/// Maximum size of the keys and values in such a transaction, unless a single lease has more.
-const BYTES_PER_WRITE_MAX: usize = 256 << 10;
-
-/// Leases of a store. The thread that renews them starts with the first one and ends with the store.
-pub(crate) struct Leases {
-    /// Minimum TTL: a lease must outlast an election.
-    ttl_min: Duration,
-    renewer: Mutex<Option<Renewer>>,
-    /// Contenders that this process has dropped, and whose deletion may be in progress.
-    released: Mutex<Vec<Deletion>>,
+    /// Submits a write. Writes are applied in this order.
+    fn submit(&self, transaction: Transaction) -> Self::Write;
 }
 
-struct Renewer {
-    shared: Arc<Mutex<State>>,
-    thread: JoinHandle<()>,
-    /// Process in which the thread runs.
-    process: Process,
+/// Leases of one store, with the callers that wait for them.
+pub(super) struct Renewer<B: Backend> {
+    pub(super) backend: B,
+    state: Mutex<State<B::Write>>,
 }
 
-#[derive(Default)]
-struct State {
-    leases: Vec<Arc<LeaseState>>,
-    is_closed: bool,
+struct State<W> {
+    ledger: Ledger,
+    writes: Vec<(WriteId, W)>,
+    calls: BTreeMap<CallId, CallState>,
+    /// Tasks that wait for news of a lease, by the number of their [`Listener`].
+    listeners: BTreeMap<(LeaseId, u64), Waker>,
+    /// Last number of a lease, call or listener.
+    count: u64,
+    /// Waker of the thread, once that runs.
+    thread: Waker,
+    /// Wakers to wake when the mutex is released.
+    woken: Vec<Waker>,
+    is_stopped: bool,
 }
 
-/// Election timeout of a cluster with default settings. A store without a cluster has the same minimum TTL,
-/// so that a program finds out before it grows.
-const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(600);
-
-impl Default for Leases {
-    fn default() -> Self {
-        Self::new(ELECTION_TIMEOUT_DEFAULT)
-    }
+enum CallState {
+    Waiting(Option<Waker>),
+    Done(CallResult),
 }
 
-impl Leases {
-    /// Leases of a store whose elections take up to `election_timeout`.
-    pub(crate) fn new(election_timeout: Duration) -> Self {
-        Self { ttl_min: 3 * election_timeout, renewer: Mutex::new(None), released: Mutex::default() }
-    }
-
-    /// Adds a lease. The thread then holds no handle of the store, except while it submits a renewal.
-    pub(super) fn add(&self, lease: &Arc<LeaseState>, store: &Store, key: Option<&Key>) -> Result<(), Error> {
-        if lease.ttl < self.ttl_min {
-            let (ttl, ttl_min) = (lease.ttl, self.ttl_min);
-            let reason =
-                format!("the TTL is {ttl:?}, but must be at least {ttl_min:?}: three election timeouts");
-            return Err(Error::InvalidLock { key: key.cloned(), reason });
-        }
-        let mut renewer = self.renewer.lock();
-        let renewer = match &mut *renewer {
-            Some(renewer) => renewer,
-            none => none.insert(Renewer::start(store.downgrade())?),
+impl<B: Backend> Renewer<B> {
+    pub(super) fn new(backend: B, transaction_bytes: usize) -> Arc<Self> {
+        let state = State {
+            ledger: Ledger::new(transaction_bytes),
+            writes: Vec::new(),
+            calls: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            count: 0,
+            thread: Waker::noop().clone(),
+            woken: Vec::new(),
+            is_stopped: false,
         };
-        renewer.shared.lock().leases.push(Arc::clone(lease));
-        Ok(())
+        Arc::new(Self { backend, state: Mutex::new(state) })
     }
 
-    /// Removes a lease. Afterwards, the thread uses neither the lease nor its store.
-    pub(super) fn remove(&self, lease: &Arc<LeaseState>) {
-        if let Some(renewer) = &*self.renewer.lock() {
-            let leases = &mut renewer.shared.lock().leases;
-            if let Some(position) = leases.iter().position(|other| Arc::ptr_eq(other, lease)) {
-                leases.swap_remove(position);
-            }
+    /// Takes answers and sends renewals until [`Renewer::stop`]. `waker` unparks the calling thread.
+    pub(super) fn run(&self, waker: Waker) {
+        self.with_state(|state| state.thread = waker);
+        while let Some(time_left) =
+            self.with_state(|state| (!state.is_stopped).then(|| state.turn(&self.backend)))
+        {
+            time_left.map_or_else(park, park_timeout);
         }
     }
 
-    /// Records contenders whose deletion was submitted.
-    pub(super) fn add_released(&self, contenders: Vec<Deletion>) {
-        let mut released = self.released.lock();
-        released.retain(|(deleted, _)| !deleted.is_done());
-        released.extend(contenders);
-    }
-
-    /// Returns the contenders for `lock` whose deletion is in progress. It is applied before any write that this
-    /// process submits from now on.
-    pub(super) fn released(&self, lock: &Key) -> Vec<Key> {
-        let released = self.released.lock();
-        let in_progress = released.iter().filter(|(deleted, key)| !deleted.is_done() && key.is_below(lock));
-        in_progress.map(|(_, key)| key.clone()).collect()
-    }
-
-    /// Ends all leases because the store is closed, and submits the deletion of their keys.
-    pub(crate) fn end_all(&self, store: &Store) {
-        let leases = match &*self.renewer.lock() {
-            Some(renewer) if renewer.process.is_current() => {
-                std::mem::take(&mut renewer.shared.lock().leases)
-            }
-            _ => return,
-        };
-        // Contenders go before the holders that they wait for.
-        leases.iter().rev().for_each(|lease| drop(lease.release(store, Loss::Closed)));
-    }
-
-    /// Has the thread look when the next renewal is due.
-    pub(super) fn wake(&self) {
-        if let Some(renewer) = &*self.renewer.lock() {
-            renewer.thread.thread().unpark();
-        }
-    }
-}
-
-impl Renewer {
-    fn start(store: WeakStore) -> Result<Self, Error> {
-        let shared = Arc::new(Mutex::new(State::default()));
-        let state = Arc::clone(&shared);
-        let thread = spawn("spinney-lease", move || run(&state, &store))
-            .map_err(|source| Error::NoThread { source })?;
-        Ok(Self { shared, thread, process: Process::current() })
-    }
-}
-
-impl Drop for Leases {
-    fn drop(&mut self) {
-        let Some(renewer) = self.renewer.get_mut().take() else { return };
-        if !renewer.process.is_current() {
-            // The thread does not exist in a fork.
-            return std::mem::forget(renewer);
-        }
-        renewer.shared.lock().is_closed = true;
-        renewer.thread.thread().unpark();
-        // The thread may have held the last handle of the store. It cannot join itself.
-        if renewer.thread.thread().id() != thread::current().id() {
-            let _ = renewer.thread.join();
-        }
-    }
-}
-
-/// Renewal that was sent and has no result yet.
-struct Attempt {
-    write: Waiter<()>,
-    leases: Vec<Arc<LeaseState>>,
-    /// Moment before the write was sent.
-    sent: Moment,
-    /// Whether it follows a renewal that was refused.
-    is_retry: bool,
-}
-
-/// Renews leases until the store is closed. A slow renewal does not delay the next one.
-fn run(shared: &Mutex<State>, store: &WeakStore) {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    let mut context = Context::from_waker(&waker);
-    let mut attempts: Vec<Attempt> = Vec::new();
-    loop {
-        let state = shared.lock();
-        if state.is_closed {
-            return;
-        }
-        let time_left = renew_due(&state.leases, store, &mut attempts);
-        drop(state);
-        let mut is_due = false;
-        attempts.retain_mut(|attempt| match Pin::new(&mut attempt.write).poll(&mut context) {
-            Poll::Pending => true,
-            Poll::Ready(result) => {
-                is_due |= attempt.finish(result);
-                false
-            }
+    /// Ends [`Renewer::run`]. Call it when no lease has a handle any more: later calls would get no answer.
+    pub(super) fn stop(&self) {
+        self.with_state(|state| {
+            state.is_stopped = true;
+            state.thread.wake_by_ref();
         });
-        match time_left {
-            _ if is_due => {}
-            Some(time_left) => thread::park_timeout(time_left),
-            None => thread::park(),
-        }
+    }
+
+    /// Starts a lease without keys.
+    pub(super) fn open(self: &Arc<Self>, kind: Kind, ttl: Duration) -> Arc<Ticket<B>> {
+        self.with_state(|state| {
+            let lease = LeaseId(state.next_number());
+            state.step(&self.backend, Input::Open(lease, kind, ttl));
+            Arc::new(Ticket { renewer: Arc::clone(self), lease })
+        })
+    }
+
+    /// Ends all leases, also later ones, and submits the deletion of their keys.
+    pub(super) fn close(&self) {
+        self.step(Input::Close);
+    }
+
+    /// Returns the keys below `directory` whose deletion is in progress.
+    pub(super) fn released_keys(&self, directory: &Key) -> Vec<Key> {
+        self.with_state(|state| {
+            state.ledger.released_keys().filter(|key| key.is_below(directory)).cloned().collect()
+        })
+    }
+
+    fn step(&self, input: Input) {
+        self.with_state(|state| state.step(&self.backend, input));
+    }
+
+    /// Runs `action` under the mutex, then wakes the tasks that it concerns.
+    fn with_state<T>(&self, action: impl FnOnce(&mut State<B::Write>) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = action(&mut state);
+        let woken = std::mem::take(&mut state.woken);
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+        result
     }
 }
 
-/// Sends the renewals that are due. Returns the time until the next one.
-///
-/// The caller holds the lock of the leases. Each lease holds a handle of the store, so the one that is used
-/// here is not the last.
-fn renew_due(leases: &[Arc<LeaseState>], store: &WeakStore, attempts: &mut Vec<Attempt>) -> Option<Duration> {
-    leases.iter().for_each(|lease| lease.check_time());
-    let is_due = |lease: &&Arc<LeaseState>| lease.time_left().is_some_and(|left| left.is_zero());
-    // All leases with the same TTL are renewed together, so that they are due together from then on.
-    let due: BTreeSet<Duration> = leases.iter().filter(is_due).map(|lease| lease.ttl).collect();
-    if !due.is_empty()
-        && let Some(store) = store.upgrade()
-    {
-        for ttl in due {
-            let leases = leases.iter().filter(|lease| lease.ttl == ttl);
-            renew(leases, ttl, &store, attempts);
+impl<W: Future<Output = Answer> + Unpin> State<W> {
+    /// Handles the answers that have come, and a tick if one is due. Returns the time until the next tick.
+    fn turn(&mut self, backend: &impl Backend<Write = W>) -> Option<Duration> {
+        let mut answers = Vec::new();
+        self.writes.retain_mut(|(id, write)| {
+            poll(write, &self.thread).map(|answer| answers.push(Input::Answer(*id, answer))).is_pending()
+        });
+        for answer in answers {
+            self.step(backend, answer);
         }
+        if self.ledger.time_left(backend.now().time) == Some(Duration::ZERO) {
+            self.step(backend, Input::Tick);
+        }
+        self.ledger.time_left(backend.now().time)
     }
-    leases.iter().filter_map(|lease| lease.time_left()).min()
-}
 
-/// Renews `leases`, which all have the same TTL, with as few writes as possible.
-fn renew<'a>(
-    leases: impl Iterator<Item = &'a Arc<LeaseState>>,
-    ttl: Duration,
-    store: &Store,
-    attempts: &mut Vec<Attempt>,
-) {
-    let (view, sent) = (store.view(), store.engine().moment());
-    let (mut renewed, mut renewals, mut bytes) = (Vec::new(), Renewals::default(), 0);
-    for lease in leases {
-        let before = renewals.keys.len();
-        lease.collect(&view, sent, &mut renewals);
-        for (key, value) in std::mem::take(&mut renewals.lost) {
-            let write = lease.write(Some(key.clone()), value, store.put(&key).if_absent(), store);
-            let write = Waiter::new(async move { write.await.map(drop) });
-            attempts.push(Attempt { write, leases: Vec::new(), sent, is_retry: true });
-        }
-        if renewals.keys.len() > before {
-            renewed.push(Arc::clone(lease));
-            bytes +=
-                renewals.keys[before..].iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-        }
-        if renewed.len() >= LEASES_PER_WRITE_MAX || bytes >= BYTES_PER_WRITE_MAX {
-            attempts.push(send(
-                std::mem::take(&mut renewed),
-                std::mem::take(&mut renewals),
-                ttl,
-                store,
-                sent,
-            ));
-            bytes = 0;
-        }
-    }
-    if !renewed.is_empty() {
-        attempts.push(send(renewed, renewals, ttl, store, sent));
-    }
-}
-
-/// Sends one transaction that renews all keys of `leases`.
-fn send(
-    leases: Vec<Arc<LeaseState>>,
-    renewals: Renewals,
-    ttl: Duration,
-    store: &Store,
-    sent: Moment,
-) -> Attempt {
-    let Renewals { keys, is_retry, .. } = renewals;
-    let transaction = keys.iter().fold(store.txn(), |transaction, (key, value)| {
-        transaction.put(key, |put| put.ttl(ttl).refresh().if_value(value))
-    });
-    let write = transaction.submit();
-    Attempt { write: Waiter::new(async move { write.await.map(drop) }), leases, sent, is_retry }
-}
-
-impl Attempt {
-    /// Records the result. Returns whether the leases are to be renewed again at once.
-    fn finish(&self, result: Result<(), Error>) -> bool {
-        match result {
-            Ok(()) => self.leases.iter().for_each(|lease| lease.record_renewal(self.sent)),
-            Err(error) if is_final(&error) => {
-                self.leases.iter().for_each(|lease| lease.end(Loss::Closed));
+    /// Steps the ledger, and executes its outputs. Returns the time of the last step.
+    fn step(&mut self, backend: &impl Backend<Write = W>, mut input: Input) -> Time {
+        let (mut answers, mut outputs) = (VecDeque::new(), Vec::new());
+        loop {
+            let now = backend.now();
+            let (time, time_left) = (now.time, self.ledger.time_left(now.time));
+            self.ledger.step(&now, input, &mut outputs);
+            // A write would have to copy the nodes that this view shares.
+            drop(now);
+            if self.ledger.time_left(time).is_some_and(|left| time_left.is_none_or(|before| left < before)) {
+                self.thread.wake_by_ref();
             }
-            // The tree has refused it, because one of the keys is gone. The others are renewed without it.
-            Err(error) if error.index().is_some() && !self.is_retry => {
-                self.leases.iter().for_each(|lease| lease.renew_again());
-                return !self.leases.is_empty();
-            }
-            // No majority, or no space: the next renewal may succeed, while there is time.
-            Err(_) => {}
+            answers.extend(outputs.drain(..).filter_map(|output| self.execute(backend, output)));
+            let Some(answer) = answers.pop_front() else { return time };
+            input = answer;
         }
-        false
+    }
+
+    /// Executes `output`. Returns the answer of a write that has one at once.
+    fn execute(&mut self, backend: &impl Backend<Write = W>, output: Output) -> Option<Input> {
+        match output {
+            Output::Write(id, transaction) => {
+                let mut write = backend.submit(transaction);
+                match poll(&mut write, &self.thread) {
+                    Poll::Ready(answer) => return Some(Input::Answer(id, answer)),
+                    Poll::Pending => self.writes.push((id, write)),
+                }
+            }
+            Output::Done(call, result) => {
+                if let Some(call) = self.calls.get_mut(&call)
+                    && let CallState::Waiting(waker) = std::mem::replace(call, CallState::Done(result))
+                {
+                    self.woken.extend(waker);
+                }
+            }
+            Output::Changed(lease) => {
+                let listeners = self.listeners.range((lease, 0)..=(lease, u64::MAX));
+                let listeners: Vec<_> = listeners.map(|(listener, _)| *listener).collect();
+                self.woken.extend(listeners.iter().filter_map(|listener| self.listeners.remove(listener)));
+            }
+        }
+        None
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.count += 1;
+        self.count
     }
 }
 
-/// Whether the store accepts no write any more.
-fn is_final(error: &Error) -> bool {
-    matches!(
-        error.root_cause(),
-        Error::Closed | Error::Stopped { .. } | Error::ReadOnly { .. } | Error::Forked
-    )
+fn poll<W: Future + Unpin>(write: &mut W, waker: &Waker) -> Poll<W::Output> {
+    Pin::new(write).poll(&mut Context::from_waker(waker))
+}
+
+/// Access to one lease. The ledger remembers the lease as long as its ticket exists.
+pub(super) struct Ticket<B: Backend> {
+    pub(super) renewer: Arc<Renewer<B>>,
+    lease: LeaseId,
+}
+
+impl<B: Backend> Ticket<B> {
+    /// Writes a key of the lease, after its earlier puts.
+    pub(super) fn put(self: &Arc<Self>, target: Target, value: Vec<u8>) -> Call<B> {
+        self.call(|call| Input::Put(self.lease, call, target, value))
+    }
+
+    /// Ends the lease, and submits the deletion of its keys.
+    pub(super) fn release(&self) {
+        self.renewer.step(Input::Release(self.lease, None));
+    }
+
+    /// Does the same as [`Ticket::release`]. The call is done when the keys are deleted.
+    pub(super) fn revoke(self: &Arc<Self>) -> Call<B> {
+        self.call(|call| Input::Release(self.lease, Some(call)))
+    }
+
+    /// Ends the lease because its member has stopped.
+    pub(super) fn stop(&self) {
+        self.renewer.step(Input::Stop(self.lease));
+    }
+
+    /// Returns the state of the lease, after a check of the clocks and the tree.
+    pub(super) fn status(&self) -> Status {
+        self.renewer.with_state(|state| {
+            let time = state.step(&self.renewer.backend, Input::Check(self.lease));
+            state.ledger.status(self.lease, time)
+        })
+    }
+
+    /// Returns the keys of the lease, in order.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        self.renewer.with_state(|state| state.ledger.keys(self.lease).cloned().collect())
+    }
+
+    pub(super) fn listen(self: &Arc<Self>) -> Listener<B> {
+        Listener { ticket: Arc::clone(self), number: self.renewer.with_state(State::next_number) }
+    }
+
+    fn call(self: &Arc<Self>, input: impl FnOnce(CallId) -> Input) -> Call<B> {
+        self.renewer.with_state(|state| {
+            let id = CallId(state.next_number());
+            state.calls.insert(id, CallState::Waiting(None));
+            state.step(&self.renewer.backend, input(id));
+            Call { ticket: Arc::clone(self), id }
+        })
+    }
+}
+
+impl<B: Backend> Drop for Ticket<B> {
+    fn drop(&mut self) {
+        self.renewer.step(Input::Forget(self.lease));
+    }
+}
+
+/// Put or release in progress. Dropping it cancels a put that was not sent yet.
+pub(super) struct Call<B: Backend> {
+    ticket: Arc<Ticket<B>>,
+    id: CallId,
+}
+
+impl<B: Backend> Future for Call<B> {
+    type Output = CallResult;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<CallResult> {
+        let waiting = CallState::Waiting(Some(context.waker().clone()));
+        match self.ticket.renewer.with_state(|state| state.calls.insert(self.id, waiting)) {
+            Some(CallState::Done(result)) => Poll::Ready(result),
+            _ => Poll::Pending,
+        }
+    }
+}
+
+impl<B: Backend> Drop for Call<B> {
+    fn drop(&mut self) {
+        let Ticket { renewer, lease } = &*self.ticket;
+        drop(renewer.with_state(|state| {
+            state.step(&renewer.backend, Input::Cancel(*lease, self.id));
+            state.calls.remove(&self.id)
+        }));
+    }
+}
+
+/// Task that waits for a loss or a new key of a lease.
+pub(super) struct Listener<B: Backend> {
+    pub(super) ticket: Arc<Ticket<B>>,
+    number: u64,
+}
+
+impl<B: Backend> Listener<B> {
+    /// Wakes `waker` at the next news. Read the status afterwards, or earlier news are missed.
+    pub(super) fn register(&self, waker: &Waker) {
+        let (listener, waker) = ((self.ticket.lease, self.number), waker.clone());
+        drop(self.ticket.renewer.with_state(|state| state.listeners.insert(listener, waker)));
+    }
+}
+
+impl<B: Backend> Drop for Listener<B> {
+    fn drop(&mut self) {
+        let listener = (self.ticket.lease, self.number);
+        drop(self.ticket.renewer.with_state(|state| state.listeners.remove(&listener)));
+    }
 }

@@ -457,7 +457,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn close(&self) {
-        self.leases().end_all(self);
+        self.leases().end_all();
         self.engine().close();
     }
 

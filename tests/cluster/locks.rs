@@ -10,6 +10,7 @@ use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
+use spinney::testing::Cluster;
 use spinney::{Builder, Error, Key, Lock, Loss, Store};
 
 use crate::start_three;
@@ -80,6 +81,38 @@ fn a_cancelled_acquire_at_a_follower_leaves_no_contender() {
     // Writes of a member are applied in order, so all keys have been created by then.
     stores[1].set("/last", "").unwrap();
     wait_until("the queue is empty", || stores[1].get("/lock").is_err());
+}
+
+#[test]
+fn a_registration_survives_two_sets_whose_tasks_run_in_the_other_order() {
+    let cluster = Cluster::start(1).unwrap();
+    let store = cluster.store(0);
+    let here = store.register("/web/1", "starting", TTL).wait().unwrap();
+    cluster.slow_disk(0, Duration::from_millis(60));
+    let mut first = here.set("busy");
+    let polled = Pin::new(&mut first).poll(&mut Context::from_waker(Waker::noop()));
+    here.set("idle").wait().unwrap();
+    if polled.is_pending() {
+        first.wait().unwrap();
+    }
+    let written = store.get("/web/1").unwrap();
+    assert_eq!(written.text(), Some("idle"));
+    wait_until("the key is renewed", || store.get("/web/1").unwrap().deadline() > written.deadline());
+    assert_eq!(here.lost().wait_timeout(Duration::ZERO).unwrap(), None);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_lease_lasts_while_its_key_is_written() {
+    let cluster = Cluster::start(1).unwrap();
+    cluster.slow_disk(0, Duration::from_millis(60));
+    let lease = cluster.store(0).lease(TTL).wait().unwrap();
+    lease.put("/name", "import").wait().unwrap();
+    let began = now();
+    while began.elapsed() < TTL * 3 / 2 {
+        lease.put("/progress", began.elapsed().as_secs()).wait().unwrap();
+    }
+    assert!(cluster.store(0).get("/name").is_ok());
 }
 
 #[test]

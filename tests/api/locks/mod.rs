@@ -1,5 +1,6 @@
 //! Leases, locks and semaphores of one store: order, fencing, losses, cancellation and bad input.
 
+mod leases;
 mod revert;
 
 use std::pin::Pin;
@@ -371,4 +372,52 @@ fn closing_the_store_ends_all_waits_and_releases_all_locks() {
 
     let store = Store::open(&path).unwrap();
     assert!(store.get(here.key()).is_err() && store.get(lock.key()).is_err());
+}
+
+#[test]
+fn locks_below_each_other_are_independent() {
+    let store = Store::in_memory();
+    let [outer, inner] = ["/leader", "/leader/shard-1"].map(|key| store.election(key));
+    let first = outer.campaign("web-1").wait().unwrap();
+    let shard = inner.campaign("web-2").wait().unwrap();
+    let leaders = || [&outer, &inner].map(|election| election.leader().map(|leader| leader.token));
+    assert_eq!(leaders(), [Some(first.token()), Some(shard.token())]);
+    assert!(store.lock("/leader").try_acquire().wait().unwrap().is_none());
+
+    first.release().wait().unwrap();
+    assert_eq!(leaders(), [None, Some(shard.token())]);
+    let second = outer.campaign("web-3").wait().unwrap();
+    store.set("/leader/note", "written by mistake").unwrap();
+    assert_eq!(leaders(), [Some(second.token()), Some(shard.token())]);
+}
+
+#[test]
+fn released_locks_leave_only_the_directories_that_were_there_before() {
+    let store = Store::in_memory();
+    store.mkdir("/users").unwrap();
+    let acquire = |key: &str| store.lock(key).shared().acquire().wait().unwrap();
+    let keys =
+        ["/users/7/files/a", "/users/7/files/a", "/users/7/files/b", "/users/7", "/users/8/a", "/jobs/a/b"];
+    for order in [[0, 1, 2, 3, 4, 5], [5, 4, 3, 2, 1, 0], [3, 2, 0, 5, 1, 4]] {
+        let mut locks = keys.map(|key| Some(acquire(key)));
+        order.into_iter().for_each(|n| locks[n].take().unwrap().release().wait().unwrap());
+        let left: Vec<Key> = store.view().root().descendants().map(|node| node.key().clone()).collect();
+        assert_eq!(left, ["/users"]);
+    }
+}
+
+#[test]
+fn a_lock_is_lost_before_closing_deletes_its_key() {
+    for _ in 0..50 {
+        let store = Store::in_memory();
+        let locks = ["/a", "/b"].map(|key| store.lock(key).acquire().wait().unwrap());
+        let watch = store.watch("/").recursive().start().unwrap();
+        thread::scope(|scope| {
+            scope.spawn(|| store.close());
+            watch.recv().unwrap();
+            assert!(locks.iter().all(|lock| !lock.is_held() && lock.remaining().is_zero()));
+        });
+        assert!(locks.iter().all(|lock| lock.lost().wait().unwrap() == Loss::Closed));
+        assert!(store.lease(TIMEOUT).wait().unwrap().remaining().is_zero());
+    }
 }

@@ -56,3 +56,39 @@ fn a_revert_removes_a_ttl_that_an_update_has_added() {
     store.revert("/app", good).wait().unwrap();
     assert_eq!(store.get("/app/port").unwrap().deadline(), None);
 }
+
+#[test]
+fn a_revert_leaves_registrations_and_leases_to_their_processes() {
+    let store = Store::in_memory();
+    let register = |key: &str| store.register(key, "starting", TTL).wait().unwrap();
+    let [gone, changed] = ["/app/web/1", "/app/web/2"].map(register);
+    let revoked = store.lease(TTL).wait().unwrap();
+    let good = revoked.put("/app/sessions/7", "ann").wait().unwrap().index();
+    drop(gone);
+    revoked.revoke().wait().unwrap();
+    store.remove("/app/sessions").dir().send().unwrap();
+    changed.set("ready").wait().unwrap();
+    let _new = register("/app/db/1");
+
+    assert!(store.revert("/app", good).wait().unwrap().is_empty());
+    let app = store.get("/app").unwrap();
+    let files: Vec<_> = app.descendants().filter(|node| !node.is_dir()).collect();
+    let files: Vec<_> = files.iter().map(|node| (node.key().as_str(), node.text().unwrap())).collect();
+    assert_eq!(files, [("/app/db/1", "starting"), ("/app/web/2", "ready")]);
+}
+
+#[test]
+fn a_copy_of_its_key_is_no_holder() {
+    let store = Store::in_memory();
+    let first = acquire(&store, "/job");
+    let prepared = store.txn().check_held(&first).set("/result", "");
+    let saved = store.get(first.key()).unwrap();
+    store.set(first.key(), "something else").unwrap();
+    assert!(matches!(prepared.commit(), Err(Error::CompareFailed { .. })));
+
+    store.set(first.key(), saved.value()).unwrap();
+    assert!(is_fenced(&store, &first) && !first.is_held());
+    let second = store.lock("/job").try_acquire().wait().unwrap().expect("the copy blocks no contender");
+    assert_eq!(store.election("/job").leader().unwrap().token, second.token());
+    assert!(is_fenced(&store, &first) && !is_fenced(&store, &second));
+}

@@ -1,0 +1,348 @@
+//! Bookkeeping of all leases of one process: a state machine without threads, clock or store.
+//!
+//! ```text
+//!   Open, Put, Release, …   ┌────────────────────┐   Write ──► store ──► Answer
+//!   Answer, Tick ─────────► │ step(now, input)   │ ► Done:     the result of a call
+//!   now: clocks, local tree └────────────────────┘   Changed:  a loss, or a new key
+//! ```
+//! The driver submits the writes in order, and reports their answers in any order. It need not be a member: the ledger
+//! relies on transactions, on a copy of the leased keys, and on the rule that a write which has failed is not applied
+//! after a later one.
+//!
+//! Invariants:
+//! - A lease has one put or renewal in progress. So the order of answers cannot confuse it, and it knows the index of
+//!   each key. Each write is conditional on these indexes: a lease never renews or replaces a key that it has lost.
+//! - A lease counts as held for nine tenths of its TTL, from the moment before the last write that has renewed all its
+//!   keys. So the process learns of a loss before a key expires.
+//! - A loss is final, even if the key turns out to exist.
+//! - Leases with the same TTL are renewed by one write. If that is refused, each is renewed alone at once, so a
+//!   refusal harms only the lease that causes it.
+//! - No write is larger than `transaction_bytes`. The put that would make a lease too large for its renewal fails.
+
+mod account;
+mod directories;
+mod interface;
+mod operations;
+mod time;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+pub use interface::{Answer, CallId, CallResult, Input, Kind, LeaseId, Now, Output, Status, Target, WriteId};
+pub use time::Time;
+
+use super::Loss;
+use crate::error::Error;
+use crate::key::Key;
+use crate::tree::Transaction;
+use crate::types::Index;
+use account::{Account, Failure};
+use directories::Directories;
+use operations::OVERHEAD_BYTES;
+use time::Timer;
+
+/// Maximum size of a renewal of several leases. A larger one would delay the writes behind it.
+const SHARED_RENEWAL_BYTES_MAX: usize = 128 << 10;
+
+/// Leases of one process in one store.
+#[derive(Debug)]
+pub struct Ledger {
+    transaction_bytes: usize,
+    accounts: BTreeMap<LeaseId, Account>,
+    /// Leases among `accounts` whose keys are to be deleted.
+    releases: BTreeMap<LeaseId, Release>,
+    /// Writes without an answer.
+    writes: BTreeMap<WriteId, Purpose>,
+    write_count: u64,
+    directories: Directories,
+    /// Never later than the next time at which a lease has something to do.
+    next_tick: Option<Timer>,
+    is_closed: bool,
+}
+
+/// Deletion of the keys of a lease.
+#[derive(Debug, Default)]
+struct Release {
+    /// Number of deletions without an answer.
+    deletions: usize,
+    /// First error of a deletion.
+    error: Option<Error>,
+    calls: Vec<CallId>,
+    is_forgotten: bool,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    /// A put or the renewals of these leases, each with the number of its operations.
+    Update(Vec<(LeaseId, usize)>),
+    DeleteKey(LeaseId, Key),
+    /// The deletion of a lock's directory, which was created at this index.
+    DeleteDirectory(LeaseId, Key, Index),
+}
+
+/// Updates of leases that one write will carry.
+#[derive(Default)]
+struct Batch {
+    leases: Vec<(LeaseId, usize)>,
+    transaction: Transaction,
+    bytes: usize,
+}
+
+impl Ledger {
+    /// Creates a ledger for a store that accepts transactions up to this size.
+    #[must_use]
+    pub fn new(transaction_bytes: usize) -> Self {
+        Self {
+            transaction_bytes,
+            accounts: BTreeMap::new(),
+            releases: BTreeMap::new(),
+            writes: BTreeMap::new(),
+            write_count: 0,
+            directories: Directories::default(),
+            next_tick: None,
+            is_closed: false,
+        }
+    }
+
+    /// Handles one input, and adds what follows from it to `outputs`.
+    ///
+    /// # Panics
+    ///
+    /// If the input names a lease that was not opened or is forgotten, or a write that has its answer.
+    pub fn step(&mut self, now: &Now, input: Input, outputs: &mut Vec<Output>) {
+        let lease = match input {
+            Input::Tick => return self.tick(now, outputs),
+            Input::Answer(write, answer) => return self.answer(now, write, answer, outputs),
+            Input::Close => return self.close(now, outputs),
+            Input::Open(lease, kind, ttl) => {
+                self.accounts.insert(lease, Account::new(kind, ttl));
+                if self.is_closed {
+                    self.account(lease).end(Loss::Closed);
+                }
+                lease
+            }
+            Input::Put(lease, call, target, value) => {
+                self.account(lease).add_put(call, target, value, outputs);
+                lease
+            }
+            Input::Cancel(lease, call) => return self.account(lease).cancel(call),
+            Input::Check(lease) if self.releases.contains_key(&lease) => return,
+            Input::Check(lease) => {
+                self.account(lease).observe(now);
+                lease
+            }
+            Input::Stop(lease) => {
+                self.account(lease).end(Loss::Closed);
+                lease
+            }
+            Input::Release(lease, call) => {
+                self.release(now, lease, Loss::Released, outputs).calls.extend(call);
+                lease
+            }
+            Input::Forget(lease) => {
+                self.release(now, lease, Loss::Released, outputs).is_forgotten = true;
+                lease
+            }
+        };
+        self.advance(now, lease, outputs);
+    }
+
+    /// Time until the next [`Input::Tick`]. `None` if there is nothing to renew. Each step can shorten it.
+    #[must_use]
+    pub fn time_left(&self, now: Time) -> Option<Duration> {
+        self.next_tick.map(|timer| timer.left(now))
+    }
+
+    /// State of `lease`. It is current after [`Input::Check`] at the same time.
+    #[must_use]
+    pub fn status(&self, lease: LeaseId, now: Time) -> Status {
+        self.accounts[&lease].status(now)
+    }
+
+    /// Keys of `lease`, in order.
+    pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &Key> {
+        self.accounts[&lease].keys()
+    }
+
+    /// Keys whose deletion is in progress. It is applied before any write that is submitted from now on.
+    pub fn released_keys(&self) -> impl Iterator<Item = &Key> {
+        self.writes.values().filter_map(|purpose| match purpose {
+            Purpose::DeleteKey(_, key) => Some(key),
+            Purpose::Update(_) | Purpose::DeleteDirectory(..) => None,
+        })
+    }
+
+    /// Whether nothing is left of any lease.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.accounts.is_empty() && self.releases.is_empty() && self.writes.is_empty()
+    }
+
+    /// Sends the renewals that are due. Other leases with the same TTL join them, and are due together from then on.
+    fn tick(&mut self, now: &Now, outputs: &mut Vec<Output>) {
+        let is_due = |account: &&Account| account.is_due(now.time) && account.can_share_renewal();
+        let due: BTreeSet<Duration> =
+            self.accounts.values().filter(is_due).map(|account| account.ttl).collect();
+        let limit = self.transaction_bytes.min(SHARED_RENEWAL_BYTES_MAX).saturating_sub(OVERHEAD_BYTES);
+        let leases: Vec<LeaseId> = self.accounts.keys().copied().collect();
+        let mut batch = Batch::default();
+        for &lease in &leases {
+            let account = self.account(lease);
+            if !(account.is_due(now.time) || account.can_share_renewal() && due.contains(&account.ttl)) {
+                continue;
+            }
+            account.observe(now);
+            let (is_shared, bytes) = (account.can_share_renewal(), account.renewal_bytes);
+            match account.renewal(now) {
+                Some(renewal) if is_shared => {
+                    if batch.bytes + bytes > limit {
+                        self.send_batch(mem::take(&mut batch), outputs);
+                    }
+                    batch.bytes += bytes;
+                    batch.leases.push((lease, renewal.operations.len()));
+                    batch.transaction.operations.extend(renewal.operations);
+                }
+                Some(renewal) => self.send_alone(lease, renewal, outputs),
+                None => self.delete_keys(now, lease, outputs),
+            }
+        }
+        self.send_batch(batch, outputs);
+        self.next_tick = None;
+        leases.into_iter().for_each(|lease| self.advance(now, lease, outputs));
+    }
+
+    fn answer(&mut self, now: &Now, write: WriteId, answer: Answer, outputs: &mut Vec<Output>) {
+        let (lease, error) = match self.writes.remove(&write).expect("each write has one answer") {
+            Purpose::Update(leases) => return self.updated(now, &leases, answer, outputs),
+            // A key that is gone or has changed needs no deletion.
+            Purpose::DeleteKey(lease, _) => (lease, answer.err().filter(|error| error.index().is_none())),
+            Purpose::DeleteDirectory(lease, key, created) => {
+                if matches!(answer, Ok(_) | Err(Error::CompareFailed { .. })) {
+                    self.directories.remove(&key, created);
+                }
+                (lease, None)
+            }
+        };
+        let release = self.releases.get_mut(&lease).expect("a release outlasts its deletions");
+        release.deletions -= 1;
+        release.error = release.error.take().or(error);
+        self.advance(now, lease, outputs);
+    }
+
+    fn updated(&mut self, now: &Now, leases: &[(LeaseId, usize)], answer: Answer, outputs: &mut Vec<Output>) {
+        match answer {
+            Ok(changes) => {
+                let mut rest = &changes[..];
+                for &(lease, count) in leases {
+                    let own = rest.split_off(..count).expect("each operation makes a change");
+                    self.account(lease).succeed(own, now, outputs);
+                }
+            }
+            Err(error) => {
+                let (failure, was_shared) = (Failure::of(&error), leases.len() > 1);
+                // Only a put has a call, and it shares its write with no other lease.
+                let mut call = None;
+                for &(lease, _) in leases {
+                    call = self.account(lease).fail(failure, was_shared, now);
+                }
+                outputs.extend(call.map(|call| Output::Done(call, Err(error))));
+            }
+        }
+        for &(lease, _) in leases {
+            self.delete_keys(now, lease, outputs);
+            self.advance(now, lease, outputs);
+        }
+    }
+
+    fn close(&mut self, now: &Now, outputs: &mut Vec<Output>) {
+        self.is_closed = true;
+        // Contenders go before the holders that they wait for.
+        for lease in self.accounts.keys().rev().copied().collect::<Vec<_>>() {
+            self.release(now, lease, Loss::Closed, outputs);
+            self.advance(now, lease, outputs);
+        }
+    }
+
+    /// Ends `lease` and deletes its keys, unless that was done before. The deletions do not wait for the write in
+    /// progress, so they precede all later writes of the process.
+    fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
+        self.account(lease).end(loss);
+        if self.releases.get(&lease).is_none() {
+            self.releases.insert(lease, Release::default());
+            self.delete_keys(now, lease, outputs);
+        }
+        self.releases.entry(lease).or_default()
+    }
+
+    /// Deletes the keys that `lease` has now, if it is released.
+    fn delete_keys(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
+        let (Some(release), Some(account)) = (self.releases.get_mut(&lease), self.accounts.get_mut(&lease))
+        else {
+            return;
+        };
+        let keys = account.deletions(now).into_iter();
+        let mut deletions: Vec<_> =
+            keys.map(|(key, write)| (Purpose::DeleteKey(lease, key), write)).collect();
+        if let Some(contender) = account.contender.take() {
+            deletions.extend(self.directories.above(&contender, &now.root).into_iter().map(|node| {
+                (
+                    Purpose::DeleteDirectory(lease, node.key().clone(), node.created()),
+                    operations::delete(node),
+                )
+            }));
+        }
+        release.deletions += deletions.len();
+        deletions.into_iter().for_each(|(purpose, write)| self.send(purpose, write, outputs));
+    }
+
+    /// Does what follows from any change of `lease`: its next put, news, the end of its release, and its next tick.
+    fn advance(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
+        let limit = self.transaction_bytes;
+        self.account(lease).check_time(now.time);
+        if let Some(put) = self.account(lease).next_put(now, limit, outputs) {
+            self.send_alone(lease, put, outputs);
+        }
+        let account = self.account(lease);
+        if mem::take(&mut account.has_news) {
+            outputs.push(Output::Changed(lease));
+        }
+        let (is_writing, expects_key) = (account.is_writing(), account.expects_key());
+        if let Some(left) = account.time_left(now.time)
+            && self.time_left(now.time).is_none_or(|earlier| left < earlier)
+        {
+            self.next_tick = Some(Timer::new(now.time, left));
+        }
+        if let Some(release) =
+            self.releases.get_mut(&lease).filter(|release| release.deletions == 0 && !is_writing)
+        {
+            for call in release.calls.drain(..) {
+                outputs.push(Output::Done(call, release.error.take().map_or(Ok(None), Err)));
+            }
+            if release.is_forgotten && !expects_key {
+                self.releases.remove(&lease);
+                self.accounts.remove(&lease);
+            }
+        }
+    }
+
+    fn send_alone(&mut self, lease: LeaseId, update: Transaction, outputs: &mut Vec<Output>) {
+        self.send(Purpose::Update(vec![(lease, update.operations.len())]), update, outputs);
+    }
+
+    fn send_batch(&mut self, batch: Batch, outputs: &mut Vec<Output>) {
+        if !batch.leases.is_empty() {
+            self.send(Purpose::Update(batch.leases), batch.transaction, outputs);
+        }
+    }
+
+    fn send(&mut self, purpose: Purpose, transaction: Transaction, outputs: &mut Vec<Output>) {
+        self.write_count += 1;
+        self.writes.insert(WriteId(self.write_count), purpose);
+        outputs.push(Output::Write(WriteId(self.write_count), transaction));
+    }
+
+    fn account(&mut self, lease: LeaseId) -> &mut Account {
+        self.accounts.get_mut(&lease).expect("the lease is open")
+    }
+}
