@@ -204,6 +204,10 @@ pub mod internals {
     pub mod joining {
         pub use crate::engine::join_protocol::*;
     }
+    /// Bookkeeping of leases, without threads, clock and store.
+    pub mod ledger {
+        pub use crate::locks::ledger::*;
+    }
     /// Raft implementation.
     pub mod raft {
         pub use crate::raft::*;
