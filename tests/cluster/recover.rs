@@ -24,6 +24,13 @@ fn trio() -> Members {
     Members::prepare(3, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(2)))
 }
 
+/// Opens a member that has run before, without the setting `peers`.
+fn without_peers(members: &Members, n: usize) -> Store {
+    let (name, address) = &members.peers[n];
+    let builder = with_small_sizes(Store::builder()).dir(members.path(n)).member(name).listen(address);
+    builder.request_timeout(Duration::from_secs(2)).open().unwrap()
+}
+
 /// Opens all members, and waits until they have a leader.
 fn open_all(members: &Members) -> Vec<Store> {
     let stores: Vec<_> = (0..3).map(|n| members.open(n)).collect();
@@ -102,8 +109,12 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
         other => panic!("{other:?}"),
     }
 
-    // The others start again. They are the majority of the old cluster, and cannot connect to the new one.
-    let old = [trio.open(0), trio.open(1)];
+    // With their settings, the others find the new cluster. Without `peers`, they are the majority of the old one,
+    // and cannot connect to the new one.
+    assert!(matches!(trio.builder(0).open(), Err(Error::InvalidSetting { setting: "peers", .. })));
+    drop(alone);
+    let old = [0, 1].map(|n| without_peers(&trio, n));
+    let alone = without_peers(&trio, 2);
     wait_until("the old cluster has a leader", || old[0].set("/of-the-old", "1").is_ok());
     old[1].get_latest("/of-the-old").unwrap();
     let unreached = |store: &Store| {

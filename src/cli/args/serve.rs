@@ -20,6 +20,7 @@ pub(crate) enum Durability {
 pub(crate) enum ClusterState {
     New,
     Existing,
+    Auto,
 }
 
 /// TLS settings for clients at https:// URLs.
@@ -140,7 +141,8 @@ pub(crate) struct Serve {
     /// Initial members of a new cluster, or members of the cluster to join: NAME=URL, separated by commas
     #[arg(long, env = "ETCD_INITIAL_CLUSTER", value_name = "MEMBERS", help_heading = "Cluster")]
     pub(crate) initial_cluster: Option<String>,
-    /// Form a new cluster, or join an existing one
+    /// Form a new cluster, or join an existing one. auto: join if one of the members has a cluster, and form one when
+    /// all are new
     #[arg(
         long,
         env = "ETCD_INITIAL_CLUSTER_STATE",

@@ -141,7 +141,15 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     drop(startup);
     let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| ExitReason::of(&cluster)));
     let failure = store.status().problems.into_iter().find(|what| what.starts_with("nothing can be written"));
+    let other_cluster = store.cluster().and_then(|cluster| cluster.other_cluster());
     drop(store);
+    if let Some(reason) = other_cluster {
+        // The directory may have the only copy of the data, so the advice to delete it would be wrong.
+        return Err(Failure::plain(open_error(
+            &config.data_dir,
+            &Error::InvalidSetting { setting: "peers", reason },
+        )));
+    }
     if let Some(reason) = exit_reason {
         let first = match reason {
             ExitReason::Outdated => "stop the other process and start this one again, or, ",
@@ -214,6 +222,7 @@ enum ExitReason {
     Removed,
     LostData,
     MustRejoin,
+    OtherCluster,
     /// The member has not caught up, and never will. The next start may find out more.
     Outdated,
 }
@@ -224,7 +233,8 @@ impl ExitReason {
         let lost = || cluster.has_lost_data().then_some(Self::LostData);
         let must_rejoin = || cluster.must_rejoin().then_some(Self::MustRejoin);
         let outdated = || cluster.is_outdated().then_some(Self::Outdated);
-        removed.or_else(lost).or_else(must_rejoin).or_else(outdated)
+        let other_cluster = || cluster.has_found_other_cluster().then_some(Self::OtherCluster);
+        removed.or_else(lost).or_else(must_rejoin).or_else(other_cluster).or_else(outdated)
     }
 }
 
@@ -234,6 +244,7 @@ impl fmt::Display for ExitReason {
             Self::Removed => "has been removed from the cluster",
             Self::LostData => "has lost data that it had acknowledged",
             Self::MustRejoin => "has an empty data directory, but the cluster already exists",
+            Self::OtherCluster => "has found one of its peers in another cluster",
             Self::Outdated => {
                 "has an old copy of its data directory, or runs elsewhere, too: another member has seen a newer process of it"
             }
@@ -314,7 +325,8 @@ fn open(serve: &Serve, config: &ServeConfig, client_urls: &[String]) -> Result<S
     if config.force_new_cluster {
         force_new_cluster::run(&config.data_dir, config.peers.membership.as_ref())?;
     }
-    let mut builder = Store::builder().dir(&config.data_dir).durability(config.durability);
+    let mut builder =
+        Store::builder().dir(&config.data_dir).member(&config.name).durability(config.durability);
     builder = serve.limits.apply(builder, config.peers.membership.is_some());
     if let Some(membership) = &config.peers.membership {
         builder = membership.build(builder, &config.data_dir, client_urls).map_err(Failure::plain)?;

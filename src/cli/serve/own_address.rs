@@ -64,7 +64,7 @@ fn resolve(addresses: &[Address]) -> Vec<SocketAddr> {
     addresses.iter().filter_map(|address| address.as_str().to_socket_addrs().ok()).flatten().collect()
 }
 
-fn has_files(data_dir: &Path) -> bool {
+pub(super) fn has_files(data_dir: &Path) -> bool {
     data_dir.read_dir().is_ok_and(|mut files| files.next().is_some())
 }
 

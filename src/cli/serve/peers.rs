@@ -34,6 +34,8 @@ pub(super) struct Membership {
     /// Whether `advertise` comes from `--initial-advertise-peer-urls`, and not from `--initial-cluster`.
     is_advertise_given: bool,
     first_start: FirstStart,
+    /// Whether an initial member waits for all others, and joins their cluster if they have one.
+    waits_for_peers: bool,
     token: String,
     secret_file: Option<PathBuf>,
     previous_secret_file: Option<PathBuf>,
@@ -215,6 +217,7 @@ impl Peers {
             advertise: own,
             is_advertise_given: serve.initial_advertise_peer_urls.is_some(),
             first_start,
+            waits_for_peers: serve.initial_cluster_state == ClusterState::Auto,
             token: serve.initial_cluster_token.clone(),
             secret_file: serve.peer_secret_file.clone(),
             previous_secret_file: serve.previous_peer_secret_file.clone(),
@@ -276,7 +279,17 @@ impl Membership {
         Ok(match &self.first_start {
             FirstStart::FormAlone => builder,
             FirstStart::Bootstrap(all) => {
-                builder.peers(all.iter().map(|(name, address)| (name.as_str(), address.to_string())))
+                let builder =
+                    builder.peers(all.iter().map(|(name, address)| (name.as_str(), address.to_string())));
+                if !self.waits_for_peers {
+                    return Ok(builder);
+                }
+                if !own_address::has_files(data_dir) {
+                    log(
+                        "the data directory is empty: waiting until another member has a cluster, or all are new",
+                    );
+                }
+                builder.wait_for_peers(Duration::MAX)
             }
             FirstStart::Join(members) => {
                 members.iter().fold(builder, |builder, address| builder.join(address.to_string()))

@@ -178,3 +178,43 @@ fn a_limit_on_the_size_of_files_is_reported() {
         output.status
     );
 }
+
+/// Three members that are not started yet. The first has run alone, and has written `/a`.
+fn after_one_server() -> Cluster {
+    let cluster = Cluster::prepared(3, &[]);
+    spinney::Store::open(cluster.data(0)).unwrap().set("/a", "1").unwrap();
+    cluster
+}
+
+#[test]
+fn one_server_becomes_three_although_the_others_start_first() {
+    let mut cluster = after_one_server();
+    for member in [1, 2] {
+        cluster.start(member, "auto");
+        wait_until("the member waits", || {
+            cluster.said(member).contains("the data directory is empty: waiting")
+        });
+    }
+    cluster.start(0, "auto");
+    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    wait_until("the data is kept", || cluster.value(2, "/a?quorum=true").as_deref() == Some("1"));
+
+    let endpoint = url(cluster.members[0].clients);
+    wait_until("a member is removed by its name", || {
+        spinney().args(["--endpoints", &endpoint, "--no-sync", "member", "remove", "n3"]).run();
+        cluster.listed(0).iter().map(|(name, _)| name).eq(["n1", "n2"])
+    });
+}
+
+#[test]
+fn a_former_single_server_exits_beside_a_cluster_of_its_peers() {
+    let mut cluster = after_one_server();
+    cluster.start(1, "new");
+    cluster.start(2, "new");
+    wait_until("two of three begin a cluster", || cluster.set(1, "/b", "1"));
+    cluster.start(0, "new");
+    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
+    let said = cluster.said(0);
+    assert!(said.contains("--initial-cluster has n") && said.contains("stop both clusters"), "{said}");
+    assert!(!said.contains("serves clients") && !said.contains("delete"), "{said}");
+}
