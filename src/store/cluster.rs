@@ -287,7 +287,6 @@ impl Cluster {
     /// Publishes the URLs of a server for clients, unless [`Builder::client_url`](super::Builder::client_url) has set
     /// any.
     #[cfg(feature = "http")]
-    #[allow(dead_code, reason = "the server is about to use it")]
     pub(crate) fn offer_client_urls(&self, urls: &[String]) {
         self.engine.status().offer_client_urls(urls.to_vec());
     }
@@ -303,6 +302,12 @@ impl Cluster {
     pub(crate) fn is_caught_up(&self) -> bool {
         let head = self.head();
         head.is_caught_up && !head.is_checking_peers && !self.has_found_other_cluster()
+    }
+
+    /// The other cluster that has stopped this member, as the reason why the setting `peers` is invalid.
+    #[cfg(feature = "cli")]
+    pub(crate) fn other_cluster(&self) -> Option<String> {
+        self.head().other_cluster
     }
 
     /// Whether this member cannot catch up, because another one has seen a later boot of it. So the directory

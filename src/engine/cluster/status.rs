@@ -40,7 +40,7 @@ pub(crate) struct ClusterStatus {
     /// Whether this member has yet to learn if its peers run in another cluster. It must not serve until then.
     pub(crate) is_checking_peers: bool,
     /// The other cluster that has stopped this member, with the way out. The text follows the name of the setting `peers`.
-    pub(super) other_cluster: Option<String>,
+    pub(crate) other_cluster: Option<String>,
     /// URLs of a server for clients, which are published if the settings have none.
     pub(super) offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its settings say so.
