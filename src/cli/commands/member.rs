@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 
 use crate::cli::args::MemberCommand;
-use crate::cli::client::quoted;
+use crate::cli::client::{Member, quoted};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 
@@ -61,7 +61,7 @@ fn add(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
 }
 
 fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
-    let [id] = names else {
+    let [wanted] = names else {
         return Err(Failure::plain("Provide a single member ID"));
     };
     let cluster = context.cluster()?;
@@ -70,19 +70,11 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
     let members = members.map_err(|error| {
         Failure::plain(format_args!("Error while verifying ID against known members: {error}"))
     })?;
-    for member in members.iter().filter(|member| member.name == *id) {
-        eprintln!("Found a member named {id}; if this is correct, please use its ID, eg:");
-        eprintln!("\tetcdctl member remove {}", member.id);
-        eprintln!(
-            "For more details, read the documentation at https://github.com/etcd-io/etcd/blob/master/Documentation/\
-             runtime-configuration.md#remove-a-member\n"
-        );
-    }
-    if !members.iter().any(|member| member.id == *id) {
+    let Some(id) = find_id(&members, wanted) else {
         return Err(Failure::plain(format_args!(
-            "Couldn't find a member in the cluster with an ID of {id}."
+            "Couldn't find a member in the cluster with an ID of {wanted}."
         )));
-    }
+    };
     if let Err(error) = cluster.remove_member(id, deadline) {
         // etcdctl prints no line break here.
         eprint!("Received an error trying to remove member {id}: {error}");
@@ -93,16 +85,26 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
 }
 
 fn update(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
-    let [id, urls] = names else {
+    let [wanted, urls] = names else {
         return Err(Failure::plain(
             "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)",
         ));
     };
     let cluster = context.cluster()?;
     let urls: Vec<_> = urls.split(',').collect();
+    // The server reports an unknown member, and any other failure.
+    let members = cluster.members(context.deadline()).unwrap_or_default();
+    let id = find_id(&members, wanted).unwrap_or(wanted);
     cluster.update_member(id, &urls, context.deadline()).map_err(Failure::plain)?;
     writeln!(io::stdout(), "Updated member with ID {id} in cluster")?;
     Ok(())
+}
+
+/// Returns the id of the member that has `wanted` as its id, or else of the only one that has it as its name.
+fn find_id<'a>(members: &'a [Member], wanted: &str) -> Option<&'a str> {
+    let named: Vec<_> = members.iter().filter(|member| !wanted.is_empty() && member.name == wanted).collect();
+    let by_name = named.first().copied().filter(|_| named.len() == 1);
+    members.iter().find(|member| member.id == wanted).or(by_name).map(|member| member.id.as_str())
 }
 
 pub(crate) fn transfer(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
