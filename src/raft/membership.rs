@@ -6,7 +6,7 @@
 //! ```
 //! A change of the voters always takes these two steps. Any other change takes one. The next change can start
 //! when the present one is complete. A new member starts as a learner, and can become a voter when it has
-//! caught up.
+//! caught up. It cannot replace a member of the same name that still answers the leader.
 
 use std::collections::BTreeSet;
 
@@ -83,6 +83,12 @@ pub(super) fn apply_changes(
     Ok((membership, added))
 }
 
+/// Returns the member that `changes` remove in favour of a new one with its name.
+fn replaced_member(membership: &Membership, changes: &[Change]) -> Option<MemberId> {
+    let [Change::Remove(old), Change::Add(new)] = changes else { return None };
+    membership.contacts.get(old).is_some_and(|old| old.name == new.name).then_some(*old)
+}
+
 fn remove(members: &mut BTreeSet<MemberId>, member: MemberId) -> Result<(), LeaderError> {
     if members.remove(&member) { Ok(()) } else { Err(LeaderError::NoSuchMember) }
 }
@@ -146,6 +152,9 @@ impl Raft {
         let old = self.memberships.current();
         let index = self.log.last().index.next();
         let (new, added) = apply_changes(old, changes, index)?;
+        if replaced_member(old, changes).is_some_and(|replaced| self.reaches(replaced)) {
+            return Err(LeaderError::Exists);
+        }
         for voter in new.voters.difference(&old.voters) {
             let progress = leader.peers.get(voter).ok_or(LeaderError::NoSuchMember)?;
             if !progress.has_caught_up(&self.settings) {
@@ -158,6 +167,11 @@ impl Raft {
         let membership = Box::new(enter_joint(old, &new));
         self.append(now, [(None, Payload::Membership(membership))].into_iter(), outputs);
         Ok(LeaderResponse::Change { entry: EntryId { term: self.hard_state.term, index }, added })
+    }
+
+    /// Whether this member leads, and `member` is itself or answers it.
+    fn reaches(&self, member: MemberId) -> bool {
+        self.has_reachable_majority([member].into_iter())
     }
 
     /// Continues a change when its entry is committed. The leader leaves a joint configuration, and steps

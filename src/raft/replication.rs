@@ -196,7 +196,9 @@ impl AppendContext<'_> {
             if self.log.term_at(progress.next.previous()).is_none() {
                 return self.offer_snapshot(peer, progress, outputs);
             }
-            if progress.next >= self.log.first_in_memory() {
+            // A probe to a silent member has no entries: it is repeated at each heartbeat, and most are lost.
+            let is_silent = progress.is_probed() && !progress.is_active(self.settings);
+            if progress.next >= self.log.first_in_memory() && !is_silent {
                 let entries = self.log.batch(progress.next, self.settings.message_bytes);
                 self.send_entries(peer, progress, entries, outputs);
             } else if progress.mode == Mode::Replicate {
