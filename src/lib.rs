@@ -103,6 +103,8 @@ mod locks;
 #[cfg(feature = "cluster")]
 mod net;
 mod node;
+#[cfg(feature = "cli")]
+mod parsers;
 #[cfg(any(feature = "cli", feature = "tracing"))]
 mod problems;
 mod raft;
@@ -207,6 +209,11 @@ pub mod internals {
     /// Bookkeeping of leases, without threads, clock and store.
     pub mod ledger {
         pub use crate::locks::ledger::*;
+    }
+    /// Parsers of files, settings and events.
+    #[cfg(feature = "cli")]
+    pub mod parsers {
+        pub use crate::parsers::*;
     }
     /// Raft implementation.
     pub mod raft {
