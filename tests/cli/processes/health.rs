@@ -55,7 +55,9 @@ fn cluster_health_tells_clusters_apart() {
     let rest: Vec<_> = (0..3).filter(|&member| member != apart).collect();
     cluster.stop(apart);
     assert!(spinney().args(["recover", "--yes"]).arg(cluster.data(apart)).run().status.success());
-    cluster.start(apart, "new");
+    // With the others in this flag, the member would refuse to serve beside them.
+    let alone = cluster.initial_cluster().split(',').nth(apart).unwrap().to_owned();
+    cluster.start_with(apart, "new", &["--initial-cluster", &alone]);
     wait_until("it serves a cluster of its own", || cluster.set(apart, "/b", "1"));
 
     for members in [vec![0, 1, 2], rest, vec![apart, (apart + 1) % 3]] {
