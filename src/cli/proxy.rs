@@ -17,8 +17,9 @@ use crate::http::{HostWhitelist, Limits, ProxySettings, parse_url, run_proxy};
 use crate::tls::member_tls::MemberTls;
 
 pub(super) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {
+    let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
     // Each client needs two connections: its own, and one to a member.
-    let limits = Descriptors::raise().bound(Limits::default(), 2);
+    let limits = Descriptors::raise().bound(Limits { buffer_bytes, ..Limits::default() }, 2);
     let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(Failure::plain)?;
     let settings = settings(context, proxy, &listen)?;
     // With http:// listeners alone, the certificate is the client certificate for members.

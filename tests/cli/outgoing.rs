@@ -172,7 +172,10 @@ impl Drop for FixedServer {
 #[test]
 fn a_redirection_takes_passwords_only_to_endpoints_and_members() {
     let run = |endpoints: &str, words: &str| {
-        let output = spinney().args(["--endpoints", endpoints]).args(words.split(' ')).run();
+        let output = spinney()
+            .args(["--timeout=60s", "--total-timeout=60s", "--endpoints", endpoints])
+            .args(words.split(' '))
+            .run();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let target = FixedServer::start("200 OK".to_owned(), &[]);

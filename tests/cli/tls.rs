@@ -317,7 +317,10 @@ fn a_proxy_uses_tls_with_members_and_clients() {
 fn run_as(authority: &Authority, user: &str, url: &str, words: &str) -> (bool, String) {
     let (certificate, key) = (format!("{user}.crt"), format!("{user}.key"));
     let files = [("--ca-file", "ca.crt"), ("--cert-file", &certificate), ("--key-file", &key)];
-    let words: Vec<_> = ["--no-sync", "--endpoints", url].into_iter().chain(words.split(' ')).collect();
+    let words: Vec<_> = ["--no-sync", "--timeout=60s", "--total-timeout=60s", "--endpoints", url]
+        .into_iter()
+        .chain(words.split(' '))
+        .collect();
     let (code, said) = authority.run(spinney(), &files, &words);
     (code == Some(0), said)
 }

@@ -41,6 +41,7 @@ use super::form::Parameters;
 use super::hosts::HostWhitelist;
 use super::limits::Limits;
 use super::listener::Listener;
+use super::memory::MemoryBudget;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::request_body::{self, BodyError};
 use super::response::{self, ApiResponse};
@@ -54,6 +55,9 @@ use members::Members;
 pub(crate) use members::parse_url;
 pub(crate) use shared_watch::decoder::EventDecoder;
 use shared_watch::{SharedWatches, WatchRequest};
+
+/// Memory per byte of a request body: its frames, and their copy in one piece.
+const BODY_EXPANSION: usize = 2;
 
 /// Settings of a proxy.
 #[derive(Clone, Debug)]
@@ -80,6 +84,7 @@ pub(crate) struct Proxy {
     shared_watches: Arc<SharedWatches>,
     is_read_only: bool,
     limits: Limits,
+    memory: MemoryBudget,
     hosts: HostWhitelist,
     request_metrics: RequestMetrics,
     certificates: Certificates,
@@ -105,8 +110,11 @@ pub(crate) async fn run(
         for_members: settings.tls,
     };
     let reports = certificates.clone().report(log);
+    // Heads have an eighth, as in a server. The rest is split, so that kept events never block a request.
+    let (half, event_bytes) = (limits.buffer_bytes / 2, limits.buffer_bytes / 16 * 7);
     let proxy = Proxy {
-        shared_watches: Arc::new(SharedWatches::new(Arc::clone(&members))),
+        memory: MemoryBudget::new(&Limits { buffer_bytes: half, ..limits.clone() }),
+        shared_watches: Arc::new(SharedWatches::new(Arc::clone(&members), event_bytes)),
         members,
         is_read_only: settings.is_read_only,
         limits: limits.clone(),
@@ -123,10 +131,16 @@ pub(crate) async fn run(
 
 impl Handler for Proxy {
     async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
-        let (mut parts, body) = request.into_parts();
+        let (mut parts, mut body) = request.into_parts();
         remove_hop_by_hop(&mut parts.headers);
         name_client(&mut parts);
+        let account = self.memory.meter(&mut body, BODY_EXPANSION);
         let response = self.respond(&parts, body).await;
+        let response = self.memory.admit(&parts.method, account, response).await.unwrap_or_else(|_| {
+            let mut response = buffers_full();
+            Cors::Any.apply(&parts.headers, response.headers_mut());
+            response
+        });
         self.request_metrics.count(&parts.method, response.status());
         response
     }
@@ -179,6 +193,12 @@ impl Proxy {
             );
             let watches = self.shared_watches.len();
             text.gauge("spinney_proxy_watches", "Open watches at members, which clients share.", watches);
+            let bytes = self.memory.reserved_bytes() + self.shared_watches.event_bytes();
+            text.gauge(
+                "spinney_http_buffer_bytes",
+                "Memory of large requests, large responses and kept events.",
+                bytes,
+            );
             text.certificate_ends(self.certificates.ends());
             metrics::response(&self.request_metrics, text)
         })
@@ -208,6 +228,7 @@ impl Proxy {
         let body = request_body::read(&mut body, &self.limits).await.map_err(|error| {
             let status = match error {
                 BodyError::TooLarge { .. } => error.status(),
+                BodyError::BuffersFull => return buffers_full(),
                 _ => StatusCode::INTERNAL_SERVER_ERROR,
             };
             response::message(status, format!("httpproxy: failed to read request body: {error}"))
@@ -225,6 +246,11 @@ impl Proxy {
             }
         })
     }
+}
+
+fn buffers_full() -> ApiResponse {
+    let message = "httpproxy: other large requests use all buffers: try again later, or raise --buffer-bytes of the proxy";
+    response::message(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
 /// Converts a member's response to the one that the client gets.

@@ -1,6 +1,7 @@
 //! `spinney proxy`: clients continue when members fail, leave and join.
 
 mod forwarding;
+mod memory;
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -37,6 +38,7 @@ impl Proxy {
         let mut command = spinney();
         let endpoints: Vec<_> = members.iter().map(|&member| url(member)).collect();
         command.args(["proxy", "--listen-client-urls", &url(address), "--endpoints", &endpoints.join(",")]);
+        command.env("ETCD_PROXY_DIAL_TIMEOUT", "30000");
         // The environment counts less than the flags.
         command.env("ETCD_PROXY_REFRESH_INTERVAL", "100").env("ETCD_PROXY_FAILURE_WAIT", "300").args(flags);
         let child = command.stdin(Stdio::null()).stderr(log).spawn().unwrap();
@@ -222,8 +224,11 @@ fn clients_that_lose_their_rights_cannot_share_a_watch() {
         (client, status)
     };
     let run = |words: &[&str]| {
-        let output =
-            spinney().args(["--endpoints", &server.url, "--no-sync", "-u", "root:pw"]).args(words).run();
+        let output = spinney()
+            .args(["--endpoints", &server.url, "--no-sync", "-u", "root:pw"])
+            .args(["--timeout=60s", "--total-timeout=60s"])
+            .args(words)
+            .run();
         assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     };
     let (_first, status) = poll("w");

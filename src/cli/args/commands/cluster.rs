@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::Names;
 use crate::cli::args::serve::ServerTls;
-use crate::cli::args::values::number;
+use crate::cli::args::values::{number, size};
 
 #[derive(Args, Debug)]
 #[command(
@@ -79,6 +79,10 @@ pub(crate) struct Proxy {
     /// DNS rebinding
     #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", default_value = "*")]
     pub(crate) host_whitelist: String,
+    /// Memory for all large requests, large responses and events of shared watches together. Beyond it, requests wait
+    /// or get status 503
+    #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = size, default_value = "256M")]
+    pub(crate) buffer_bytes: u64,
     /// Reject all requests but GET
     #[arg(long)]
     pub(crate) readonly: bool,

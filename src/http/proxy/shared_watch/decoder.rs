@@ -56,6 +56,11 @@ impl EventDecoder {
         }
         Ok(())
     }
+
+    /// Returns the size of the unfinished event in bytes.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.line.len()
+    }
 }
 
 /// Returns the index of an encoded event.

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::decoder::{DecodeError, EventDecoder};
+use super::memory::EventMemory;
 use crate::http::response::X_ETCD_INDEX;
 use crate::http::waiting::connection_aborted;
 
@@ -28,6 +29,9 @@ const EVENT_BYTES_MAX: usize = 4 << 20;
 /// after each event.
 const LINGER: Duration = Duration::from_secs(5);
 
+/// Time for which an event is kept even if memory is tight, so that the clients that wait can take it.
+pub(super) const EVENT_AGE_MIN: Duration = Duration::from_secs(1);
+
 /// A watch at a member, with its recent events.
 pub(super) struct SharedWatch {
     /// Headers of the last response of a member.
@@ -35,11 +39,12 @@ pub(super) struct SharedWatch {
     /// The member's index when the watch began.
     pub(super) index: u64,
     pub(super) events: Mutex<Events>,
+    memory: Arc<EventMemory>,
 }
 
 pub(super) struct Events {
-    /// Indexes and encoded events, oldest first.
-    recent: VecDeque<(u64, Bytes)>,
+    /// Oldest first.
+    recent: VecDeque<Event>,
     bytes: usize,
     /// Number of events that came before the recent ones.
     dropped: usize,
@@ -58,6 +63,30 @@ pub(super) struct Events {
     pub(super) has_ended: bool,
 }
 
+struct Event {
+    index: u64,
+    encoded: Bytes,
+    arrived: Instant,
+}
+
+impl Events {
+    /// Drops the oldest events beyond the limits.
+    fn trim(&mut self, memory: &EventMemory, now: Instant) {
+        while let Some(oldest) = self.recent.front() {
+            let is_full =
+                self.recent.len() > EVENTS_MAX || self.bytes > EVENT_BYTES_MAX && self.recent.len() > 1;
+            let is_dispensable = memory.is_tight() && now - oldest.arrived >= EVENT_AGE_MIN;
+            if !is_full && !is_dispensable {
+                return;
+            }
+            self.bytes -= oldest.encoded.len();
+            self.dropped += 1;
+            self.complete_from = oldest.index.saturating_add(1);
+            self.recent.pop_front();
+        }
+    }
+}
+
 /// Reason why a watch gets no more events from its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Received {
@@ -65,11 +94,13 @@ pub(super) enum Received {
     Broken,
     /// The next event is too large. Another member would send the same one.
     TooLarge,
+    /// Other watches use all memory for events.
+    NoSpace,
 }
 
 impl SharedWatch {
     /// Creates a watch that a member has authorized after `authorized`.
-    pub(super) fn new(head: HeaderMap, since: u64, authorized: Instant) -> Self {
+    pub(super) fn new(head: HeaderMap, since: u64, authorized: Instant, memory: Arc<EventMemory>) -> Self {
         let index = head.get(X_ETCD_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
         let events = Events {
             recent: VecDeque::new(),
@@ -83,7 +114,7 @@ impl SharedWatch {
             is_used: true,
             has_ended: false,
         };
-        Self { head: Mutex::new(head), index: index.unwrap_or_default(), events: Mutex::new(events) }
+        Self { head: Mutex::new(head), index: index.unwrap_or_default(), events: Mutex::new(events), memory }
     }
 
     /// Returns the headers for the response to a client.
@@ -108,7 +139,7 @@ impl SharedWatch {
         events.is_used = true;
         events.next_client += 1;
         let number = events.next_client;
-        let next = events.dropped + events.recent.partition_point(|(index, _)| *index < since);
+        let next = events.dropped + events.recent.partition_point(|event| event.index < since);
         let watch = Arc::clone(self);
         Some(WatchBody { watch, since, next, is_stream, is_finished: false, number })
     }
@@ -116,6 +147,7 @@ impl SharedWatch {
     /// Adds events as they arrive.
     pub(super) async fn receive(self: &Arc<Self>, body: &mut Body) -> Received {
         let mut decoder = EventDecoder::default();
+        let mut _pending = None;
         let mut check = tokio::time::interval(LINGER);
         loop {
             let frame = tokio::select! {
@@ -124,14 +156,18 @@ impl SharedWatch {
                     if self.end_if_unused() {
                         return Received::Unused;
                     }
+                    self.events.lock().trim(&self.memory, Instant::now());
                     continue;
                 }
             };
             let Some(Ok(frame)) = frame else { return Received::Broken };
+            if !self.memory.admits(decoder.pending_bytes() + self.events.lock().bytes) {
+                return Received::NoSpace;
+            }
             match decoder
                 .decode(&frame.into_data().unwrap_or_default(), |index, event| self.add(index, event))
             {
-                Ok(()) => {}
+                Ok(()) => _pending = Some(self.memory.charge(decoder.pending_bytes())),
                 Err(DecodeError::NoEvent) => return Received::Broken,
                 Err(DecodeError::TooLarge) => return Received::TooLarge,
             }
@@ -142,13 +178,9 @@ impl SharedWatch {
         let mut events = self.events.lock();
         events.last_index = index;
         events.bytes += event.len();
-        events.recent.push_back((index, event));
-        while events.recent.len() > EVENTS_MAX || events.bytes > EVENT_BYTES_MAX && events.recent.len() > 1 {
-            let Some((index, event)) = events.recent.pop_front() else { break };
-            events.bytes -= event.len();
-            events.dropped += 1;
-            events.complete_from = index.saturating_add(1);
-        }
+        let arrived = Instant::now();
+        events.recent.push_back(Event { index, encoded: self.memory.track(event), arrived });
+        events.trim(&self.memory, arrived);
         let waiting = std::mem::take(&mut events.waiting);
         drop(events);
         waiting.into_values().for_each(Waker::wake);
@@ -196,11 +228,11 @@ impl WatchBody {
                 // This client is so slow that its next event is gone.
                 return Poll::Ready(Some(Err(connection_aborted())));
             };
-            let Some((index, event)) = events.recent.get(position) else { break };
+            let Some(event) = events.recent.get(position) else { break };
             self.next += 1;
-            if *index >= self.since {
+            if event.index >= self.since {
                 self.is_finished = !self.is_stream;
-                return Poll::Ready(Some(Ok(event.clone())));
+                return Poll::Ready(Some(Ok(event.encoded.clone())));
             }
         }
         if events.has_ended {
@@ -250,13 +282,17 @@ mod tests {
         }
     }
 
+    fn watch(since: u64, memory: &Arc<EventMemory>) -> Arc<SharedWatch> {
+        Arc::new(SharedWatch::new(HeaderMap::new(), since, Instant::now(), Arc::clone(memory)))
+    }
+
     fn event(index: u64) -> Bytes {
         format!("{{\"action\":\"set\",\"node\":{{\"key\":\"/a\",\"modifiedIndex\":{index}}}}}\n").into()
     }
 
     #[test]
     fn each_client_gets_the_events_from_its_own_index_on() {
-        let watch = Arc::new(SharedWatch::new(HeaderMap::new(), 5, Instant::now()));
+        let watch = watch(5, &EventMemory::new(usize::MAX));
         assert!(watch.body(4, false).is_none(), "an event may be missing");
         let (mut poll_once, mut stream) = (watch.body(5, false).unwrap(), watch.body(7, true).unwrap());
         assert_eq!((poll(&mut poll_once), poll(&mut stream)), (None, None));
@@ -275,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_client_that_disconnects_leaves_no_waker() {
-        let watch = Arc::new(SharedWatch::new(HeaderMap::new(), 1, Instant::now()));
+        let watch = watch(1, &EventMemory::new(usize::MAX));
         let mut clients = [watch.body(1, true).unwrap(), watch.body(1, true).unwrap()];
         for _ in 0..2 {
             clients.iter_mut().for_each(|client| assert_eq!(poll(client), None));
@@ -286,8 +322,27 @@ mod tests {
     }
 
     #[test]
+    fn old_events_are_dropped_when_memory_is_tight_and_count_until_clients_have_them() {
+        let memory = EventMemory::new(1_000);
+        let (watch, before) = (watch(1, &memory), Instant::now());
+        watch.add(1, event(1));
+        let trim = |now| watch.events.lock().trim(&memory, now);
+        let later = Instant::now() + EVENT_AGE_MIN;
+        trim(later);
+        let others = memory.charge(500);
+        trim(before);
+        let sent = poll(&mut watch.body(1, false).unwrap());
+        trim(later);
+        assert!(watch.body(1, false).is_none() && watch.body(2, false).is_some());
+        drop(others);
+        assert_eq!(memory.used(), event(1).len());
+        drop(sent);
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
     fn a_client_that_is_too_slow_is_disconnected() {
-        let watch = Arc::new(SharedWatch::new(HeaderMap::new(), 1, Instant::now()));
+        let watch = watch(1, &EventMemory::new(usize::MAX));
         let mut slow = watch.body(1, true).unwrap();
         (1..=EVENTS_MAX as u64 + 1).for_each(|index| watch.add(index, event(index)));
         assert_eq!(poll(&mut slow), Some(Some(Err(io::ErrorKind::ConnectionAborted))));

@@ -19,6 +19,7 @@
 
 pub(super) mod decoder;
 mod events;
+mod memory;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -40,7 +41,8 @@ use crate::http::certificate_user::X_SPINNEY_USER;
 use crate::http::form::Parameters;
 use crate::http::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::http::waiting::Waits;
-use events::{Received, SharedWatch};
+use events::{EVENT_AGE_MIN, Received, SharedWatch};
+use memory::EventMemory;
 
 /// Time for which a member's authorization holds for other clients with the same credentials.
 const AUTHORIZATION_MAX_AGE: Duration = Duration::from_secs(1);
@@ -116,6 +118,7 @@ impl WatchRequest {
 pub(super) struct SharedWatches {
     members: Arc<Members>,
     watches: Mutex<HashMap<Subject, Arc<Slot>>>,
+    memory: Arc<EventMemory>,
 }
 
 /// The newest watch of a subject. Locked while one is opened, so that only one client does that.
@@ -148,8 +151,14 @@ fn remove_unused(watches: &mut HashMap<Subject, Arc<Slot>>, subject: &Subject) {
 }
 
 impl SharedWatches {
-    pub(super) fn new(members: Arc<Members>) -> Self {
-        Self { members, watches: Mutex::default() }
+    /// `event_bytes` limits the memory of all events.
+    pub(super) fn new(members: Arc<Members>, event_bytes: usize) -> Self {
+        Self { members, watches: Mutex::default(), memory: EventMemory::new(event_bytes) }
+    }
+
+    /// Returns the memory of all events in bytes.
+    pub(super) fn event_bytes(&self) -> usize {
+        self.memory.used()
     }
 
     /// Returns the number of subjects that clients wait for.
@@ -184,7 +193,7 @@ impl SharedWatches {
                 return Some(client_response(response, false));
             }
             let (head, events) = client_response(response, false).into_parts();
-            let opened = Arc::new(SharedWatch::new(head.headers, since, asked));
+            let opened = Arc::new(SharedWatch::new(head.headers, since, asked, Arc::clone(&self.memory)));
             *newest = Arc::downgrade(&opened);
             body = opened.body(since, is_stream);
             tokio::spawn(Arc::clone(self).follow(Arc::clone(&opened), subject.clone(), events));
@@ -256,7 +265,13 @@ impl SharedWatches {
     async fn follow(self: Arc<Self>, watch: Arc<SharedWatch>, subject: Subject, mut events: Body) {
         // The earliest time to continue. A member may end each response at once.
         let mut retry = Instant::now();
-        while watch.receive(&mut events).await == Received::Broken {
+        loop {
+            match watch.receive(&mut events).await {
+                Received::Broken => {}
+                Received::NoSpace => retry = Instant::now() + EVENT_AGE_MIN,
+                Received::Unused | Received::TooLarge => break,
+            }
+            drop(events);
             tokio::time::sleep_until(retry).await;
             let next = watch.events.lock().last_index.saturating_add(1);
             let Some((head, body)) = self.reopen(&subject, next).await.map(Response::into_parts) else {
