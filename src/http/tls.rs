@@ -175,10 +175,6 @@ impl Tls {
         self.0.config.current().validity.ends()
     }
 
-    pub(super) fn certificate_end(&self) -> Option<(String, Timestamp)> {
-        self.certificate_ends().pop()
-    }
-
     /// Returns the acceptor for a new connection. Checks the files if that is due.
     async fn acceptor(&self) -> TlsAcceptor {
         if self.0.config.is_check_due(CONNECTION_INTERVAL) && self.renew().await.is_err() {

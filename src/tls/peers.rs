@@ -196,10 +196,6 @@ impl PeerTls {
         self.0.configs.current().validity.ends()
     }
 
-    pub(crate) fn certificate_end(&self) -> Option<(String, Timestamp)> {
-        self.certificate_ends().pop()
-    }
-
     /// Returns the current configurations. Checks the files if the last check was `interval` ago.
     fn configs(&self, interval: Duration) -> Configs {
         let Shared { certificate, configs, .. } = &*self.0;
