@@ -8,6 +8,12 @@ use std::path::Path;
 
 #[path = "../fuzz/bodies/command.rs"]
 mod command;
+#[cfg(feature = "cli")]
+#[path = "../fuzz/bodies/duration.rs"]
+mod duration;
+#[cfg(feature = "cli")]
+#[path = "../fuzz/bodies/file.rs"]
+mod file;
 #[cfg(feature = "cluster")]
 #[path = "../fuzz/bodies/frame.rs"]
 mod frame;
@@ -28,6 +34,15 @@ mod key;
 mod log_recovery;
 #[path = "../fuzz/bodies/message.rs"]
 mod message;
+#[cfg(feature = "cli")]
+#[path = "../fuzz/bodies/pem.rs"]
+mod pem;
+#[cfg(feature = "cli")]
+#[path = "../fuzz/bodies/proxy_events.rs"]
+mod proxy_events;
+#[cfg(feature = "cli")]
+#[path = "../fuzz/bodies/settings_json.rs"]
+mod settings_json;
 #[path = "../fuzz/bodies/snapshot.rs"]
 mod snapshot;
 #[path = "../fuzz/bodies/tree_model.rs"]
@@ -92,6 +107,54 @@ fn joining() {
 #[test]
 fn http_request() {
     replay("http_request", http_request::run);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn env_file() {
+    replay("env_file", file::env);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn properties_file() {
+    replay("properties_file", file::properties);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn yaml_file() {
+    replay("yaml_file", file::yaml);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn json_file() {
+    replay("json_file", file::json);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn settings_json() {
+    replay("settings_json", settings_json::run);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn duration() {
+    replay("duration", duration::run);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn pem() {
+    replay("pem", pem::run);
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn proxy_events() {
+    replay("proxy_events", proxy_events::run);
 }
 
 fn replay(target: &str, run: impl Fn(&[u8])) {
