@@ -59,8 +59,9 @@ impl ClusterEngine {
         // Each question to a peer has a timeout of its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
         self.wait_for_data()?;
-        match self.status.get().other_cluster {
-            Some(reason) => Err(Error::InvalidSetting { setting: "peers", reason }),
+        let ClusterStatus { other_cluster, peers_setting, .. } = self.status.get();
+        match other_cluster {
+            Some(reason) => Err(Error::InvalidSetting { setting: peers_setting, reason }),
             None => Ok(()),
         }
     }

@@ -39,7 +39,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) is_caught_up: bool,
     /// Whether this member has yet to learn if its peers run in another cluster. It must not serve until then.
     pub(crate) is_checking_peers: bool,
-    /// The other cluster that has stopped this member, with the way out. The text follows the name of the setting `peers`.
+    /// Name of the setting that has the addresses of the peers.
+    pub(super) peers_setting: &'static str,
+    /// The other cluster that has stopped this member, with the way out. The text follows `peers_setting`.
     pub(crate) other_cluster: Option<String>,
     /// URLs of a server for clients, which are published if the settings have none.
     pub(super) offered_client_urls: Vec<String>,
@@ -87,7 +89,7 @@ impl ClusterStatus {
             }
             StopReason::OtherCluster => {
                 let other = self.other_cluster.as_deref().unwrap_or("has a member of another cluster");
-                return Some(format!("this member has stopped: setting `peers` {other}"));
+                return Some(format!("this member has stopped: setting `{}` {other}", self.peers_setting));
             }
         };
         Some(why.to_owned())

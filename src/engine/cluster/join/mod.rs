@@ -42,8 +42,8 @@ use crate::types::{LogIndex, MemberId};
 use crate::wal::Identity;
 use newcomers::Newcomers;
 use own_entry::OwnEntry;
-pub(super) use peer_check::PeerCheck;
 use peer_check::RunningCheck;
+pub(super) use peer_check::{Expected, PeerCheck};
 pub(super) use place::{MEMBERS_MAX, Refused, is_full};
 use place::{Place, shares_address};
 

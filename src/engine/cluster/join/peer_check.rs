@@ -12,7 +12,8 @@
 //! reach each other, at most one serves, in whichever order they start.
 //!
 //! Members that cannot reach each other at their start may both serve. So a member keeps asking while its cluster is
-//! not the one that `peers` describes, and has no majority of them. When it finds that cluster, it stops.
+//! not the one that `peers` describes, and has no majority of them. When it finds that cluster, it stops. So does a
+//! member that is alone, when it finds another cluster at an address of its setting `join`.
 
 use std::io;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use super::stopped;
 use crate::codec;
 use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER};
+use crate::engine::cluster::open::without_scheme;
 use crate::engine::cluster::status::SharedStatus;
 use crate::entry::{LogPosition, MemberAddresses, Membership};
 use crate::net::{self, Secret};
@@ -43,14 +45,19 @@ const WAY_OUT: &str = "stop both clusters, keep the directories of the one with 
                        other members join it with empty directories; or, if they are meant to be two, remove that \
                        member from the setting";
 
+/// Members whose cluster this one should belong to, by its settings.
+pub(in crate::engine::cluster) enum Expected {
+    /// The members of the setting `peers`, and this member's identity in the cluster that they describe.
+    Peers(Identity, Membership),
+    /// The addresses of the setting `join`, which this member has never used: it is alone in a cluster of its own.
+    Join(Vec<String>),
+}
+
 /// Questions of one member to its peers.
 pub(in crate::engine::cluster) struct PeerCheck {
     /// The cluster that this member belongs to.
     pub(in crate::engine::cluster) cluster: ClusterId,
-    /// This member's identity in the cluster that the setting `peers` describes.
-    pub(in crate::engine::cluster) configured: Identity,
-    /// Members of that cluster.
-    pub(in crate::engine::cluster) peers: Membership,
+    pub(in crate::engine::cluster) expected: Expected,
     pub(in crate::engine::cluster) secret: Option<Secret>,
     pub(in crate::engine::cluster) settings: net::Settings,
 }
@@ -77,57 +84,83 @@ impl PeerCheck {
     }
 
     fn run(&self, status: &SharedStatus, findings: &Sender<Option<String>>, is_over: &Receiver<()>) {
-        let is_foreign = self.cluster != self.configured.cluster;
         // A member that has run alone, and now has peers, tolerates no other cluster at their addresses.
-        let is_strict = is_foreign && status.get().membership.contacts.len() == 1;
+        let is_strict = self.yields(&status.get().membership) && status.get().membership.contacts.len() == 1;
         let _ = findings.send(self.ask_all(is_strict));
-        while is_foreign
+        while self.yields(&status.get().membership)
             && is_over.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout)
-            && !has_majority_of(&status.get().membership, &self.peers)
         {
-            if let Some(finding) = self.ask_all(false) {
+            if let Some(finding) = self.ask_all(matches!(self.expected, Expected::Join(_))) {
                 return drop(findings.send(Some(finding)));
             }
         }
     }
 
-    /// Asks each peer on a thread of its own, so that a slow one does not delay the others.
+    /// Whether a member with this `membership` stops for another cluster even after it has served.
+    fn yields(&self, membership: &Membership) -> bool {
+        match &self.expected {
+            Expected::Peers(own, peers) => own.cluster != self.cluster && !has_majority_of(membership, peers),
+            Expected::Join(_) => membership.contacts.len() == 1,
+        }
+    }
+
+    /// Name, address and configured identity of each member to ask.
+    fn targets(&self) -> Vec<(&str, &str, Identity)> {
+        match &self.expected {
+            Expected::Peers(own, peers) => {
+                let mut targets = Vec::new();
+                for (&member, peer) in peers.contacts.iter().filter(|(member, _)| **member != own.member) {
+                    let addresses = peer.peer_addresses.iter();
+                    targets.extend(
+                        addresses.map(|address| (&*peer.name, &**address, Identity { member, ..*own })),
+                    );
+                }
+                targets
+            }
+            Expected::Join(addresses) => {
+                let unknown = Identity { cluster: ClusterId::new(0), member: MemberId::new(0) };
+                addresses.iter().map(|address| ("a member", without_scheme(address), unknown)).collect()
+            }
+        }
+    }
+
+    /// Asks each peer on a thread of its own, so that a slow one does not delay the others. Returns a description of
+    /// the other cluster, if one of them runs in it.
     fn ask_all(&self, is_strict: bool) -> Option<String> {
         thread::scope(|scope| {
-            let others = self.peers.contacts.iter().filter(|(member, _)| **member != self.configured.member);
-            let start = |(&member, peer)| {
-                let ask = move || self.ask(member, peer, is_strict);
-                let thread = thread::Builder::new().name(format!("spinney-peers-{member}"));
+            let start = |(name, address, identity)| {
+                let ask = move || {
+                    let (theirs, own) = (self.ask(address, identity, is_strict)?, self.cluster);
+                    Some(format!(
+                        "has {name} at {address}, which runs in cluster {theirs}, but this directory belongs to \
+                         cluster {own}: {WAY_OUT}"
+                    ))
+                };
+                let thread = thread::Builder::new().name("spinney-peers".to_owned());
                 thread.spawn_scoped(scope, ask).map_err(|_| ask())
             };
-            let asked: Vec<_> = others.map(start).collect();
+            let asked: Vec<_> = self.targets().into_iter().map(start).collect();
             asked
                 .into_iter()
                 .find_map(|asked| asked.map_or_else(|finding| finding, |thread| thread.join().ok()?))
         })
     }
 
-    /// Returns a description of the other cluster, if `peer` runs in one.
-    fn ask(&self, member: MemberId, peer: &MemberAddresses, is_strict: bool) -> Option<String> {
-        let question = |from| {
-            let question =
-                JoinQuestion::CheckInitialMember { cluster: self.configured.cluster, from, to: member };
-            codec::encode(&JoinMessage::new(question))
-        };
+    /// Returns the cluster of the member at `address`, if it is another one and may serve.
+    fn ask(
+        &self,
+        address: &str,
+        Identity { cluster, member: to }: Identity,
+        is_strict: bool,
+    ) -> Option<ClusterId> {
+        let question =
+            |from| codec::encode(&JoinMessage::new(JoinQuestion::CheckInitialMember { cluster, from, to }));
         // The second question has no effect on the peer.
-        let (as_outsider, as_member) = (question(OUTSIDER), question(self.configured.member));
+        let (as_outsider, as_member) = (question(OUTSIDER), question(to));
         let question_for = |theirs| if theirs == self.cluster { &as_member[..] } else { &as_outsider[..] };
-        peer.peer_addresses.iter().find_map(|address| {
-            let (theirs, response) = net::ask(address, &question_for, self.secret.as_ref(), &self.settings).ok()?;
-            let is_rival = theirs != self.cluster && may_serve(&codec::decode(&response).ok()?, is_strict);
-            let (name, own) = (&peer.name, self.cluster);
-            is_rival.then(|| {
-                format!(
-                    "has {name} at {address}, which runs in cluster {theirs}, but this directory belongs to cluster \
-                     {own}: {WAY_OUT}"
-                )
-            })
-        })
+        let (theirs, response) =
+            net::ask(address, &question_for, self.secret.as_ref(), &self.settings).ok()?;
+        (theirs != self.cluster && may_serve(&codec::decode(&response).ok()?, is_strict)).then_some(theirs)
     }
 }
 

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use super::super::admission::Admission;
 use super::super::callbacks::Callbacks;
 use super::super::clock::Clock;
-use super::super::open::random;
+use super::super::open::{FIRST_MEMBER, random};
 use super::super::{Settings, SyncTimes};
 use super::ClusterEngine;
 use super::bootstrap_probe::{BootstrapProbe, RESPONSE_TIMEOUT};
 use super::driver::Driver;
 use super::forwarded::ForwardedWrites;
 use super::health::Health;
-use super::join::{JoinState, MEMBERS_MAX, PeerCheck};
+use super::join::{Expected, JoinState, MEMBERS_MAX, PeerCheck};
 use super::join_request::{self, JoinFailure};
 use super::pending_requests::PendingRequests;
 use super::replication_stats::StatsRecorder;
@@ -220,11 +220,16 @@ fn start(
         probe.as_ref().is_none_or(|probe| probe.needs_all || has_found_running_cluster(probe));
     let configured = configured_member(cluster);
     let unused_identity = configured.as_ref().map(|(own, _)| *own).filter(|own| *own != identity);
-    // During bootstrap, the probe asks the peers.
-    let peer_check = configured.filter(|_| probe.is_none()).map(|(configured, peers)| PeerCheck {
+    let has_never_joined = !cluster.join.is_empty() && replica.raft().membership().is_alone(FIRST_MEMBER);
+    let expected = match configured {
+        // During bootstrap, the probe asks the peers.
+        Some((own, peers)) => probe.is_none().then_some(Expected::Peers(own, peers)),
+        None => (has_never_joined && identity.member == FIRST_MEMBER)
+            .then(|| Expected::Join(cluster.join.clone())),
+    };
+    let peer_check = expected.map(|expected| PeerCheck {
         cluster: identity.cluster,
-        configured,
-        peers,
+        expected,
         secret: secret.clone(),
         settings: net::Settings { join_timeout: net_settings.handshake_timeout, ..net_settings.clone() },
     });
@@ -257,6 +262,7 @@ fn start(
     }
     let mut status = initial_status(&replica, cluster.stays_learner);
     status.is_checking_peers = peer_check.is_some();
+    status.peers_setting = if cluster.join.is_empty() { "peers" } else { "join" };
     let status = Arc::new(SharedStatus::new(status));
     // After this member listens: of two members that start at the same time, at least one finds the other.
     let peer_check =
@@ -374,6 +380,7 @@ fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
         is_membership_committed: raft.committed() >= raft.membership_index(),
         is_caught_up: false,
         is_checking_peers: false,
+        peers_setting: "peers",
         other_cluster: None,
         offered_client_urls: Vec::new(),
         stays_learner,
