@@ -1,0 +1,202 @@
+//! One process becomes three replicas: they end in one cluster, or refuse to serve as two.
+
+use std::thread;
+use std::time::Duration;
+
+use spinney::{Builder, Error, Store};
+
+use crate::support::addresses::founders;
+use crate::support::members::Members;
+use crate::support::proxy::Proxy;
+use crate::support::{small, wait_until, with_small_sizes};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Three members that are not started yet. The first has run alone, and has written `/app/a`.
+fn after_one_process() -> Members {
+    let members = Members::prepare(3, with_small_sizes);
+    small().dir(members.path(0)).member("n1").open().unwrap().set("/app/a", 1).unwrap();
+    members
+}
+
+/// Starts the second and the third member, which begin a cluster without the first.
+fn begin_without_first(members: &Members) -> [Store; 2] {
+    let others = [1, 2].map(|n| members.open(n));
+    wait_until("two of three begin a cluster", || others.iter().all(|store| store.set("/b", 1).is_ok()));
+    others
+}
+
+fn assert_refused(builder: Builder) {
+    match builder.open() {
+        Err(Error::InvalidSetting { setting: "peers", reason }) => {
+            assert!(reason.contains("cluster") && reason.contains("stop both clusters"), "{reason}");
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+fn wait_for_three_voters(store: &Store) {
+    wait_until("three voters", || {
+        let members = store.cluster().unwrap().members();
+        members.len() == 3 && members.iter().all(|member| member.is_voter && member.is_reachable)
+    });
+}
+
+#[test]
+fn a_former_single_process_does_not_open_beside_a_cluster_of_its_peers() {
+    let members = after_one_process();
+    let others = begin_without_first(&members);
+    assert_refused(members.builder(0));
+    wait_until("the others continue", || others[0].set("/b", 2).is_ok());
+
+    // The way out that the error names.
+    drop(others);
+    let first = members.open(0);
+    let joined = [1, 2].map(|n| {
+        members.lose_disk(n);
+        members.builder(n).wait_for_peers(LONG).open().unwrap()
+    });
+    wait_for_three_voters(&first);
+    assert!(joined.iter().all(|store| store.get("/app/a").is_ok()));
+}
+
+#[test]
+fn a_cluster_of_its_peers_does_not_open_beside_a_former_single_process() {
+    let members = after_one_process();
+    drop(begin_without_first(&members));
+    let first = members.open(0);
+    assert_refused(members.builder(1));
+    assert_refused(members.builder(2));
+    first.set("/app/a", 2).unwrap();
+}
+
+#[test]
+fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
+    let members = after_one_process();
+    let joining =
+        small().dir(members.path(0)).member("n1").listen(&members.peers[0].1).join(&members.peers[1].1);
+    let first = joining.clone().open().unwrap();
+    let _second = small().dir(members.path(1)).member("n2").listen(&members.peers[1].1).open().unwrap();
+    wait_until("the first member stops", || first.cluster().unwrap().has_found_other_cluster());
+    drop(first);
+    assert!(matches!(joining.open(), Err(Error::InvalidSetting { setting: "join", .. })));
+}
+
+#[test]
+fn two_former_single_processes_do_not_both_open() {
+    let members = after_one_process();
+    small().dir(members.path(1)).member("n2").open().unwrap().set("/app/a", 2).unwrap();
+    let first = members.open(0);
+    assert_refused(members.builder(1));
+    first.set("/app/a", 3).unwrap();
+}
+
+#[test]
+fn a_former_single_process_stops_when_it_reaches_a_cluster_of_its_peers() {
+    let mut members = after_one_process();
+    // The proxy leads nowhere at first, and the others do not know where the first member listens.
+    let nowhere = founders(3);
+    let proxy = Proxy::start(nowhere[1].1.parse().unwrap());
+    members.peers[0].1.clone_from(&nowhere[0].1);
+    members.peers[1].1 = proxy.address().to_string();
+    members.peers[2].1.clone_from(&nowhere[2].1);
+    let first = members.open(0);
+    first.set("/app/a", 2).unwrap();
+    let copy = crate::support::directory();
+    small().dir(copy.path()).member("n2").open().unwrap().set("/b", 1).unwrap();
+    let second = members.builder(1).dir(copy.path()).open().unwrap();
+
+    proxy.retarget(members.listening[1]);
+    wait_until("the first member stops", || first.cluster().unwrap().has_found_other_cluster());
+    assert!(first.set("/app/a", 3).is_err() && first.lock("/job").try_acquire().wait().is_err());
+    let problems = first.status().problems;
+    assert!(problems.iter().any(|problem| problem.contains("has n2 at ")), "{problems:?}");
+    second.set("/b", 2).unwrap();
+}
+
+#[test]
+fn no_cluster_begins_beside_a_peer_that_runs_without_the_setting() {
+    let members = after_one_process();
+    let _first = small().dir(members.path(0)).member("n1").listen(&members.peers[0].1).open().unwrap();
+    let others = [1, 2].map(|n| members.builder(n).request_timeout(Duration::from_secs(1)).open().unwrap());
+    wait_until("the other new member has replied", || {
+        others.iter().all(|store| store.cluster().unwrap().bootstrap_waiting_for() == ["n1"])
+    });
+    assert!(others[0].set("/b", 1).is_err());
+    wait_until("the way out", || {
+        others[0].status().problems.iter().any(|problem| problem.contains("need the same setting `peers`"))
+    });
+}
+
+#[test]
+fn a_replica_that_must_rejoin_is_told_at_its_next_open() {
+    let members = after_one_process();
+    let second = members.open(1);
+    let _first = members.open(0);
+    wait_until("the second member learns of the first", || second.cluster().unwrap().must_rejoin());
+    drop(second);
+    assert!(matches!(members.builder(1).open(), Err(Error::Forgotten { .. })));
+    // It needs no empty directory to join.
+    assert!(members.builder(1).wait_for_peers(LONG).open().unwrap().get("/app/a").is_ok());
+}
+
+#[test]
+fn members_that_wait_for_their_peers_name_the_missing_one_and_begin_no_cluster() {
+    let members = after_one_process();
+    let open = |n| members.builder(n).wait_for_peers(Duration::from_secs(1)).open();
+    let (second, third) = thread::scope(|scope| {
+        let second = scope.spawn(|| open(1));
+        let third = open(2);
+        (second.join().unwrap(), third)
+    });
+    for opened in [second, third] {
+        assert!(
+            matches!(&opened, Err(Error::NotJoined { why }) if why.contains("no reply from n1")),
+            "{opened:?}"
+        );
+    }
+    members.open(0).set("/app/a", 2).unwrap();
+    let alone = small().dir(members.path(0)).listen("127.0.0.1:0").wait_for_peers(LONG).open();
+    assert!(matches!(alone, Err(Error::InvalidSetting { setting: "wait_for_peers", .. })), "{alone:?}");
+}
+
+#[test]
+fn members_that_wait_for_their_peers_begin_a_cluster_and_replace_a_lost_disk() {
+    let mut members = Members::prepare(3, |builder| with_small_sizes(builder).wait_for_peers(LONG));
+    members.start_all();
+    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
+    let before = members.cluster(0).member_id();
+    members.stores[0] = None;
+    members.lose_disk(0);
+    members.start_member(0);
+    assert_ne!(members.cluster(0).member_id(), before);
+    wait_for_three_voters(members.store(1));
+    wait_until("the member has the data", || members.store(0).get("/a").is_ok());
+}
+
+#[test]
+fn members_find_each_other_by_their_settings_after_all_have_moved() {
+    let mut members = Members::prepare(3, with_small_sizes);
+    members.start_all();
+    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
+    members.stores.fill(None);
+    members.peers = founders(3);
+    members.listening = members.peers.iter().map(|(_, address)| address.parse().unwrap()).collect();
+    members.start_all();
+    wait_until("all new addresses are published", || {
+        let listed = members.cluster(0).members();
+        listed
+            .iter()
+            .zip(&members.peers)
+            .all(|(member, (_, address))| member.peer_addresses == [address.clone()])
+    });
+}
+
+#[test]
+fn a_single_process_is_listed_by_its_name() {
+    let store = Store::builder().member("web-1").open().unwrap();
+    let index = store.set("/workers", 4).unwrap().index();
+    let workers = store.settings::<u32>("/workers").start().wait().unwrap();
+    workers.applied(index).wait().unwrap();
+    assert_eq!(workers.members().unwrap()[0].member, "web-1");
+}

@@ -1,0 +1,134 @@
+//! `examples/service.rs` runs as one process, and then as three replicas in each order of starts.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+use tempfile::TempDir;
+
+use crate::support::addresses::own_host;
+use crate::support::{comes, directory};
+
+#[path = "../../examples/service.rs"]
+#[allow(dead_code, reason = "the child process has a `main` of its own")]
+mod example;
+
+/// Variable with the host and the argument of the example in a child process.
+const CHILD_VARIABLE: &str = "SPINNEY_TEST_SERVICE";
+
+/// Runs the example, if [`Service::start`] has started this process.
+#[test]
+#[ignore = "runs in a child process"]
+fn replica() {
+    if let Ok(settings) = std::env::var(CHILD_VARIABLE) {
+        let (host, replica) = settings.split_once(' ').unwrap();
+        example::run(replica, host).unwrap();
+    }
+}
+
+/// The processes of the example, with their directories and logs.
+struct Service {
+    host: String,
+    root: TempDir,
+    running: Vec<Child>,
+}
+
+impl Service {
+    fn start(&mut self, number: u16, replicas: u16) {
+        let log = File::options().create(true).append(true).open(self.log()).unwrap();
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["--exact", "service::replica", "--ignored", "--nocapture"]);
+        command
+            .env(CHILD_VARIABLE, format!("{} {number}/{replicas}", self.host))
+            .env("TMPDIR", self.root.path());
+        self.running.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    }
+
+    fn log(&self) -> PathBuf {
+        self.root.path().join("log")
+    }
+
+    fn said(&self) -> String {
+        std::fs::read_to_string(self.log()).unwrap()
+    }
+
+    fn wait_until(&self, what: &str, holds: impl FnMut() -> bool) {
+        assert!(comes(holds), "this never came: {what}\n{}", self.said());
+    }
+
+    /// Returns the whole response of a replica to a request without a body. Empty if there is none.
+    fn ask(&self, number: u16, request: &str) -> String {
+        let mut response = String::new();
+        if let Ok(mut stream) = TcpStream::connect((self.host.as_str(), 8000 + number)) {
+            let _ = write!(stream, "{request} HTTP/1.0\r\n\r\n")
+                .and_then(|()| stream.read_to_string(&mut response));
+        }
+        response
+    }
+}
+
+fn end(mut child: Child) {
+    let _ = child.kill();
+    child.wait().unwrap();
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        self.running.drain(..).for_each(end);
+    }
+}
+
+/// Starts the replicas in `order`. The one process runs until the first replica takes its directory.
+fn grow(order: [u16; 3], is_together: bool) {
+    let mut service = Service { host: own_host(), root: directory(), running: Vec::new() };
+    service.start(1, 1);
+    service.wait_until("a job of the one process", || service.said().contains("web-1 runs the job"));
+    let edit = "PUT /v2/keys/app/job_seconds?value=1";
+    service.wait_until("an edit", || service.ask(1, edit).starts_with("HTTP/1.0 20"));
+    let mut has_first = false;
+    for number in order {
+        if number == 1 {
+            end(service.running.remove(0));
+            has_first = true;
+        }
+        service.start(number, 3);
+        if !is_together && has_first {
+            service.wait_until("the replica serves", || !service.ask(number, "GET /version").is_empty());
+        } else if !is_together {
+            let directory = service.root.path().join(format!("service-{number}"));
+            service.wait_until("the replica waits", || directory.exists());
+            // Time in which two replicas would begin a cluster of their own.
+            std::thread::sleep(std::time::Duration::from_secs(1));
+        }
+    }
+    for number in 1..=3 {
+        service.wait_until("each replica runs the job for all", || {
+            let (said, runs) = (service.said(), format!("web-{number} runs the job"));
+            said.lines().any(|line| line.contains(&runs) && line.matches("/services/").count() == 3)
+        });
+        assert!(service.ask(number, "GET /v2/keys/app/job_seconds").contains(r#""value":"1""#), "{order:?}");
+        service.wait_until("all replicas have published their URLs", || {
+            let members = service.ask(number, "GET /v2/members");
+            (8001..=8003).all(|port| members.contains(&format!("http://{}:{port}", service.host)))
+        });
+    }
+    // Each holder of the lock has a token of its own. A second cluster would repeat the tokens of the first.
+    let said = service.said();
+    let tokens: Vec<_> = said.split("with token ").skip(1).map(|rest| rest.split(' ').next()).collect();
+    assert_eq!(BTreeSet::from_iter(&tokens).len(), tokens.len(), "{said}");
+    assert!(service.running.iter_mut().all(|child| child.try_wait().unwrap().is_none()), "{said}");
+}
+
+#[test]
+#[ignore = "long"]
+fn one_process_becomes_three_replicas_in_each_order() {
+    for orders in [[[1, 2, 3], [2, 3, 1], [3, 1, 2]], [[1, 3, 2], [2, 1, 3], [3, 2, 1]]] {
+        std::thread::scope(|scope| {
+            orders.into_iter().for_each(|order| drop(scope.spawn(move || grow(order, false))))
+        });
+    }
+    grow([1, 2, 3], true);
+}
