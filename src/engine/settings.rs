@@ -6,6 +6,8 @@ use crate::watch::HistoryLimits;
 /// Settings that a store has with or without a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
+    /// Name that the program has given to this store.
+    pub(crate) name: Option<String>,
     pub(crate) durability: Durability,
     /// Number and size of the changes that are kept for watches.
     pub(crate) history: HistoryLimits,
@@ -42,6 +44,7 @@ pub enum Durability {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            name: None,
             durability: Durability::Disk,
             history: HistoryLimits::default(),
             key_bytes: 4 << 10,
