@@ -36,10 +36,10 @@ pub struct Key(Text);
 enum Text {
     Own(SmolStr),
     /// The start of a longer key, at least half of it. With a copy for each, the directories above a deep key
-    /// would take the square of its length.
+    /// would take the square of its length. The pointer is thin, so that a key still takes three words.
     Prefix {
-        of: Arc<str>,
-        len: u32,
+        of: Arc<SmolStr>,
+        len: usize,
     },
 }
 
@@ -119,7 +119,7 @@ impl Key {
     pub fn as_str(&self) -> &str {
         match &self.0 {
             Text::Own(path) => path,
-            Text::Prefix { of, len } => &of[..*len as usize],
+            Text::Prefix { of, len } => &of[..*len],
         }
     }
 
@@ -141,13 +141,10 @@ impl Key {
         let path = parent(self)?;
         let shares = |whole: &str| path.len() >= SHARED_BYTES_MIN.max(whole.len() / 2);
         let shared = match &self.0 {
-            Text::Own(whole) => shares(whole).then(|| whole.clone().into()),
+            Text::Own(whole) => shares(whole).then(|| Arc::new(whole.clone())),
             Text::Prefix { of, .. } => shares(of).then(|| Arc::clone(of)),
         };
-        Some(match (shared, u32::try_from(path.len())) {
-            (Some(of), Ok(len)) => Self(Text::Prefix { of, len }),
-            _ => Self::copy_of(path),
-        })
+        Some(shared.map_or_else(|| Self::copy_of(path), |of| Self(Text::Prefix { of, len: path.len() })))
     }
 
     /// Returns the key of a child. A `name` with several parts, such as `b/c`, leads further down.
