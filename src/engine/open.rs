@@ -11,6 +11,7 @@ use parking_lot::{Condvar, Mutex};
 use super::admission::Admission;
 use super::clock::Clock;
 use super::latch::NextLatch;
+use super::standalone::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
 use super::{Durability, Settings, StandaloneEngine};
@@ -118,7 +119,7 @@ impl StandaloneEngine {
             state: Arc::clone(replica.state()),
             queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),
             next_latch: NextLatch::default(),
-            log_stats: Mutex::default(),
+            published: PublishedStatus::default(),
             job_ended: Condvar::new(),
             expire_after: AtomicU64::new(0),
             applied: AtomicU64::new(0),

@@ -1,10 +1,12 @@
 //! The engine of a store without a cluster: its state, its threads, and the calls of the store.
 
+mod status;
+
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
@@ -16,9 +18,8 @@ use super::latch::NextLatch;
 use super::pending::{self, Answer, Outcome, Pending};
 use super::write_batch::{QueuedWrite, Writer};
 use super::write_queue::{Closed, WriteQueue};
-use super::{LogStats, QUEUED_WRITE_BYTES, Settings, TREE_FULL};
-use crate::error::{Error, explain};
-use crate::raft::Role;
+use super::{QUEUED_WRITE_BYTES, Settings};
+use crate::error::Error;
 use crate::replica::StateMachine;
 use crate::threads::spawn;
 use crate::tree::{Command, Tree};
@@ -27,16 +28,11 @@ use crate::types::Timestamp;
 use crate::types::{LogIndex, Term};
 use crate::wal::Identity;
 use crate::watch::{CatchUp, Watch, WatchRequest};
+pub(super) use status::PublishedStatus;
 
 /// Maximum size of a batch of queued writes. A larger one would delay the result of its first write.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_WRITES_MAX: usize = 1024;
-
-/// Maximum time for which a request for the status waits for a write. A stalled disk can take minutes.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Problem of a store whose status is not available within [`STATUS_TIMEOUT`].
-const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
 
 /// Engine of a store without a cluster, from opening until [`StandaloneEngine::close`].
 pub(crate) struct StandaloneEngine {
@@ -48,8 +44,7 @@ pub(crate) struct StandaloneEngine {
     pub(super) queue: WriteQueue<Writer, QueuedWrite>,
     /// Latch for callers that wait for a queued write.
     pub(super) next_latch: NextLatch,
-    /// State of the log when it was last read.
-    pub(super) log_stats: Mutex<Option<LogStats>>,
+    pub(super) published: PublishedStatus,
     /// Notified when a thread for the disk has ended a job. Belongs to the writer lock.
     pub(super) job_ended: Condvar,
     /// Log time before which no key expires, because the log had no space for it.
@@ -151,45 +146,6 @@ impl StandaloneEngine {
         self.queue.len()
     }
 
-    /// State of the log, if there is one, and the problems that keep writes from working. While the disk
-    /// stalls, the state is an earlier one.
-    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<String>) {
-        let Some(writer) = self.queue.lock_writer_within(STATUS_TIMEOUT) else {
-            return (self.log_stats.lock().clone(), vec![STALLED.to_owned()]);
-        };
-        let (stats, problems) = self.log_status_of(&writer);
-        self.log_stats.lock().clone_from(&stats);
-        (stats, problems)
-    }
-
-    pub(super) fn log_status_of(&self, writer: &Writer) -> (Option<LogStats>, Vec<String>) {
-        let Writer { replica, failure, syncs, .. } = writer;
-        let stats = replica.has_log().then(|| LogStats {
-            bytes: replica.log_bytes(),
-            applied: replica.applied(),
-            snapshot: replica.saved(),
-            is_taking_snapshot: replica.is_saving(),
-            syncs: *syncs,
-            // Without other members, the sync commits the write.
-            commits: *syncs,
-        });
-        let mut problems = Vec::new();
-        problems.extend(replica.why_unsaved().map(|why| format!("the last snapshot failed: {why}")));
-        if let Some(failure) = failure {
-            problems.push(format!("nothing can be written: {}", explain(failure)));
-        } else if replica.is_log_removed() {
-            problems.push("nothing can be written: the data directory was removed".to_owned());
-        } else if replica.raft().role() != Role::Leader {
-            problems.push("the disk is full: the store is read-only until there is free space".to_owned());
-        } else {
-            problems.extend(replica.why_log_full().map(|why| format!("only deletes are accepted: {why}")));
-        }
-        if self.state.tree_bytes() >= self.settings.tree_bytes {
-            problems.push(TREE_FULL.to_owned());
-        }
-        (stats, problems)
-    }
-
     pub(crate) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {
         let (watch, catch_up) = self.state.begin_watch(request);
         self.start_catch_up(catch_up);
@@ -227,13 +183,6 @@ impl StandaloneEngine {
         } else if self.state.is_anything_due(self.now()) {
             self.expire(&mut writer);
         }
-    }
-
-    /// Reason why a write that needs room would fail at present. This may wait for a sync.
-    #[cfg(feature = "http")]
-    pub(crate) fn why_read_only(&self) -> Option<String> {
-        let (_, problems) = self.log_status();
-        (!problems.is_empty()).then(|| problems.join("; "))
     }
 
     /// Position and term of the last applied entry.
@@ -291,31 +240,5 @@ impl StandaloneEngine {
             let _ = thread.join();
         }
         self.close_log();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crossbeam_channel::bounded;
-
-    use super::*;
-    use crate::wal::SimulatedDisk;
-
-    #[test]
-    fn the_status_does_not_wait_for_a_stalled_disk() {
-        let disk = Arc::new(SimulatedDisk::new());
-        let engine = StandaloneEngine::open_on(disk, Settings::default()).unwrap();
-        let writer = engine.queue.lock_writer();
-        let (sender, status) = bounded(1);
-        let reader = Arc::clone(&engine);
-        let reader = thread::spawn(move || sender.send(reader.log_status()).is_ok());
-        let status = status.recv_timeout(Duration::from_secs(30));
-        drop(writer);
-        assert!(reader.join().unwrap());
-        let (stats, problems) = status.expect("the status is available before the write ends");
-        assert_eq!(problems, [STALLED]);
-        assert!(stats.is_some_and(|stats| stats.bytes > 0));
-        assert!(engine.log_status().1.is_empty());
-        engine.close();
     }
 }

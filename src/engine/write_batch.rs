@@ -201,9 +201,10 @@ impl Writer {
         call(replica, *now, &mut Turn { engine, callers, outputs, openers: Vec::new() });
     }
 
-    /// Reads the clock, before a call that a batch does not begin.
+    /// Reads the clock, before a call that a batch does not begin. [`StandaloneEngine::finish`] must follow.
     pub(super) fn read_clock(&mut self, engine: &StandaloneEngine) {
         self.now = engine.clock.log_reading();
+        engine.published.note_busy(self.now.running);
     }
 
     /// Error of the log after which nothing can be written.
@@ -328,13 +329,14 @@ impl StandaloneEngine {
         {
             threads.request_sync();
         }
+        self.published.note_idle();
     }
 
     fn execute(&self, writer: &mut Writer, output: Output) {
         match output {
             Output::Sync(job) => {
                 let began = Clock::instant();
-                let synced = job.run(|_| {});
+                let synced = self.while_published(writer, || job.run(|_| {}));
                 writer.syncs.add(Clock::since(began));
                 writer.read_clock(self);
                 writer.call(self, |replica, now, outputs| replica.step(now, Input::Synced(synced), outputs));

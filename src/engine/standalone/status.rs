@@ -1,0 +1,163 @@
+//! Status of a store without a cluster, which does not wait for the disk.
+//!
+//! The state of the log is behind the writer lock, and the writer holds that lock during a sync. So it publishes the
+//! status before each sync. If the lock stays taken for another reason, callers get the status that was read last.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::StandaloneEngine;
+use crate::engine::write_batch::Writer;
+use crate::engine::{LogStats, TREE_FULL};
+use crate::error::explain;
+use crate::raft::Role;
+
+/// Maximum time from the start of the writer's step for which callers wait for its end. Without a sync, a step takes
+/// microseconds, unless the write is very large or the disk stalls.
+const STEP_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Duration of a step from which on it is a problem.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
+const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
+
+/// State of the log, if there is one, and the problems that keep writes from working.
+type LogStatus = (Option<LogStats>, Vec<String>);
+
+/// State of the writer that other threads read without its lock.
+#[derive(Default)]
+pub(in crate::engine) struct PublishedStatus {
+    status: Mutex<LogStatus>,
+    /// Whether the writer waits for a sync. `status` is current then.
+    is_syncing: AtomicBool,
+    /// Start of the writer's step, in milliseconds since the start of the clock, plus one. 0 between steps.
+    busy_since: AtomicU64,
+}
+
+impl PublishedStatus {
+    pub(in crate::engine) fn note_busy(&self, running: Duration) {
+        self.busy_since.store(u64::try_from(running.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(in crate::engine) fn note_idle(&self) {
+        self.busy_since.store(0, Ordering::Relaxed);
+    }
+
+    /// Duration of the writer's step so far.
+    fn busy_for(&self, running: Duration) -> Duration {
+        let since = self.busy_since.load(Ordering::Relaxed).checked_sub(1);
+        since.map_or(Duration::ZERO, |since| running.saturating_sub(Duration::from_millis(since)))
+    }
+}
+
+impl StandaloneEngine {
+    /// State of the log, if there is one, and the problems that keep writes from working.
+    pub(crate) fn log_status(&self) -> LogStatus {
+        let published = &self.published;
+        let busy_for = published.busy_for(self.clock.log_reading().running);
+        if !published.is_syncing.load(Ordering::Acquire)
+            && let Some(writer) = self.queue.lock_writer_within(STEP_TIMEOUT.saturating_sub(busy_for))
+        {
+            let status = self.log_status_of(&writer);
+            published.status.lock().clone_from(&status);
+            return status;
+        }
+        let (stats, mut problems) = published.status.lock().clone();
+        problems.extend((busy_for > STALL_MIN).then(|| STALLED.to_owned()));
+        (stats, problems)
+    }
+
+    /// Reason why a write that needs space would fail at present.
+    #[cfg(feature = "http")]
+    pub(crate) fn why_read_only(&self) -> Option<String> {
+        let (_, problems) = self.log_status();
+        (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    /// Runs `sync`, while other threads get the status from before it.
+    pub(in crate::engine) fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
+        // To look for the directory takes a system call. The sync does that, and fails if it was removed.
+        *self.published.status.lock() = self.describe(writer, false);
+        self.published.is_syncing.store(true, Ordering::Release);
+        let result = sync();
+        self.published.is_syncing.store(false, Ordering::Release);
+        result
+    }
+
+    pub(in crate::engine) fn log_status_of(&self, writer: &Writer) -> LogStatus {
+        self.describe(writer, writer.replica.is_log_removed())
+    }
+
+    fn describe(&self, writer: &Writer, is_log_removed: bool) -> LogStatus {
+        let Writer { replica, failure, syncs, .. } = writer;
+        let stats = replica.has_log().then(|| LogStats {
+            bytes: replica.log_bytes(),
+            applied: replica.applied(),
+            snapshot: replica.saved(),
+            is_taking_snapshot: replica.is_saving(),
+            syncs: *syncs,
+            // Without other members, the sync commits the write.
+            commits: *syncs,
+        });
+        let mut problems = Vec::new();
+        problems.extend(replica.why_unsaved().map(|why| format!("the last snapshot failed: {why}")));
+        if let Some(failure) = failure {
+            problems.push(format!("nothing can be written: {}", explain(failure)));
+        } else if is_log_removed {
+            problems.push("nothing can be written: the data directory was removed".to_owned());
+        } else if replica.raft().role() != Role::Leader {
+            problems.push("the disk is full: the store is read-only until there is free space".to_owned());
+        } else {
+            problems.extend(replica.why_log_full().map(|why| format!("only deletes are accepted: {why}")));
+        }
+        if self.state.tree_bytes() >= self.settings.tree_bytes {
+            problems.push(TREE_FULL.to_owned());
+        }
+        (stats, problems)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::thread;
+
+    use super::*;
+    use crate::engine::Settings;
+    use crate::tree::Command;
+    use crate::wal::SimulatedDisk;
+
+    fn open() -> Arc<StandaloneEngine> {
+        StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), Settings::default()).unwrap()
+    }
+
+    #[test]
+    fn the_status_during_a_sync_has_all_earlier_writes() {
+        let engine = open();
+        engine.write(Command::Expire).unwrap();
+        let writer = engine.queue.lock_writer();
+        let (stats, problems) = engine.while_published(&writer, || engine.log_status());
+        assert_eq!(stats.unwrap().applied, writer.replica.applied());
+        assert_eq!(problems, [""; 0]);
+        drop(writer);
+        engine.close();
+    }
+
+    #[test]
+    fn a_step_that_stalls_becomes_a_problem() {
+        let engine = open();
+        let mut writer = engine.queue.lock_writer();
+        writer.read_clock(&engine);
+        let is_reported = (0..1_000).any(|_| {
+            thread::sleep(Duration::from_millis(20));
+            let (stats, problems) = engine.log_status();
+            stats.is_some_and(|stats| stats.bytes > 0) && problems == [STALLED]
+        });
+        engine.finish(&mut writer);
+        drop(writer);
+        assert!(is_reported && engine.log_status().1.is_empty());
+        engine.close();
+    }
+}
