@@ -87,7 +87,7 @@ pub(crate) struct Guards {
 struct Worker {
     jobs: Sender<Job>,
     thread: JoinHandle<()>,
-    /// Gets a message when the thread has done a job, and is disconnected when it has ended.
+    /// Gets a message for each write that the store has decided, and is disconnected when the thread has ended.
     progress: Receiver<()>,
     writer: Arc<GuardedWriter>,
 }
@@ -233,7 +233,7 @@ impl Guards {
         Ok(result)
     }
 
-    /// Completes the queued writes, calls `close_engine`, and ends the thread. If a write has no result within
+    /// Completes the queued writes, calls `close_engine`, and ends the thread. If the store decides none within
     /// `patience`, closes the engine at once, so that the remaining writes fail.
     pub(super) fn close(&self, patience: Duration, close_engine: impl FnOnce()) {
         // The lock must be free: a check that still runs may try to write.
@@ -264,8 +264,11 @@ impl GuardedWriter {
             let answer = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
             drop(turn);
             self.queued.fetch_sub(1, Ordering::Release);
-            let _ = catch_unwind(AssertUnwindSafe(|| responder.send(answer.unwrap_or_else(|_| unknown()))));
-            let _ = done.try_send(());
+            let answer = answer.unwrap_or_else(|_| unknown());
+            if !matches!(answer, Err(Error::Unavailable { .. })) {
+                let _ = done.try_send(());
+            }
+            let _ = catch_unwind(AssertUnwindSafe(|| responder.send(answer)));
         }
     }
 }
