@@ -82,7 +82,8 @@ impl Admission {
     ///
     /// [`Error::Busy`] if the submitted writes exceed the setting `queue_bytes` already.
     pub(super) fn reserve_queue(&self, command: &Command) -> Result<Reservation, Error> {
-        let (counter, limit) = match command.operations().all(OperationRef::is_renewal) {
+        let mut operations = command.operations().peekable();
+        let (counter, limit) = match operations.peek().is_some() && operations.all(OperationRef::is_renewal) {
             true => (&self.renewals, self.queue_bytes_max.max(RENEWAL_QUEUE_BYTES_MIN)),
             false => (&self.writes, self.queue_bytes_max),
         };
