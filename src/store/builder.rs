@@ -32,7 +32,7 @@ use crate::wal::{Disk, FileDisk};
 #[must_use = "call `open` to open the store"]
 pub struct Builder {
     dir: Option<PathBuf>,
-    settings: Settings,
+    pub(super) settings: Settings,
     #[cfg(feature = "cluster")]
     pub(super) cluster: ClusterSettings,
 }
@@ -101,8 +101,13 @@ impl Builder {
         self
     }
 
-    /// Maximum memory for all keys and values in bytes, approximately. Default: 2 GiB. At this limit, writes
-    /// fail with [`Error::NoSpace`] until keys are deleted.
+    /// Maximum memory for all keys and values in bytes, approximately. Default: 2 GiB. Each file and directory
+    /// counts with its whole key, its value and 192 bytes.
+    ///
+    /// A write that does not fit, together with the writes in progress, fails with [`Error::NoSpace`]. It counts
+    /// with all nodes that it creates, even if it also deletes some. The last write may exceed the limit by an
+    /// eighth, but by at least 4 KiB and at most 1 MiB. The tree is then full, and accepts only deletes and
+    /// renewals of TTLs. In a cluster, the limit of the leader applies, too.
     pub fn tree_bytes(mut self, bytes: usize) -> Self {
         self.settings.tree_bytes = bytes;
         self
@@ -126,8 +131,8 @@ impl Builder {
         self
     }
 
-    /// Maximum size of the submitted writes that are waiting, in bytes. Default: 64 MiB. Further writes fail
-    /// with [`Error::Busy`].
+    /// Maximum size of the submitted writes that have no result yet, in bytes. Default: 64 MiB. Further writes
+    /// fail with [`Error::Busy`]. Renewals of TTLs are counted apart, up to the same size or 4 MiB if that is more.
     pub fn queue_bytes(mut self, bytes: usize) -> Self {
         self.settings.queue_bytes = bytes;
         self
