@@ -99,13 +99,6 @@ impl Server {
         self
     }
 
-    /// Adds a listener.
-    #[cfg(feature = "cli")]
-    pub(crate) fn listen_at(mut self, listener: Listener) -> Self {
-        self.listeners.push(listener);
-        self
-    }
-
     /// Sets a function that replaces the library's names of settings in messages.
     #[cfg(feature = "cli")]
     pub(crate) fn name_settings(mut self, name_settings: fn(&str) -> String) -> Self {
