@@ -1,15 +1,16 @@
 //! Memory of all requests and responses together, within [`Limits::buffer_bytes`].
 //!
 //! ```text
-//!   pool        share   reserved                                    released            if the pool is empty
-//!   bodies      1/2     before a large body is read                 with the response   waits, then status 503
-//!   responses   3/8     before a large response is sent             with its last byte  waits, then status 503
-//!   heads       1/8     while a large head is read: client_stream   with the connection status 503
+//!   pool        share   reserved                          released                     if the pool is empty
+//!   heads       1/8     while a large head is read        with the connection          status 503
+//!   bodies      2/8     before a large body is read       with the response            waits, then status 503
+//!   commands    2/8     before that body is parsed        when the handler returns     waits, then status 503
+//!   responses   3/8     before a large response is sent   with its last byte           waits, then status 503
 //! ```
 //! - Small requests and responses reserve nothing: they take no lock, and are served while the pools are empty.
 //!   [`Limits::connections`] bounds their memory.
-//! - The pools are separate, so slow senders cannot block readers, nor the other way round.
-//! - A request never waits for a pool of which it holds a part, so there is no deadlock.
+//! - The pools are separate, so slow senders cannot block readers. No client can hold the pool of commands.
+//! - A request waits only for a pool below those of which it holds a part, so there is no deadlock.
 //! - A reservation takes at most its whole pool. So each allowed request can be served, alone if it has to be.
 
 use std::fmt;
@@ -39,7 +40,7 @@ const SMALL_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 /// Memory of a response that is encoded in pieces: two pieces, with the spare capacity of their buffers.
 const STREAM_BYTES: usize = 128 << 10;
 
-/// Memory per byte of a head or a form: the input, the decoded value, the command, and its entry in the log.
+/// Memory per byte of a head or a form: the decoded value, its copy, the command, and its entry in the log.
 pub(super) const FORM_EXPANSION: usize = 4;
 
 /// Memory per byte of JSON. In the worst case, each 14 bytes become an operation, a node and a change.
@@ -120,40 +121,53 @@ impl Pool {
 #[derive(Clone, Debug)]
 pub(super) struct MemoryBudget {
     bodies: Pool,
+    commands: Pool,
     responses: Pool,
     /// Maximum time for which a request waits for a pool. The rest of `body_timeout` is left for its body.
     wait: Duration,
 }
 
-/// Reservation for the body of a request, from [`MemoryBudget::meter`]. It is empty until the body is read.
+/// Reservations of a request, from [`MemoryBudget::meter`]. They are empty until the body is read.
 #[derive(Debug)]
 #[must_use = "pass it to `admit`"]
-pub(super) struct Account(Option<Arc<Mutex<Reservation>>>);
+pub(super) struct Account(Option<Arc<Mutex<Reserved>>>);
+
+#[derive(Debug, Default)]
+struct Reserved {
+    body: Reservation,
+    command: Reservation,
+}
 
 impl MemoryBudget {
     pub(super) fn new(limits: &Limits) -> Self {
-        Self { bodies: Pool::new(limits, 4), responses: Pool::new(limits, 3), wait: limits.body_timeout / 3 }
+        Self {
+            bodies: Pool::new(limits, 2),
+            commands: Pool::new(limits, 2),
+            responses: Pool::new(limits, 3),
+            wait: limits.body_timeout / 3,
+        }
     }
 
-    /// Lets a large `body` reserve `expansion` times its size when it is first read. If that fails, its error is
-    /// [`BuffersFull`].
+    /// Lets a large `body` reserve its size when it is first read, and `expansion` times that at its end. If either
+    /// fails, its error is [`BuffersFull`].
     pub(super) fn meter(&self, body: &mut Body, expansion: usize) -> Account {
         if is_small(body) {
             return Account(None);
         }
-        let reservation = Arc::<Mutex<Reservation>>::default();
+        let reserved = Arc::<Mutex<Reserved>>::default();
         *body = Body::new(MeteredBody {
             body: std::mem::take(body),
             budget: self.clone(),
             expansion,
             received: 0,
             waiting: None,
-            reservation: Arc::clone(&reservation),
+            has_ended: false,
+            reserved: Arc::clone(&reserved),
         });
-        Account(Some(reservation))
+        Account(Some(reserved))
     }
 
-    /// Reserves the memory of a large response. Such a response also keeps the `account` of its request, because it
+    /// Reserves the memory of a large response. Such a response also keeps that of the request's body, because it
     /// holds the values that the request has written.
     ///
     /// Watches reserve nothing: they are idle most of the time, and [`Limits::waits`] bounds them.
@@ -167,6 +181,7 @@ impl MemoryBudget {
         account: Account,
         response: ApiResponse,
     ) -> Result<ApiResponse, BuffersFull> {
+        let request = account.0.map(|reserved| std::mem::take(&mut *reserved.lock()).body);
         let length = response.body().size_hint().exact();
         if length.is_some_and(|length| length <= SMALL_RESPONSE_BYTES_MAX)
             || response.extensions().get::<Waits>().is_some()
@@ -182,19 +197,13 @@ impl MemoryBudget {
             Err(full) if length.is_some() => return Err(full),
             Err(_) => Box::pin(self.responses.clone().reserve(bytes, self.wait)).await?,
         };
-        let held = Arc::new((reservation, account));
+        let held = Arc::new([reservation, request.unwrap_or_default()]);
         Ok(response.map(|body| Body::new(ReservedBody { body, held })))
-    }
-
-    /// Reserves `bytes` for data that is kept for later responses, without waiting.
-    #[cfg(feature = "cli")]
-    pub(super) fn try_reserve(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
-        self.responses.try_reserve(bytes)
     }
 
     /// Returns the bytes that are reserved for bodies and responses.
     pub(super) fn reserved_bytes(&self) -> usize {
-        self.bodies.reserved_bytes().saturating_add(self.responses.reserved_bytes())
+        [&self.bodies, &self.commands, &self.responses].into_iter().map(Pool::reserved_bytes).sum()
     }
 }
 
@@ -212,27 +221,33 @@ struct MeteredBody {
     budget: MemoryBudget,
     expansion: usize,
     received: usize,
+    has_ended: bool,
     waiting: Option<Waiting>,
-    reservation: Arc<Mutex<Reservation>>,
+    reserved: Arc<Mutex<Reserved>>,
 }
 
 impl MeteredBody {
+    /// Reserves the memory for the body so far and its announced rest. After its end, reserves that for the command.
     fn poll_reserve(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BuffersFull>> {
         let announced = usize::try_from(self.body.size_hint().lower()).unwrap_or(usize::MAX);
         let length = self.received.saturating_add(announced);
         if length <= SMALL_BYTES_MAX {
             return Poll::Ready(Ok(()));
         }
-        let (bytes, MemoryBudget { bodies, wait, .. }) =
-            (length.saturating_mul(self.expansion), &self.budget);
-        let mut reservation = self.reservation.lock();
+        let mut reserved = self.reserved.lock();
+        let (pool, reservation, bytes) = if self.has_ended {
+            (&self.budget.commands, &mut reserved.command, length.saturating_mul(self.expansion))
+        } else {
+            (&self.budget.bodies, &mut reserved.body, length)
+        };
         if reservation.0.is_some() {
-            return Poll::Ready(bodies.grow(&mut reservation, bytes));
+            return Poll::Ready(pool.grow(reservation, bytes));
         }
-        let waiting = self.waiting.get_or_insert_with(|| Box::pin(bodies.clone().reserve(bytes, *wait)));
-        let reserved = ready!(waiting.as_mut().poll(context));
+        let waiting =
+            self.waiting.get_or_insert_with(|| Box::pin(pool.clone().reserve(bytes, self.budget.wait)));
+        let granted = ready!(waiting.as_mut().poll(context));
         self.waiting = None;
-        Poll::Ready(reserved.map(|reserved| *reservation = reserved))
+        Poll::Ready(granted.map(|granted| *reservation = granted))
     }
 }
 
@@ -244,14 +259,21 @@ impl HttpBody for MeteredBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if !self.has_ended {
+            ready!(self.poll_reserve(context))?;
+            if let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) {
+                self.received += frame.data_ref().map_or(0, Bytes::len);
+                return Poll::Ready(Some(Ok(frame)));
+            }
+            self.has_ended = true;
+        }
         ready!(self.poll_reserve(context))?;
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
-        self.received += frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
-        Poll::Ready(frame.map(Ok))
+        Poll::Ready(None)
     }
 
+    /// Stays false after the last frame, so that the reader polls for the end.
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.has_ended
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -262,14 +284,14 @@ impl HttpBody for MeteredBody {
 /// Response body with its reservations.
 struct ReservedBody {
     body: Body,
-    held: Arc<(Reservation, Account)>,
+    held: Arc<[Reservation; 2]>,
 }
 
 /// Data of a [`ReservedBody`]. It shares the reservations, because hyper drops a body before it has sent the last
 /// frame.
 struct ReservedData {
     data: Bytes,
-    _held: Arc<(Reservation, Account)>,
+    _held: Arc<[Reservation; 2]>,
 }
 
 impl AsRef<[u8]> for ReservedData {

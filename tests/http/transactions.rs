@@ -124,6 +124,16 @@ fn invalid_requests_are_refused() {
 }
 
 #[test]
+fn the_error_for_invalid_json_names_the_field() {
+    let server = serve(&Store::in_memory());
+    let (status, answer) = transact(&server, r#"{"operations": [{"set": "/a", "value": "1", "ttl": "5"}]}"#);
+    assert!(
+        status == 400 && answer.contains("operation 1: field `ttl`: expected a whole number"),
+        "{answer}"
+    );
+}
+
+#[test]
 fn a_transaction_needs_write_permission_for_every_key() {
     let store = Store::in_memory();
     let server = serve(&store);
