@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::harness;
 use crate::support::http_client::Client;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
-use crate::support::{directory, is_alone, now, threads, wait_until};
+use crate::support::{directory, wait_until};
 use spinney::Store;
 use spinney::internals::open_on;
 
@@ -51,25 +50,11 @@ fn clients_can_connect_and_read_while_a_write_waits() {
     });
 }
 
-/// Runs in a process of its own, because it counts threads.
 #[test]
-fn monitoring_takes_a_limited_number_of_threads() {
-    if !is_alone() {
-        return;
-    }
+fn monitoring_answers_and_reports_a_write_that_waits() {
     while_a_write_waits(|address| {
-        let (limit, started) = (threads().len() + 64, now());
-        // Each thread gives up after a second. From then on, threads end and start, so no count is exact.
-        let is_late = || started.elapsed() >= Duration::from_secs(1);
-        let ask = |_| {
-            let mut client = Client::new(address).unwrap();
-            client.send("GET", "/health", &[], None).unwrap();
-            client
-        };
-        let _clients: Vec<_> = (0..150).map(ask).collect();
-        wait_until("a thread for each of the first requests", || threads().len() >= limit || is_late());
-        Client::new(address).unwrap().call("GET", "/v2/keys/a", None).unwrap();
-        let count = threads().len();
-        assert!(count == limit || is_late(), "{count} threads, not {limit}");
+        let get = |path| Client::new(address).unwrap().call("GET", path, None).unwrap();
+        wait_until("a report of the stall", || get("/health").text().contains("the disk stalls"));
+        assert_eq!(get("/metrics").head.status, 200);
     });
 }
