@@ -198,9 +198,9 @@ fn bytes_of(change: &Change) -> usize {
     nodes.map(|node| node.key().len() + node.value().len()).sum()
 }
 
-/// Returns the size of all keys and values at and below a directory in bytes.
+/// Returns the memory of all nodes below a directory in bytes.
 pub(super) fn size_of(directory: &Node) -> usize {
-    directory.descendants_with_hidden().map(|node| node.key().len() + node.value().len()).sum()
+    directory.descendants_with_hidden().map(Node::bytes).sum()
 }
 
 #[cfg(test)]
