@@ -11,6 +11,13 @@
 //! codes. The others (`serve`, `proxy`, `snapshot`, `recover`, `tree`, `edit`, `history`,
 //! `revert`, `settings`, `export`, `import`, `completions`) are Spinney's own.
 
+// Macros are expanded before names are resolved, so this is the first error.
+#[cfg(not(unix))]
+compile_error!(
+    "the program `spinney` needs Unix, such as Linux or macOS; here, use the library without the features `client` and \
+     `cli` (see docs/platforms.md)"
+);
+
 mod args;
 mod client;
 mod commands;
