@@ -369,3 +369,12 @@ fn the_classic_session_with_curl_and_etcdctl() {
     assert_eq!(output(client(), &["rm", "--recursive", "/foo-service"]), "");
     assert!(output(client(), &["cluster-health"]).ends_with("cluster is healthy\n"));
 }
+
+#[test]
+fn host_whitelist_refuses_other_hosts_and_names_the_flag() {
+    // The requests of this client name the host `test`.
+    let server = Server::spinney(&["--host-whitelist", "localhost,test"]);
+    assert!(server.request("GET", "/version", "").starts_with("HTTP/1.1 200"));
+    let refused = server.request("PUT", "http://other.example/v2/keys/a", "value=1");
+    assert!(refused.starts_with("HTTP/1.1 421") && refused.contains("--host-whitelist"), "{refused}");
+}
