@@ -10,7 +10,8 @@ use crate::net::PeerTls;
 /// Settings of a cluster member. [`listen`](Self::listen) makes the store a member. A data directory keeps
 /// its identity: when it is opened again, `peers` and `join` do not change the members.
 impl Builder {
-    /// Name of this member, unique in the cluster. Default: `default`.
+    /// Name of this member, unique in the cluster. Default: `default`. A store without a cluster is listed by this name,
+    /// too.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -28,7 +29,8 @@ impl Builder {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn member(mut self, name: impl Into<String>) -> Self {
-        (self.cluster.name, self.cluster.is_named) = (name.into(), true);
+        self.cluster.name = name.into();
+        self.settings.name = Some(self.cluster.name.clone());
         self
     }
 
@@ -140,6 +142,9 @@ impl Builder {
     /// If the cluster has a member with the same name, the new one replaces it. So a member that has lost its
     /// disk can return. While that member is running, the new one is refused. A cluster has at most 128 members,
     /// learners included. A member that never connects after it was added is removed again.
+    ///
+    /// Only an empty directory can join. A store that has run alone fails to open if the member at `address` runs in
+    /// another cluster.
     ///
     /// If authentication is enabled in the cluster, a new member needs the cluster's
     /// [`secret`](Self::secret), or an administrator adds it first, by [`Cluster::add`](super::Cluster::add)

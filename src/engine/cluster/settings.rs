@@ -22,8 +22,6 @@ const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift
 pub(crate) struct ClusterSettings {
     /// Name of the member, unique in the cluster.
     pub(crate) name: String,
-    /// Whether the program has set `name`.
-    pub(crate) is_named: bool,
     /// Address where the member listens for peers.
     pub(crate) listen: Option<String>,
     /// Further addresses where the member listens for peers.
@@ -67,7 +65,6 @@ impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
             name: "default".to_owned(),
-            is_named: false,
             listen: None,
             also_listen: Vec::new(),
             advertise: Vec::new(),
