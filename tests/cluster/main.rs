@@ -23,8 +23,10 @@ mod slow_links;
 mod starting;
 #[path = "../support/mod.rs"]
 mod support;
+mod suspended;
 #[cfg(feature = "tls")]
 mod tls;
+mod whole_system;
 mod wrong_address;
 
 use spinney::testing::Cluster;

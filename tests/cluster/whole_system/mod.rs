@@ -1,0 +1,158 @@
+//! The whole system through its public API: threads on all members edit settings, lock, register, revert and write,
+//! while members are killed, cut off and frozen, and disks stall.
+//!
+//! ```text
+//!   nemesis ──► cluster ◄── clients ──► records ──► checker ◄── the store's history, as the order of all writes
+//! ```
+//! The seed chooses the faults and the calls, but not the order of threads: run a failed seed several times.
+//! `SPINNEY_SEED` is the first seed of the long test, and `SPINNEY_SEEDS` their number.
+
+mod checker;
+mod clients;
+mod nemesis;
+mod records;
+mod starts;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use spinney::Store;
+use spinney::testing::Cluster;
+
+use crate::start_cluster;
+use crate::support::{Random, comes, seeds, side_by_side};
+use nemesis::{Fault, Nemesis};
+use records::Records;
+
+const MEMBERS: usize = 3;
+
+/// So short that many calls fail, and their effects can come late.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+
+const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(300);
+
+/// Minimum TTL of locks and leases.
+const TTL: Duration = ELECTION_TIMEOUT_MAX.saturating_mul(3);
+
+/// With more clusters, two cores would not answer requests within their timeout.
+const RUNS_AT_ONCE: u64 = 3;
+
+/// State that the threads of a run share.
+struct Run {
+    seed: u64,
+    cluster: Cluster,
+    /// Number of restarts of each member.
+    restarts: [AtomicU64; MEMBERS],
+    records: Mutex<Records>,
+    /// Number of successful rounds of each client, by its name and member.
+    rounds: Mutex<BTreeMap<(&'static str, usize), u64>>,
+    is_over: AtomicBool,
+}
+
+/// Ends the clients when it is dropped, also by a panic.
+struct Ending<'a>(&'a Run);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::SeqCst);
+    }
+}
+
+impl Run {
+    fn start(seed: u64) -> Self {
+        let cluster = start_cluster(MEMBERS, |builder| {
+            let builder = builder.election_timeout(ELECTION_TIMEOUT_MAX / 2, ELECTION_TIMEOUT_MAX);
+            builder.request_timeout(REQUEST_TIMEOUT).history(1_000_000)
+        });
+        let (restarts, records, rounds, is_over) = Default::default();
+        let run = Self { seed, cluster, restarts, records, rounds, is_over };
+        run.wait_until("the first keys are written", || clients::prepare(&run.cluster.store(0)).is_ok());
+        run
+    }
+
+    fn wait_until(&self, what: &str, holds: impl FnMut() -> bool) {
+        assert!(comes(holds), "seed {}: this never came: {what}", self.seed);
+    }
+
+    fn record(&self, add: impl FnOnce(&mut Records)) {
+        add(&mut self.records.lock().unwrap());
+    }
+
+    /// Waits until each member has confirmed a leader.
+    fn settle(&self) {
+        for member in 0..MEMBERS {
+            self.wait_until("a member has a leader", || self.cluster.store(member).latest().wait().is_ok());
+        }
+    }
+
+    /// Waits until each client has succeeded twice, so once from beginning to end.
+    fn wait_for_progress(&self) {
+        let before = self.rounds.lock().unwrap().clone();
+        for member in 0..MEMBERS {
+            for (name, _) in clients::ALL {
+                let (client, count) = ((*name, member), before.get(&(*name, member)).unwrap_or(&0));
+                self.wait_until(&format!("the {name} at member {member} succeeds"), || {
+                    self.rounds.lock().unwrap().get(&client).is_some_and(|rounds| *rounds >= count + 2)
+                });
+            }
+        }
+    }
+
+    /// Returns a store that has all writes, after the clients have ended.
+    fn final_store(&self) -> Store {
+        let store = self.cluster.store(0);
+        self.wait_until("no lock and no registration is left", || {
+            store
+                .latest()
+                .wait()
+                .is_ok_and(|view| view.root().descendants().all(|node| node.deadline().is_none()))
+        });
+        store
+    }
+}
+
+/// Runs the clients during `faults`, and checks what they have seen.
+fn run(seed: u64, faults: &[Fault]) {
+    let run = Run::start(seed);
+    thread::scope(|scope| {
+        let _ending = Ending(&run);
+        for member in 0..MEMBERS {
+            for (number, (name, client)) in clients::ALL.iter().enumerate() {
+                let random = Random(seed << 8 | (member << 4 | number) as u64);
+                let run = &run;
+                scope.spawn(move || clients::repeat(run, name, member, random, *client));
+            }
+        }
+        run.wait_for_progress();
+        let mut nemesis = Nemesis { run: &run, random: Random(!seed) };
+        faults.iter().for_each(|fault| nemesis.inject(*fault));
+        run.wait_for_progress();
+    });
+    let history = run.final_store().history("/").unwrap();
+    let violations = checker::check(&run.records.lock().unwrap(), &history);
+    assert!(violations.is_empty(), "seed {seed}, after {faults:?}:\n{}", violations.join("\n"));
+}
+
+#[test]
+fn a_few_faults_break_no_promise() {
+    run(0, &[Fault::Stutter, Fault::Transfer, Fault::Kill]);
+}
+
+#[test]
+#[ignore = "long"]
+fn many_faults_break_no_promise() {
+    let seeds = seeds(1..10);
+    for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
+        side_by_side(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));
+    }
+}
+
+/// Draws ten faults of a few kinds, because one kind can hide the effects of another.
+fn faults_of(seed: u64) -> Vec<Fault> {
+    let mut random = Random(seed);
+    let kinds = &random.shuffled(Fault::ALL)[..2 + random.below(4) as usize];
+    (0..10).map(|_| kinds[random.below(kinds.len() as u64) as usize]).collect()
+}
