@@ -9,7 +9,9 @@
 mod copies;
 mod faults;
 mod founding;
+mod growing;
 mod health;
+mod joining;
 mod limits;
 mod locks;
 mod members;
@@ -18,6 +20,8 @@ mod net;
 mod old_directory;
 mod old_writes;
 mod recover;
+#[cfg(feature = "http")]
+mod service;
 mod settings;
 mod slow_links;
 mod starting;
