@@ -109,15 +109,6 @@ impl ClusterRecovery {
         own.map(|own| own.peer_addresses.clone()).unwrap_or_default()
     }
 
-    /// Whether this member and `others` are a majority of the voters.
-    #[cfg(feature = "cli")]
-    pub(crate) fn has_majority_with(&self, others: impl Iterator<Item = MemberId>) -> bool {
-        let membership = self.directory.membership();
-        let is_voter = |member: &MemberId| membership.is_voter(*member);
-        2 * others.chain([self.member]).filter(is_voter).count()
-            > membership.members().filter(is_voter).count()
-    }
-
     /// Turns the directory into that of a new cluster with one member. Lost members that return are rejected,
     /// because the cluster has a new id. The index jumps beyond all that clients have seen: see
     /// [`RESTORE_INDEX_JUMP`](crate::RESTORE_INDEX_JUMP).

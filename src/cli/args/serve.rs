@@ -162,7 +162,7 @@ pub(crate) struct Serve {
     )]
     pub(crate) initial_cluster_token: String,
     /// Make a new cluster of this member alone, after the majority is lost: see `spinney help recover`.
-    /// Refused while a majority answers. Remove the flag after the first start
+    /// Refused while other members answer. Remove the flag after the first start
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
     /// File with a secret of at least 16 bytes, the same on all members. Members without it are rejected

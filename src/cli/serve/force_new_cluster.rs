@@ -1,4 +1,4 @@
-//! `--force-new-cluster`: recovers the data directory before the start, unless its cluster still works.
+//! `--force-new-cluster`: recovers the data directory before the start, unless other members still run.
 
 use std::path::Path;
 
@@ -13,6 +13,7 @@ use crate::entry::LogPosition;
 use crate::error::Error;
 use crate::net::{self, Secret};
 use crate::store::{ClusterRecovery, LostMember, Store};
+use crate::types::ClusterId;
 
 const FLAG: &str = "--force-new-cluster";
 
@@ -20,8 +21,7 @@ const FLAG: &str = "--force-new-cluster";
 ///
 /// # Errors
 ///
-/// The members that answer are a majority with this one: the flag was probably left in a unit. Errors of the
-/// directory.
+/// Another member answers, as when the flag was left in a unit. Errors of the directory.
 pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> {
     let failed = |error: &Error| Failure::plain(format_args!("{FLAG}: {}", explain(error)));
     let recovery = match Store::recover_cluster(path) {
@@ -35,15 +35,26 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     let (secret, tls) =
         membership.map(Membership::credentials).transpose().map_err(Failure::plain)?.unwrap_or_default();
     let settings = net::Settings { tls, ..net::Settings::new(Clock::instant) };
-    let mut running: Vec<_> = recovery.lost.iter().collect();
-    running.retain(|member| is_running(&recovery, member, secret.as_ref(), &settings));
-    if !running.is_empty() && recovery.has_majority_with(running.iter().map(|member| member.id)) {
-        let names: Vec<_> = running.iter().map(|member| member.name.as_str()).collect();
+    let mut running = Vec::new();
+    for member in &recovery.lost {
+        match cluster_of(&recovery, member, secret.as_ref(), &settings) {
+            Some(cluster) if cluster == recovery.cluster => running.push(member.name.as_str()),
+            Some(cluster) => {
+                return Err(Failure::plain(format_args!(
+                    "{FLAG} would make a second cluster: {} was recovered or restored, and runs as cluster {cluster}; \
+                     join it with an empty directory and --initial-cluster-state existing, or stop it first",
+                    member.name
+                )));
+            }
+            None => {}
+        }
+    }
+    if !running.is_empty() {
         return Err(Failure::plain(format_args!(
-            "{FLAG} would split cluster {}, which has a majority with this member and {}; remove the flag, or stop \
+            "{FLAG} would split cluster {}, which still runs on {}; remove the flag, or, if the majority is lost, stop \
              the other members first",
             recovery.cluster,
-            names.join(", ")
+            running.join(", ")
         )));
     }
     describe(&recovery).iter().for_each(|line| log(&format!("{FLAG}: {line}")));
@@ -52,24 +63,24 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     Ok(())
 }
 
-/// Whether `member` answers as a member of the cluster of `recovery`, and has its data.
+/// Returns the cluster of `member`, if it answers and has data: that of `recovery`, or one that has replaced it.
 ///
 /// The question is that of the bootstrap: it changes nothing, and all versions know it.
-fn is_running(
+fn cluster_of(
     recovery: &ClusterRecovery,
     member: &LostMember,
     secret: Option<&Secret>,
     settings: &net::Settings,
-) -> bool {
+) -> Option<ClusterId> {
     let question =
         JoinQuestion::CheckInitialMember { cluster: recovery.cluster, from: recovery.member, to: member.id };
     let question = codec::encode(&JoinMessage::new(question));
-    member.peer_addresses.iter().any(|address| {
-        let Ok(response) = net::join(address, &question, secret, settings) else { return false };
-        match codec::decode(&response) {
-            Ok(JoinResponse::AlreadyMember) => true,
-            Ok(JoinResponse::NotSeen { position, .. }) => position != LogPosition::default(),
-            _ => false,
+    member.peer_addresses.iter().find_map(|address| {
+        let (cluster, response) = net::ask(address, &|_| &question, secret, settings).ok()?;
+        match codec::decode(&response).ok()? {
+            JoinResponse::AlreadyMember => Some(cluster),
+            JoinResponse::NotSeen { position, .. } if position != LogPosition::default() => Some(cluster),
+            _ => None,
         }
     })
 }

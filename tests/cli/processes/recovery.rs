@@ -77,7 +77,7 @@ fn serve_with_force_new_cluster_recovers_once() {
 
 #[test]
 #[ignore = "long"]
-fn force_new_cluster_is_refused_while_a_majority_answers() {
+fn force_new_cluster_is_refused_while_other_members_answer() {
     let scratch = crate::support::directory();
     let secret = scratch.path().join("secret");
     std::fs::write(&secret, "a secret of many words").unwrap();
@@ -87,7 +87,7 @@ fn force_new_cluster_is_refused_while_a_majority_answers() {
     for (stopped, running) in [(0, "n1, n2;"), (1, "n2;")] {
         cluster.start_with(2, "new", &["--force-new-cluster"]);
         assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
-        let why = format!("which has a majority with this member and {running} remove the flag");
+        let why = format!("which still runs on {running} remove the flag");
         assert!(cluster.said(2).contains(&why), "{}", cluster.said(2));
         cluster.stop(stopped);
     }
@@ -95,18 +95,6 @@ fn force_new_cluster_is_refused_while_a_majority_answers() {
     cluster.start(2, "new");
     cluster.wait_until_well();
     assert_eq!(cluster.listed(2).len(), 3, "the directory is unchanged");
-}
-
-#[test]
-#[ignore = "long"]
-fn force_new_cluster_works_while_a_minority_answers() {
-    let mut cluster = Cluster::prepared(4, &[]);
-    cluster.bootstrap();
-    (0..4).for_each(|member| cluster.wait_until_whole(member));
-    (1..4).for_each(|member| cluster.kill(member));
-    cluster.start_with(3, "new", &["--force-new-cluster"]);
-    wait_until("the member leads alone", || cluster.is_well(3));
-    assert_eq!(cluster.listed(3).len(), 1);
 }
 
 #[test]
@@ -127,4 +115,17 @@ fn a_restore_after_a_recovery_has_new_indexes() {
         assert!(next >= before + 1_000, "{next} after {before}");
         before = next;
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn force_new_cluster_is_refused_beside_a_member_that_was_recovered() {
+    let mut cluster = Cluster::of_three(&[]);
+    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.kill(member));
+    cluster.start_with(0, "new", &["--force-new-cluster"]);
+    cluster.wait_until_well();
+    cluster.start_with(1, "new", &["--force-new-cluster"]);
+    assert_eq!(cluster.ended(1), Some(1), "{}", cluster.said(1));
+    assert!(cluster.said(1).contains("would make a second cluster: n1 was recovered"), "{}", cluster.said(1));
 }
