@@ -95,7 +95,7 @@ enum FirstStart {
     /// Form a cluster with these initial members, which include this one.
     Bootstrap(Vec<(String, Address)>),
     /// Join an existing cluster through one of these members.
-    Join(Vec<Address>),
+    Join(Vec<(String, Address)>),
 }
 
 /// Address of a member for its peers: host and port.
@@ -182,11 +182,7 @@ impl Peers {
             Err(why) => return Err(why),
         };
         let is_existing = is_existing && ignored.is_none();
-        let others: Vec<Address> = initial
-            .iter()
-            .filter(|(name, _)| *name != serve.name)
-            .map(|(_, address)| address.clone())
-            .collect();
+        let others: Vec<_> = initial.iter().filter(|(name, _)| *name != serve.name).cloned().collect();
         // An ignored --initial-cluster also means that the member belongs to a cluster.
         let has_others = !others.is_empty() || ignored.is_some() && serve.initial_cluster.is_some();
         if serve.listen_peer_urls.is_none() && !has_others {
@@ -252,7 +248,7 @@ impl Membership {
         let advertise = if self.is_advertise_given {
             &self.advertise
         } else {
-            let may_join = matches!(self.first_start, FirstStart::Join(_));
+            let may_join = self.waits_for_peers || matches!(self.first_start, FirstStart::Join(_));
             own_address::choose(&self.advertise, &self.listen, data_dir, may_join)
         };
         for address in advertise {
@@ -291,9 +287,9 @@ impl Membership {
                 }
                 builder.wait_for_peers(Duration::MAX)
             }
-            FirstStart::Join(members) => {
-                members.iter().fold(builder, |builder, address| builder.join(address.to_string()))
-            }
+            FirstStart::Join(members) => members.iter().fold(builder, |builder, (name, address)| {
+                builder.join(address.as_str()).known_peer(name, address.as_str())
+            }),
         })
     }
 
@@ -397,7 +393,7 @@ fn own_addresses(
     listed.sort_unstable();
     given.sort_unstable();
     // A replacement may have the same --initial-cluster as the others, with the address of the lost member.
-    if serve.initial_cluster_state != ClusterState::Existing && !listed.is_empty() && listed != given {
+    if serve.initial_cluster_state == ClusterState::New && !listed.is_empty() && listed != given {
         let listed = listed.iter().map(|address| encryption.url(address)).collect::<Vec<_>>().join(",");
         return Err(format!(
             "this member has the URL {listed} in --initial-cluster, but {text} in --initial-advertise-peer-urls"

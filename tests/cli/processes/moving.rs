@@ -140,3 +140,57 @@ fn a_replacement_behind_a_port_forwarding_keeps_the_address_in_initial_cluster()
     assert!(!cluster.said(2).contains("this member advertises"), "{}", cluster.said(2));
     wait_until("the addresses are as before", || peer_urls(&cluster, 0) == before);
 }
+
+#[test]
+#[ignore = "long"]
+fn all_members_get_new_addresses_at_once() {
+    let mut cluster = Cluster::of_three(&[]);
+    assert!(cluster.set(0, "/a", "1"));
+    for state in ["new", "existing"] {
+        (0..3).for_each(|member| cluster.wait_until_whole(member));
+        (0..3).for_each(|member| cluster.kill(member));
+        let mut new: Vec<_> = (0..3).map(|member| give_new_address(&mut cluster, member)).collect();
+        new.sort();
+        (0..3).for_each(|member| cluster.start(member, state));
+        cluster.wait_until_well();
+        wait_until("all know the new addresses", || (0..3).all(|member| peer_urls(&cluster, member) == new));
+        assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("1"));
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_running_member_keeps_its_place_if_a_newcomer_has_its_name() {
+    let mut cluster = Cluster::of_three(&[]);
+    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    let (usual, before) = (cluster.initial_cluster(), cluster.listed(0));
+    let (copy, data) = (cluster.new_member(), cluster.data(2).with_extension("copy"));
+    let own = url(cluster.members[copy].peers);
+    let first = usual.split(',').next().unwrap();
+    for known in [first, &usual] {
+        let mut command = spinney();
+        command.args([
+            "serve",
+            "--name",
+            "n3",
+            "--initial-cluster-state",
+            "existing",
+            "--initial-cluster",
+            known,
+        ]);
+        command.args([
+            "--listen-client-urls",
+            "http://127.0.0.1:0",
+            "--listen-peer-urls",
+            &own,
+            "--data-dir",
+        ]);
+        let output = command.arg(&data).run();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            output.status.code() == Some(1) && said.contains("belongs to a member that is running"),
+            "{said}"
+        );
+        assert!(cluster.is_well(2) && cluster.listed(0) == before, "{}", cluster.said(2));
+    }
+}
