@@ -222,3 +222,36 @@ fn an_interrupted_save_leaves_no_file() {
     assert!(!ended(&mut child).expect("it does not end").success());
     assert!(names(scratch.path()).is_empty());
 }
+
+#[test]
+fn a_restore_of_a_directory_leaves_locks_and_registrations_alone() {
+    let (store, scratch) = (spinney::Store::in_memory(), directory());
+    let (_server, url) = crate::history::serve(&store);
+    let file = scratch.path().join("a.snap");
+    let snapshot = |words: &[&str]| run(spinney(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
+    let minute = std::time::Duration::from_secs(60);
+    let lock = |key| store.lock(key).ttl(minute).acquire().wait().unwrap();
+    let register = |key, value| store.register(key, value, minute).wait().unwrap();
+    store.set("/app/port", "80").unwrap();
+    let before =
+        ([lock("/app/once"), lock("/app/job")], ["/app/gone", "/app/host"].map(|key| register(key, "old")));
+    assert_eq!(snapshot(&["save", text(&file)]).0, 0);
+    let keys = [before.0[0].key().clone(), before.0[1].key().clone(), before.1[0].key().clone()];
+    drop(before);
+    crate::support::wait_until("the keys are gone", || {
+        keys.iter().all(|key| store.get(key).is_err()) && store.get("/app/host").is_err()
+    });
+    let (holder, _host) = (lock("/app/job"), register("/app/host", "new"));
+    store.set("/app/port", "81").unwrap();
+
+    let (code, out, err) = snapshot(&["restore", text(&file), "--prefix", "/app", "--yes", "--prune"]);
+    assert_eq!((code, err.as_str()), (0, ""), "{out}");
+    assert_eq!(store.get("/app/port").unwrap().text(), Some("80"));
+    assert!(keys.iter().all(|key| store.get(key).is_err()), "{out}");
+    assert!(
+        store.get(holder.key()).is_ok() && store.get("/app/host").unwrap().text() == Some("new"),
+        "{out}"
+    );
+    let (code, _, err) = snapshot(&["restore", text(&file), "--prefix", "/app/job", "--yes"]);
+    assert!(code == 1 && err.starts_with("/app/job had only locks or registrations"), "{err}");
+}
