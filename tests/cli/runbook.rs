@@ -20,6 +20,9 @@ const LOCKED_MAX: Duration = Duration::from_secs(10);
 /// Shell function that gives commands more time. On a busy machine, etcd takes seconds to check a password.
 const LONG_TIMEOUTS: &str = r#"spinney() { command spinney --timeout 1m --total-timeout 1m "$@"; }"#;
 
+/// Beginnings of the lines that commands print only for etcd.
+const ONLY_WITH_ETCD: [&str; 2] = ["omitted hidden keys", "warning: the history"];
+
 /// A process that ends with the test.
 struct Running(Child);
 
@@ -81,7 +84,9 @@ impl Migration {
             if !self.is_from_etcd && command.starts_with("grep ") {
                 continue;
             }
-            let is_said = |line: &&str| self.is_from_etcd || !line.starts_with("omitted hidden keys");
+            let is_said = |line: &&str| {
+                self.is_from_etcd || !ONLY_WITH_ETCD.iter().any(|start| line.starts_with(start))
+            };
             let printed: String = printed.split_inclusive('\n').filter(is_said).collect();
             let run = || {
                 let said = self.shell(&format!("{{ {command}; }} 2>&1")).run().stdout;

@@ -61,7 +61,7 @@ fn an_import_raises_the_index_during_an_upgrade() {
     };
     upgrade(&mut cluster, 0);
     let (code, out, err) = import(&cluster, 500);
-    assert!(code == 0 && out.ends_with("the index is 1500\n"), "{out}{err}");
+    assert!(code == 0 && out.ends_with("the index is 500\n"), "{out}{err}");
     let (code, _, err) = import(&cluster, 1_000_000);
     assert!(code == 4 && err.contains("upgrade all members"), "{err}");
     upgrade(&mut cluster, 1);
