@@ -217,14 +217,13 @@ fn a_queue_of_a_restored_store_raises_the_index() {
 
 #[test]
 #[ignore = "long"]
-fn the_way_back_ends_the_history_of_etcd() {
+fn the_way_back_warns_that_etcd_keeps_its_history() {
     let Some(etcd) = Server::etcd() else { return crate::skipped("etcd") };
     let old = with_services();
     old.raise_index(50);
     let (code, out, err) = import(&etcd, &["--one-by-one"], "/", &good(&old, &["export", "--all", "/"]));
-    assert_eq!((code, err.as_str()), (0, ""), "{out}");
-    let behind = watched_from(&etcd, index_of(&old));
-    assert!(behind.contains("\"errorCode\":401"), "{behind}");
+    assert!(code == 0 && err.starts_with("warning: the history of this server was not ended"), "{out}{err}");
+    assert!(index_of(&etcd) >= index_of(&old));
 }
 
 #[test]

@@ -20,8 +20,8 @@ const CHECKED_BYTES_MAX: usize = 10 << 20;
 /// Maximum number of writes that raise the index of a server that cannot skip indexes.
 const RAISING_WRITES_MAX: u64 = 100_000;
 
-/// Number of changes in the history of etcd. So many writes end the history of a server that cannot skip indexes.
-const HISTORY_CHANGES: u64 = 1_000;
+/// Warning if the history cannot be ended. Writes could do that, but etcd needs a minute for 1,000 with a password.
+const HISTORY_STAYS: &str = "warning: the history of this server was not ended: restart clients that watch with an index of the source";
 
 /// Options for applying changes.
 #[derive(Clone, Copy, Debug)]
@@ -167,35 +167,23 @@ pub(super) fn apply(
         }
     }
     drop(progress);
-    match to {
-        Some(to) if index < to => {
-            raise_index(backend, index, to, if ends_history { HISTORY_CHANGES } else { 0 })
-        }
-        _ if ends_history => Ok(end_history(backend, index)),
-        _ => Ok(index),
-    }
-}
-
-/// Ends the history at `index`, and returns the index afterwards. A failure is only reported: a user with the
-/// rights for one directory may import it, but may not end the history.
-fn end_history(backend: &Backend<'_>, index: u64) -> u64 {
-    raise_index(backend, index, index, HISTORY_CHANGES).unwrap_or_else(|failure| {
-        let why = failure.text().lines().next().unwrap_or_default();
+    let index = match to {
+        Some(to) if index < to => raise_index(backend, index, to)?,
+        _ => index,
+    };
+    // This fails in etcd, and for a user with the rights for one directory. The keys are imported all the same.
+    if ends_history && backend.apply(&[], false, Some(index)).is_err() {
         // Continue if stderr is closed.
-        let _ = writeln!(
-            io::stderr(),
-            "warning: the history was not ended ({why}); clients that come from the source have to read their keys again"
-        );
-        index
-    })
+        let _ = writeln!(io::stderr(), "{HISTORY_STAYS}");
+    }
+    Ok(index)
 }
 
-/// Raises the index without other changes, which ends the history, and returns the index. A server that cannot
-/// skip indexes gets writes instead, up to `more_writes` after `to`.
-fn raise_index(backend: &Backend<'_>, from: u64, to: u64, more_writes: u64) -> Result<u64, Failure> {
+/// Raises the index without other changes, and returns it.
+fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, Failure> {
     match backend.apply(&[], false, Some(to)) {
         Err(Refusal::FixedIndex | Refusal::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
-            backend.write_until(to + more_writes)
+            backend.write_until(to)
         }
         Err(Refusal::FixedIndex | Refusal::NoTransactions) => Err(Failure::with_code(
             format_args!(
