@@ -67,8 +67,8 @@ impl Server {
     /// stopped.
     pub fn new(store: Store) -> Self {
         Self {
+            name: store.engine().settings().name.clone().unwrap_or_else(|| "default".to_owned()),
             store,
-            name: "default".to_owned(),
             client_urls: Vec::new(),
             peer_urls: Vec::new(),
             cors: Cors::Origins(Vec::new()),
@@ -106,13 +106,14 @@ impl Server {
         self
     }
 
-    /// Sets the name of this member in `/v2/members`. Default: `default`.
+    /// Sets the name of this member in `/v2/members`. Default: that of the store, or `default`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Sets the client URLs in `/v2/members` and `/v2/machines`. Default: the addresses of the listeners.
+    /// Sets the client URLs in `/v2/members` and `/v2/machines`. Default: the addresses of the listeners. A
+    /// member of a cluster publishes them to the others, unless `Builder::client_url` has set any.
     pub fn client_urls<T: Into<String>>(mut self, urls: impl IntoIterator<Item = T>) -> Self {
         self.client_urls = urls.into_iter().map(Into::into).collect();
         self
@@ -239,6 +240,10 @@ impl Server {
     pub(super) fn api_router(self, protocols: &[Protocol]) -> ApiRouter {
         let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, listeners: _ } =
             self;
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = store.cluster() {
+            cluster.offer_client_urls(&client_urls);
+        }
         let info = ServerInfo {
             name,
             client_urls,
