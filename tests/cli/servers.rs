@@ -56,7 +56,7 @@ pub(crate) fn servers() -> impl Iterator<Item = Server> {
 }
 
 /// Removes environment variables that would change the behaviour of `command`.
-fn clear_settings(command: &mut Command) {
+pub(crate) fn clear_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().to_ascii_lowercase();
         if text.starts_with("etcd") || text.ends_with("_proxy") || text == "no_color" {
@@ -93,7 +93,8 @@ impl Server {
         Self::serve(spinney(), tempfile::tempdir().unwrap(), flags)
     }
 
-    fn serve(mut command: Command, directory: TempDir, flags: &[&str]) -> Self {
+    /// Starts `command`, which is the program, with the data directory `data` in `directory`.
+    pub(crate) fn serve(mut command: Command, directory: TempDir, flags: &[&str]) -> Self {
         command.args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
         command
             .arg(directory.path().join("data"))
@@ -154,6 +155,11 @@ impl Server {
             thread::sleep(Duration::from_millis(50));
         }
         panic!("etcd does not come up");
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     pub(crate) fn data(&self) -> PathBuf {
