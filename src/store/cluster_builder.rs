@@ -129,7 +129,6 @@ impl Builder {
     /// Adds an address at which the member `name` is dialled if its stored addresses fail, as those in
     /// [`peers`](Self::peers) are.
     #[cfg(feature = "cli")]
-    #[allow(dead_code, reason = "the program is about to use it")]
     pub(crate) fn known_peer(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {
         self.cluster.known_peers.push((name.into(), address.into()));
         self
