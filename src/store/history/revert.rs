@@ -23,9 +23,34 @@ pub(super) struct Revert<'a> {
     pub(super) has_changes: bool,
 }
 
+/// Work that is left. A key can have a thousand parts, which is too deep for recursion.
+enum Step<'a> {
+    Restore { current: Option<&'a Node>, wanted: Option<&'a Node> },
+    Delete { node: &'a Node, is_recursive: bool },
+}
+
 impl Revert<'_> {
     /// Adds the operations that turn the node `current` into `wanted`, except for leased keys.
-    pub(super) fn restore(mut self, mut current: Option<&Node>, wanted: Option<&Node>) -> Self {
+    pub(super) fn restore(mut self, current: Option<&Node>, wanted: Option<&Node>) -> Self {
+        let mut stack = vec![Step::Restore { current, wanted }];
+        while let Some(step) = stack.pop() {
+            let below = stack.len();
+            self = match step {
+                Step::Restore { current, wanted } => self.restore_node(current, wanted, &mut stack),
+                Step::Delete { node, is_recursive } => self.delete(node, is_recursive),
+            };
+            stack[below..].reverse();
+        }
+        self
+    }
+
+    /// Restores one node, and adds the steps that follow from it to `next`, in their order.
+    fn restore_node<'n>(
+        mut self,
+        current: Option<&'n Node>,
+        wanted: Option<&'n Node>,
+        next: &mut Vec<Step<'n>>,
+    ) -> Self {
         if current.is_some_and(|current| is_leased(current) && !was_permanent(current, wanted)) {
             return self;
         }
@@ -33,11 +58,17 @@ impl Revert<'_> {
             let stays_dir = wanted.is_dir() && current.is_some_and(Node::is_dir);
             wanted.ttl_at(self.now) != Some(Duration::ZERO) && (stays_dir || !has_only_leased_keys(wanted))
         });
-        if let Some(node) = current.take_if(|node| Some(node.is_dir()) != wanted.map(Node::is_dir)) {
-            self = self.remove(node);
-            if node.descendants_with_hidden().any(is_leased) {
-                return self;
+        if let Some(node) = current.filter(|node| Some(node.is_dir()) != wanted.map(Node::is_dir)) {
+            // The leased keys below the node stay, and so do the directories above those.
+            let stays = node.descendants_with_hidden().any(is_leased);
+            let is_recursive = self.is_strict && !stays;
+            if !is_recursive {
+                next.extend(children(node).map(|child| Step::Restore { current: Some(child), wanted: None }));
             }
+            if !stays {
+                next.extend([Step::Delete { node, is_recursive }, Step::Restore { current: None, wanted }]);
+            }
+            return self;
         }
         let Some(wanted) = wanted else { return self };
         if current.is_none_or(|node| node.value() != wanted.value() || !has_equal_deadline(node, wanted)) {
@@ -45,24 +76,18 @@ impl Revert<'_> {
         }
         let keys: BTreeSet<&Key> =
             current.into_iter().chain([wanted]).flat_map(children).map(Node::key).collect();
-        keys.into_iter().filter(|key| **key != OWN_DIRECTORY).fold(self, |revert, key| {
-            revert.restore(current.and_then(|node| node.child(key.name())), wanted.child(key.name()))
-        })
+        next.extend(keys.into_iter().filter(|key| **key != OWN_DIRECTORY).map(|key| Step::Restore {
+            current: current.and_then(|node| node.child(key.name())),
+            wanted: wanted.child(key.name()),
+        }));
+        self
     }
 
-    /// Deletes `node`, except for the leased keys below it and the directories above those.
-    fn remove(mut self, node: &Node) -> Self {
-        let stays = node.descendants_with_hidden().any(is_leased);
-        let is_recursive = self.is_strict && !stays;
-        if !is_recursive {
-            self = children(node).fold(self, |revert, child| revert.restore(Some(child), None));
-        }
-        if !stays {
-            self.transaction = self
-                .transaction
-                .remove(node.key(), |delete| if is_recursive { delete.recursive() } else { delete.dir() });
-            self.has_changes = true;
-        }
+    fn delete(mut self, node: &Node, is_recursive: bool) -> Self {
+        self.transaction = self
+            .transaction
+            .remove(node.key(), |delete| if is_recursive { delete.recursive() } else { delete.dir() });
+        self.has_changes = true;
         self
     }
 
@@ -96,7 +121,16 @@ fn was_permanent(current: &Node, earlier: Option<&Node>) -> bool {
 
 /// Whether `node` is a leased key, or a directory that exists only for such keys.
 fn has_only_leased_keys(node: &Node) -> bool {
-    is_leased(node) || (children(node).next().is_some() && children(node).all(has_only_leased_keys))
+    let mut stack = vec![node];
+    while let Some(node) = stack.pop() {
+        if !is_leased(node) {
+            if children(node).next().is_none() {
+                return false;
+            }
+            stack.extend(children(node));
+        }
+    }
+    true
 }
 
 /// Whether two nodes expire at the same time, or never.
