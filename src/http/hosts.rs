@@ -67,15 +67,15 @@ impl HostWhitelist {
 }
 
 /// Returns the host of `host`, `host:port`, `[address]`, `[address]:port` or a bare IPv6 address.
-fn without_port(authority: &str) -> &str {
-    let host = match authority.rsplit_once(':') {
+fn without_port(text: &str) -> &str {
+    let host = match text.rsplit_once(':') {
         Some((host, port))
             if port.bytes().all(|byte| byte.is_ascii_digit())
                 && (host.ends_with(']') || !host.contains(':')) =>
         {
             host
         }
-        _ => authority,
+        _ => text,
     };
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }

@@ -6,6 +6,7 @@
 
 mod auth_differential;
 mod bad_clients;
+mod buffers;
 mod conformance;
 mod connections;
 mod differential;
