@@ -23,6 +23,8 @@ mod operating;
 mod outgoing;
 mod own;
 mod processes;
+#[cfg(target_os = "linux")]
+mod resources;
 mod runbook;
 mod servers;
 mod service;
