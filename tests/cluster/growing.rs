@@ -83,6 +83,21 @@ fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_member_that_has_had_no_leader_for_long_stops_for_the_other_cluster() {
+    let members = after_one_process();
+    let [leftover, lost] = begin_without_first(&members);
+    drop(lost);
+    let mut first = None;
+    wait_until("the first member opens", || {
+        first = members.builder(0).open().ok();
+        first.is_some()
+    });
+    wait_until("the leftover stops", || leftover.cluster().unwrap().has_found_other_cluster());
+    first.unwrap().set("/app/a", 2).unwrap();
+}
+
+#[test]
 fn two_former_single_processes_do_not_both_open() {
     let members = after_one_process();
     small().dir(members.path(1)).member("n2").open().unwrap().set("/app/a", 2).unwrap();

@@ -6,7 +6,7 @@
 //! ```text
 //!   member that starts ── CheckInitialMember from an outsider ──► peer in another cluster, with the same settings
 //!       stops   ◄── AlreadyMember ──  the peer serves
-//!       serves  ◄── Refused ────────  the peer has stopped, or stops now, because it has not served yet
+//!       serves  ◄── Refused ────────  the peer has stopped, or stops now: it has not served yet, or has no leader
 //! ```
 //! A member asks after it listens, and serves after all peers have responded or are unreachable. So of two members that
 //! reach each other, at most one serves, in whichever order they start.
@@ -25,6 +25,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounde
 use super::place::shares_address;
 use super::stopped;
 use crate::codec;
+use crate::engine::clock::Clock;
 use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER};
 use crate::engine::cluster::open::without_scheme;
@@ -39,6 +40,10 @@ use crate::wal::Identity;
 
 /// Interval between rounds of questions. Two clusters that reach each other again both serve for about this long.
 const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Minimum time without a leader after which a member stops for an outsider. So a leftover of a lost cluster does not
+/// stop the recovered one. Elections take less time.
+const LEADERLESS_MIN: Duration = Duration::from_secs(5);
 
 /// Way out for the operator of two clusters.
 const WAY_OUT: &str = "stop both clusters, keep the directories of the one with the right data, start it, and let the \
@@ -207,13 +212,20 @@ impl Driver {
         if raft.is_bootstrapping() && raft.log_position() == LogPosition::default() {
             // This member's probe may have found the outsider unreachable a moment ago.
             self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
-        } else if self.join.peer_check.as_ref().is_some_and(|check| check.is_first_round) {
+        } else if self.join.peer_check.as_ref().is_some_and(|check| check.is_first_round)
+            || self.is_leaderless()
+        {
             let own = self.replica.identity().cluster;
             self.stop_for_other_cluster(format!(
                 "has a member that runs in another cluster than {own}, to which this directory belongs: {WAY_OUT}"
             ));
         }
         if self.replica.raft().is_stopped() { stopped() } else { JoinResponse::AlreadyMember }
+    }
+
+    fn is_leaderless(&self) -> bool {
+        let status = self.status.get();
+        status.leader.is_none() && Clock::since(status.leader_since) >= LEADERLESS_MIN
     }
 
     fn stop_for_other_cluster(&mut self, finding: String) {
