@@ -17,6 +17,7 @@ use super::members;
 use super::reader::Reader;
 #[cfg(feature = "settings-file")]
 use super::ser;
+use super::source::Layers;
 use crate::error::Error;
 use crate::key::Key;
 use crate::store::{Store, Waiter};
@@ -59,7 +60,7 @@ impl Store {
     ) -> SettingsBuilder<T> {
         let text = dir.as_ref();
         let dir = Key::parse(text).map_err(|reason| Error::InvalidKey { text: text.to_owned(), reason });
-        let read = |node: &_, variables: Option<&_>| de::read_layers(node, variables);
+        let read = |layers: Layers<'_>| de::read_layers(layers);
         let reader = Reader {
             read,
             checks: Vec::new(),
@@ -115,7 +116,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     }
 
     /// Adds a file as a layer below the store's values: for each key that the store does not have, the value of
-    /// the file counts. `parse` turns the text into a map or struct. Changes of the file are followed. An invalid
+    /// the file counts. A list in the store that has all its items from `0` on replaces the whole list of the file.
+    /// `parse` turns the text into a map or struct. Changes of the file are followed. An invalid
     /// or deleted file changes nothing, and [`Live::problem`] has the reason.
     ///
     /// The reason contains the first line of the error from `parse`, and all members can see it. So this line must
@@ -148,8 +150,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             // Some parsers quote the text from the second line on, and it can contain secrets.
             let reason = |error: E| error.to_string().lines().next().unwrap_or_default().to_owned();
             let value = parse(text).map_err(reason)?;
-            let content = ser::content(&value).map_err(|error| error.to_string())?;
-            content.ok_or_else(|| "the file has no content".to_owned())
+            let content = ser::content_of_file(&value).map_err(|error| error.to_string())?;
+            if content.existing().is_some() { Ok(content) } else { Err("the file has no content".to_owned()) }
         };
         self.file = Some((path.as_ref().to_owned(), Box::new(parse)));
         self

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use super::de::is_variable_for;
 use super::directory;
+use super::source::is_variable_for;
 use crate::key::Key;
 use crate::node::Node;
 use crate::tree::Value;
@@ -47,6 +47,12 @@ impl Environment {
         self.names.iter().find(|(variable, _)| stands_for(variable, key)).map(|(_, name)| name.as_str())
     }
 
+    /// Returns the name of the variable that replaces the list, or the variant of an enum, at `key`. A variable for a
+    /// part of it is enough.
+    pub(super) fn variable_for_whole(&self, key: &Key) -> Option<&str> {
+        self.variable(key).or_else(|| self.variable_below(key))
+    }
+
     /// Returns the name of a variable for a value below `key`.
     pub(super) fn variable_below(&self, key: &Key) -> Option<&str> {
         let is_below = |variable: &Key| {
@@ -78,6 +84,7 @@ mod tests {
 
     use super::*;
     use crate::settings::de;
+    use crate::settings::source::Layers;
     use crate::store::Store;
 
     #[derive(Debug, PartialEq, Deserialize)]
@@ -122,7 +129,8 @@ mod tests {
         ])
         .unwrap();
         let node = store.get("/app").unwrap();
-        let reading = de::read_layers::<App>(&node, Some(&environment.node)).unwrap();
+        let layers = Layers { content: &node, stored: Some(&node), variables: Some(&environment.node) };
+        let reading = de::read_layers::<App>(layers).unwrap();
         let limits = [("Free", 10), ("new", 3), ("paid", 2)].map(|(name, limit)| (name.to_owned(), limit));
         let expected = App {
             max_conns: 80,

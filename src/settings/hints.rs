@@ -1,120 +1,215 @@
-//! Hints: a pass of [`read`](super::de::read) finds them, and the next one uses them for types that do not say what they need.
+//! [`Hints`]: the search for the reading of values whose type does not say what it needs.
+//!
+//! serde buffers the fields of types with `flatten`, `tag` or `untagged` before it knows their types. Guessing would
+//! break text such as `"42"`. Instead, the first pass hands out borrowed text. If the type refuses it, serde reports
+//! the refused slice, and its address identifies the value. The next pass reads this value as a number, duration or
+//! list.
+//!
+//! ```text
+//!   pass 1    rate: "42" ─► the type needs a number ─► refused: address of "42"
+//!   pass 2    rate:  42                                code: "42" is still text
+//! ```
+//! A directory that can be read in several ways, and a variable whose field can have several names, are a
+//! [`Probe`] until a refusal tells more.
+//!
+//! Each pass makes one choice, for the first refusal. If a pass fails and leaves nothing to choose, the newest choice
+//! is revised. So each value gets the first reading that fits, whatever its siblings contain.
 
+use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
-use std::collections::{HashMap, HashSet};
-use std::mem::{self, ManuallyDrop};
 
-use serde::de::Expected;
+use foldhash::HashMap;
 
-use super::read_error::Place;
-use super::secret;
+use super::probe::Probe;
+use super::read_error::{Place, ReadError};
+use super::refusal::{Needed, Refusal};
+use super::scalar;
+use super::source::is_variable_for;
 use crate::key::Key;
 use crate::node::Node;
 
-thread_local! {
-    /// Values that types have refused in the present pass. serde creates these errors without any context.
-    ///
-    /// It is empty between passes. Without a destructor, it is still available to those of other thread-local values.
-    static REFUSED: RefCell<ManuallyDrop<Refused>> = RefCell::default();
+/// Maximum number of failed passes in a row that get no further than an earlier one. A choice that can be revised
+/// with success is among the newest, so more passes would only delay the error for a bad value.
+const DEAD_ENDS_MAX: usize = 200;
+
+/// Way to read a value, directory or name.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Choice {
+    /// Text, or a map.
+    Plain,
+    /// Number, duration and so on, or a list.
+    Typed,
+    /// Directory whose variant is that of the highest layer.
+    Variant,
+    /// Name of a variable, as the type spells it.
+    Named(Cow<'static, str>),
 }
 
-/// Content that a type refused, because it needs another type.
-#[derive(Default)]
-pub(super) struct Refused {
-    /// Text by its address, with the type that was needed.
-    pub(super) text: Vec<(usize, Needed)>,
-    pub(super) has_maps: bool,
-    pub(super) has_lists: bool,
-}
-
-impl Refused {
-    /// Runs `pass`, and returns its result with the content that was refused meanwhile.
-    pub(super) fn during<T>(pass: impl FnOnce() -> T) -> (T, Self) {
-        let outer = Self::with_current(mem::take);
-        let result = pass();
-        (result, Self::with_current(|refused| mem::replace(refused, outer)))
-    }
-
-    /// Calls `change` with the content that the present pass of this thread has refused.
-    pub(super) fn with_current<T>(change: impl FnOnce(&mut Self) -> T) -> T {
-        REFUSED.with_borrow_mut(|refused| change(refused))
-    }
-
-    /// Adds the content that was refused after this.
-    pub(super) fn merge(&mut self, later: Self) {
-        self.text.extend(later.text);
-        self.has_maps |= later.has_maps;
-        self.has_lists |= later.has_lists;
-    }
-}
-
-/// Type that was needed in place of text.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Needed {
-    /// Type or variant without content.
-    Unit,
-    List,
-    Map,
-    Other,
-}
-
-impl Needed {
-    /// serde tells the type in its message only.
-    pub(super) fn new(expected: &dyn Expected) -> Self {
-        let expected = expected.to_string();
-        if expected.starts_with("unit") {
-            Self::Unit
-        } else if ["sequence", "array", "tuple"].iter().any(|list| expected.contains(list)) {
-            Self::List
-        } else if ["map", "struct"].iter().any(|map| expected.contains(map)) {
-            Self::Map
-        } else {
-            Self::Other
-        }
-    }
-}
-
-/// Types of values that previous passes have found.
+/// Choices that the passes over one directory have made.
 pub(super) struct Hints<'de> {
     /// Directories that are read: the settings, and the variables above them.
     roots: [Option<&'de Node>; 2],
-    /// Addresses of values and names that are not read as text.
-    typed: RefCell<HashSet<usize>>,
-    /// Whether a directory with names such as `0` and `1` is a list, if the type does not say what it needs.
-    pub(super) has_lists: bool,
-    /// Directories that are maps although their names are those of a list, by the address of their content.
-    pub(super) maps: HashSet<usize>,
-    /// Whether the present pass finds out which directories are lists.
-    pub(super) is_probing: bool,
-    has_probed: bool,
     /// Nodes by the address of their content and of their name. Not set until a type refuses something.
     nodes: OnceCell<HashMap<usize, &'de Node>>,
-    /// Keys that the type has ignored in the present pass.
+    /// Choices by the address of the content or name.
+    choices: RefCell<HashMap<usize, Choice>>,
+    /// Probes of the current pass by number: the address that each stands for, and the choice if it is refused.
+    /// Directories have none, because it depends on the refusal.
+    probes: RefCell<Vec<(usize, Option<Choice>)>>,
+    /// Keys that the type has ignored in the current pass.
     pub(super) unknown: RefCell<Vec<Key>>,
-    /// Keys that the type has read as a single value in the present pass, without secrets.
+    /// Keys that the type has read as a single value in the current pass, without secrets.
     pub(super) plain: RefCell<Vec<Key>>,
+}
+
+/// Choice for some addresses that can be revised.
+struct Step {
+    addresses: Vec<usize>,
+    /// Choices that were not tried yet.
+    untried: std::vec::IntoIter<Choice>,
+}
+
+impl Step {
+    fn new(addresses: Vec<usize>, choices: Vec<Choice>) -> Self {
+        Self { addresses, untried: choices.into_iter() }
+    }
+}
+
+/// State of the search for one value.
+#[derive(Default)]
+struct Search {
+    steps: Vec<Step>,
+    /// Error of the pass that got furthest, with its number of steps.
+    furthest: Option<(usize, ReadError)>,
+    /// Number of failed passes since that one.
+    dead_ends: usize,
 }
 
 impl<'de> Hints<'de> {
     pub(super) fn new(node: &'de Node, variables: Option<&'de Node>) -> Self {
         Self {
             roots: [Some(node), variables],
-            typed: RefCell::default(),
-            has_lists: false,
-            maps: HashSet::new(),
-            is_probing: false,
-            has_probed: false,
             nodes: OnceCell::new(),
+            choices: RefCell::default(),
+            probes: RefCell::default(),
             unknown: RefCell::default(),
             plain: RefCell::default(),
         }
     }
 
-    /// Whether the value or name at `address` is not read as text.
-    pub(super) fn is_typed(&self, address: usize) -> bool {
-        self.typed.borrow().contains(&address)
+    /// Returns the choice for the content or name `text`, if one was made.
+    pub(super) fn choice(&self, text: &str) -> Option<Choice> {
+        let choices = self.choices.borrow();
+        if choices.is_empty() { None } else { choices.get(&address(text)).cloned() }
     }
 
+    /// Returns a probe for the content or name `text`. If the type refuses it, `choice` is made.
+    pub(super) fn probe(&self, text: &str, choice: Option<Choice>) -> Option<Probe> {
+        let mut probes = self.probes.borrow_mut();
+        let probe = Probe::new(probes.len())?;
+        probes.push((address(text), choice));
+        Some(probe)
+    }
+
+    /// Repeats `pass` until the type accepts one value, or no reading is left. The values of a map or list have
+    /// searches of their own, so that a refusal needs no pass over all settings.
+    ///
+    /// If the value `is_part` of another one, it may be a buffer. Then the search for that one decides about its probes.
+    pub(super) fn search<V>(
+        &self,
+        is_part: bool,
+        mut pass: impl FnMut() -> Result<V, ReadError>,
+    ) -> Result<V, ReadError> {
+        let (probes, unknown, plain) =
+            (self.probes.borrow().len(), self.unknown.borrow().len(), self.plain.borrow().len());
+        let mut search = Search::default();
+        loop {
+            let (result, refusals) = Refusal::during(&mut pass);
+            if is_part && result.is_ok() && refusals.is_empty() && search.steps.is_empty() {
+                return result;
+            }
+            let step = self.next_step(&refusals, probes);
+            self.probes.borrow_mut().truncate(probes);
+            match (step, result) {
+                (Some(step), _) => search.steps.push(step),
+                (None, Ok(value)) => return Ok(value),
+                (None, Err(error)) => self.note_dead_end(&mut search, error),
+            }
+            self.unknown.borrow_mut().truncate(unknown);
+            self.plain.borrow_mut().truncate(plain);
+            self.choose(&mut search)?;
+        }
+    }
+
+    fn note_dead_end(&self, search: &mut Search, error: ReadError) {
+        search.dead_ends += 1;
+        if search.furthest.as_ref().is_none_or(|(steps, _)| search.steps.len() > *steps) {
+            search.furthest = Some((search.steps.len(), self.locate(error, &search.steps)));
+            search.dead_ends = 0;
+        }
+    }
+
+    /// Makes the next choice of the newest step that has one, and undoes the steps after it.
+    ///
+    /// # Errors
+    ///
+    /// That of the pass that got furthest, if no choice is left.
+    fn choose(&self, search: &mut Search) -> Result<(), ReadError> {
+        let mut choices = self.choices.borrow_mut();
+        while let Some(step) = search.steps.last_mut() {
+            if let Some(choice) = step.untried.next().filter(|_| search.dead_ends < DEAD_ENDS_MAX) {
+                choices.extend(step.addresses.iter().map(|address| (*address, choice.clone())));
+                return Ok(());
+            }
+            step.addresses.iter().for_each(|address| drop(choices.remove(address)));
+            search.steps.pop();
+        }
+        Err(search.furthest.take().expect("a new step has a choice, so a pass has failed").1)
+    }
+
+    /// Returns the step for the first refusal that allows one, or else for the probes from the number `first` on.
+    fn next_step(&self, refusals: &[Refusal], first: usize) -> Option<Step> {
+        let probes = self.probes.borrow();
+        let step = refusals.iter().find_map(|refusal| {
+            let (address, choices) = match *refusal {
+                Refusal::Text(address, needed) => (address, self.choices_for_text(address, needed)?),
+                Refusal::Name(address, known) => (address, self.choices_for_name(address, known)?),
+                Refusal::Probe(number, _) => match probes.get(number).filter(|_| number >= first)? {
+                    (address, Some(choice)) => (*address, vec![choice.clone()]),
+                    (address, None) => {
+                        (*address, choices_for_directory(self.node(*address)?, number, refusals))
+                    }
+                },
+            };
+            Some(Step::new(vec![address], choices))
+        });
+        step.or_else(|| {
+            // The type ignores these places, or accepts anything there.
+            let mut addresses: Vec<_> = probes[first..].iter().map(|(address, _)| *address).collect();
+            addresses.dedup();
+            (!addresses.is_empty()).then(|| Step::new(addresses, vec![Choice::Plain, Choice::Typed]))
+        })
+    }
+
+    fn choices_for_text(&self, at: usize, needed: Needed) -> Option<Vec<Choice>> {
+        let node = self.open_node(at)?;
+        let text = if at == address(content(node)) { content(node) } else { node.name() };
+        scalar::may_fit(text, needed).then(|| vec![Choice::Typed, Choice::Plain])
+    }
+
+    fn choices_for_name(&self, at: usize, known: &[&'static str]) -> Option<Vec<Choice>> {
+        let node = self.open_node(at).filter(|node| at == address(node.name()))?;
+        let is_variable = self.roots[1]?.descendants().any(|variable| variable.is_same(node));
+        let name = known.iter().find(|name| is_variable && is_variable_for(node.name(), name))?;
+        Some(vec![Choice::Named(Cow::Borrowed(name)), Choice::Plain])
+    }
+
+    /// Returns the node whose content or name has this address, unless a choice was made for it.
+    fn open_node(&self, address: usize) -> Option<&'de Node> {
+        if self.choices.borrow().contains_key(&address) { None } else { self.node(address) }
+    }
+
+    /// Returns the node whose content or name has this address. Text from a JSON list has none.
     fn node(&self, address: usize) -> Option<&'de Node> {
         let nodes = self.nodes.get_or_init(|| {
             let roots = self.roots.into_iter().flatten();
@@ -126,76 +221,40 @@ impl<'de> Hints<'de> {
         nodes.get(&address).copied()
     }
 
-    /// Adds what the type of a single value has refused, after it could not be read. Returns whether another attempt
-    /// can give another result. Otherwise, nothing is added: the next pass needs all that the present one refuses.
-    pub(super) fn add_text(&self, refused: &Refused) -> bool {
-        let is_text = |(address, _): &(usize, Needed)| {
-            self.node(*address).is_none_or(|node| !is_empty_content(*address, node))
-        };
-        if self.is_probing || refused.has_maps || refused.has_lists || !refused.text.iter().all(is_text) {
-            return false;
-        }
-        let in_tree = refused.text.iter().filter(|(address, _)| self.node(*address).is_some());
-        let mut typed = self.typed.borrow_mut();
-        in_tree.fold(false, |has_new, (address, _)| typed.insert(*address) || has_new)
-    }
-
-    /// Adds the result of a pass. Returns whether the next pass can give another result.
-    pub(super) fn add(&mut self, refused: Refused) -> bool {
-        let count = |hints: &Self| hints.typed.borrow().len() + hints.maps.len();
-        let known = count(self);
-        for (address, needed) in refused.text {
-            // Text from a JSON list has another address in each pass, so it is not in the tree.
-            let Some(node) = self.node(address) else { continue };
-            let typed = self.typed.get_mut();
-            match needed {
-                _ if !is_empty_content(address, node) => typed.insert(address),
-                // The first variant of an untagged enum decides.
-                Needed::List if node.is_dir() && !self.maps.contains(&address) => typed.insert(address),
-                Needed::Map if node.is_dir() && !typed.contains(&address) => self.maps.insert(address),
-                Needed::Unit if !node.is_dir() => typed.insert(address),
-                // Nothing else can be read from an empty value.
-                _ => continue,
-            };
-        }
-        let has_new = count(self) > known;
-        if self.is_probing {
-            self.is_probing = has_new;
-            return true;
-        }
-        let has_first_list = refused.has_maps && !self.has_lists;
-        self.has_lists |= has_first_list;
-        self.is_probing = refused.has_lists && !self.has_probed;
-        self.has_probed |= self.is_probing;
-        has_new || has_first_list || self.is_probing
-    }
-
-    /// Returns the keys that the present pass has read as a single value. Values in a buffer of serde are not
-    /// among them, because the type may ignore them or read them as a secret.
-    pub(super) fn plain(&self) -> HashSet<Key> {
-        let plain = self.plain.take();
-        // Text such as embedded JSON can contain a secret, too.
-        if secret::take_unlocated() { HashSet::new() } else { plain.into_iter().collect() }
-    }
-
-    /// Returns the key of a refused value.
-    pub(super) fn locate(&self, place: &Place) -> Option<Key> {
-        let node = match place {
-            Place::Address(address) => self.node(*address)?,
-            Place::Number(number) => {
-                let typed = self.typed.borrow();
-                let mut typed = typed.iter().filter_map(|address| self.node(*address));
-                typed.find(|node| node.text().is_some_and(|text| text.trim() == number))?
+    /// Adds the key to the error about a value in a buffer.
+    fn locate(&self, error: ReadError, steps: &[Step]) -> ReadError {
+        let node = match &error.place {
+            Some(Place::Address(address)) => self.node(*address),
+            Some(Place::Number(number)) => {
+                let addresses = steps.iter().rev().flat_map(|step| &step.addresses);
+                let mut nodes = addresses.filter_map(|address| self.node(*address));
+                nodes.find(|node| node.text().is_some_and(|text| text.trim() == number))
             }
-            Place::Field(_) => return None,
+            Some(Place::Field(_)) | None => None,
         };
-        Some(node.key().clone())
+        match node {
+            Some(node) => ReadError { key: Some(node.key().clone()), place: None, ..error },
+            None => error,
+        }
     }
 }
 
-/// Whether `address` is that of the content of `node`, and not of its name, and the content is empty.
-fn is_empty_content(address: usize, node: &Node) -> bool {
-    content(node).trim().is_empty() && address == self::address(content(node))
+/// Returns the choices for the `directory` that the probe `number` stands for. The first variant of an untagged enum
+/// that may read it decides about their order.
+fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) -> Vec<Choice> {
+    let is_empty = directory.children().next().is_none();
+    let choices = refusals.iter().find_map(|refusal| match *refusal {
+        Refusal::Probe(refused, needed) if refused == number => match needed {
+            Needed::List => Some(vec![Choice::Typed, Choice::Plain]),
+            // The names of a list are not those of fields.
+            Needed::Struct if !is_empty => None,
+            Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
+            Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),
+            Needed::Unit | Needed::SmallFloat | Needed::Other => None,
+        },
+        _ => None,
+    });
+    choices.unwrap_or_else(|| vec![Choice::Plain, Choice::Typed])
 }
 
 /// Address that identifies a value or name.

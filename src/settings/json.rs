@@ -5,7 +5,9 @@ use std::borrow::Cow;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 
+use super::content::Content;
 use super::forward::{forward_scalars, forward_similar_types};
+use super::names;
 use super::read_error::ReadError;
 use super::scalar::Scalar;
 
@@ -34,6 +36,13 @@ pub(super) fn parse(text: &str) -> Result<Json, ReadError> {
             parser.at
         ))
     })
+}
+
+/// Returns the list that `content` has as JSON, as a directory. `None` if it has none, or one with `null` as an item.
+pub(super) fn list_in(content: &Content) -> Option<Content> {
+    let Content::Value(leaf) = content else { return None };
+    let text = std::str::from_utf8(&leaf.bytes).ok().filter(|text| text.trim_start().starts_with('['))?;
+    parse(text).ok()?.into_content()
 }
 
 /// Recursive parser. Each method returns `None` for invalid JSON.
@@ -155,6 +164,23 @@ impl Parser<'_> {
 }
 
 impl Json {
+    fn into_content(self) -> Option<Content> {
+        Some(match self {
+            Self::Null => return None,
+            Self::Scalar(scalar) => Content::untyped(scalar.text.into_owned()),
+            Self::List(items) => {
+                Content::numbered(items.into_iter().map(Self::into_content).collect::<Option<Vec<_>>>()?)
+            }
+            Self::Object(members) => {
+                let members = members.into_iter().filter(|(_, value)| !matches!(value, Self::Null));
+                let child = |(name, value): (String, Self)| {
+                    Some((names::encode(&name).into_owned(), value.into_content()?))
+                };
+                Content::Directory(members.map(child).collect::<Option<_>>()?)
+            }
+        })
+    }
+
     fn scalar(self) -> Result<Scalar<'static>, ReadError> {
         let found = match self {
             Self::Scalar(scalar) => return Ok(scalar),

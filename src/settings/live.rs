@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 
 use super::directory;
 #[cfg(feature = "settings-file")]
-use super::file::{self, FileLayer, Reload};
+use super::file::{self, Reload};
+#[cfg(feature = "settings-file")]
+use super::file_watcher::FileWatcher;
 use super::guard::Guard;
 use super::reader::{Origin, Problem, Reader, Snapshot, Version};
 use super::record::{self, OwnKey, StoredRecord};
@@ -75,7 +77,7 @@ pub(super) struct Shared<T> {
     /// Number of changes of the file since the start.
     file_changes: AtomicU64,
     #[cfg(feature = "settings-file")]
-    file_watcher: OnceLock<file::FileWatcher>,
+    file_watcher: OnceLock<FileWatcher>,
     /// Refuses bad edits at this member, if the settings have a guard.
     guard: Option<Guard>,
     /// Key of the record that has the state of these settings.
@@ -167,11 +169,12 @@ impl<T: Send + Sync + 'static> Live<T> {
         #[cfg(feature = "settings-file")]
         if let Some(file) = &shared.reader.file {
             let weak = Arc::downgrade(&shared);
-            let reload =
-                move |is_last| weak.upgrade().map_or(Reload::Unchanged, |shared| shared.reload_file(is_last));
-            let _ = shared.file_watcher.set(FileLayer::follow(&file.absolute, reload)?);
-            // The file may have changed before it was observed.
-            shared.reload_file(true);
+            let reload = move |text| {
+                if let Some(shared) = weak.upgrade() {
+                    shared.reload_file(text);
+                }
+            };
+            let _ = shared.file_watcher.set(FileWatcher::start(&file.absolute, reload)?);
         }
         Ok((Self(shared), recorded))
     }
@@ -309,14 +312,14 @@ impl<T: Send + Sync + 'static> Shared<T> {
 
     /// Applies a change of the file.
     #[cfg(feature = "settings-file")]
-    fn reload_file(self: &Arc<Self>, is_last: bool) -> Reload {
+    fn reload_file(self: &Arc<Self>, text: Result<String, String>) {
         let (Some(file), Some(store)) = (&self.reader.file, self.store.upgrade_in_background()) else {
-            return Reload::Unchanged;
+            return;
         };
-        let reload = file.reload(is_last);
+        let reload = file.reload(text);
         let view = store.view();
         let problem = match &reload {
-            Reload::Unchanged | Reload::NotYet => return reload,
+            Reload::Unchanged => return,
             Reload::Invalid(reason) => {
                 let reason = format!("{}: {reason}", file.path.display());
                 Problem { key: self.dir.clone(), index: view.index(), reason }
@@ -326,7 +329,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 Ok(()) => {
                     self.file_changes.fetch_add(1, Ordering::AcqRel);
                     self.apply(&store, &view);
-                    return reload;
+                    return;
                 }
             },
         };
@@ -337,7 +340,6 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let recorded = self.submit_record(&store, &progress);
         drop(progress);
         self.retry_record(recorded);
-        reload
     }
 
     /// Puts the newest edit of the file in force, if there is one and it is good with the store's values in

@@ -4,14 +4,16 @@ use std::fmt;
 
 use serde::de::{Error as _, Expected, Unexpected};
 
-use super::hints::{Needed, Refused, address};
+use super::hints::address;
+use super::probe::Probe;
+use super::refusal::{Needed, Refusal};
 use crate::key::Key;
 
 /// Reason for a missing key.
 pub(super) const MISSING: &str = "the key is missing, and has no default";
 
 /// Reason for a field that is there under two names.
-pub(super) const DUPLICATE: &str = "the field is there twice: delete the key with its former name";
+const DUPLICATE: &str = "the field is there twice: delete the key with its former name";
 
 /// Error of a type that cannot be read.
 #[derive(Debug)]
@@ -66,23 +68,16 @@ impl serde::de::Error for ReadError {
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        let mut error = Self::mismatch(found, expected);
-        match found {
-            Unexpected::Str(text) => {
-                let address = address(text);
-                Refused::with_current(|refused| refused.text.push((address, Needed::new(expected))));
-                error.place = Some(Place::Address(address));
-            }
-            Unexpected::Map => Refused::with_current(|refused| refused.has_maps = true),
-            Unexpected::Seq => Refused::with_current(|refused| refused.has_lists = true),
-            Unexpected::Unsigned(number) => error.place = Some(Place::Number(number.to_string())),
-            Unexpected::Signed(number) => error.place = Some(Place::Number(number.to_string())),
-            _ => {}
+        if let (Unexpected::Str(text), None) = (found, Probe::number(found)) {
+            Refusal::Text(address(text), Needed::new(expected)).report();
         }
-        error
+        Self::invalid_value(found, expected)
     }
 
     fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        if let Some(number) = Probe::number(found) {
+            Refusal::Probe(number, Needed::new(expected)).report();
+        }
         let place = match found {
             Unexpected::Str(text) => Some(Place::Address(address(text))),
             Unexpected::Unsigned(number) => Some(Place::Number(number.to_string())),
@@ -93,8 +88,17 @@ impl serde::de::Error for ReadError {
     }
 
     /// The default message contains the value, which can be a secret of another variant.
-    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+    fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+        match Probe::number(Unexpected::Str(variant)) {
+            Some(number) => Refusal::Probe(number, Needed::Other).report(),
+            None => Refusal::Name(address(variant), expected).report(),
+        }
         Self::custom(format_args!("the variant must be one of: {}", expected.join(", ")))
+    }
+
+    fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
+        Refusal::Name(address(field), expected).report();
+        Self::custom(serde::de::value::Error::unknown_field(field, expected))
     }
 
     fn missing_field(field: &'static str) -> Self {

@@ -14,6 +14,7 @@ use super::environment::Environment;
 use super::file::{self, FileLayer};
 use super::guard::Guard;
 use super::record::Record;
+use super::source::Layers;
 use crate::engine::Refusal;
 use crate::error::Error;
 use crate::key::{self, Key};
@@ -78,7 +79,7 @@ pub(super) struct Reader<T> {
 }
 
 /// Function that reads a directory with the variables above it.
-type Read<T> = for<'de> fn(&'de Node, Option<&'de Node>) -> Result<Reading<T>, Error>;
+type Read<T> = fn(Layers<'_>) -> Result<Reading<T>, Error>;
 
 /// Function that refuses a value with a reason.
 type Check<T> = dyn Fn(&T) -> Result<(), String> + Send + Sync;
@@ -119,22 +120,8 @@ impl<T> Reader<T> {
         index: Index,
     ) -> Result<Snapshot<T>, Problem> {
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
-        let read = || (self.read)(content, self.environment.as_ref().map(|environment| &environment.node));
-        let Reading { value, mut unknown, plain } = match catch_unwind(AssertUnwindSafe(read)) {
-            Ok(Ok(reading)) => reading,
-            Ok(Err(Error::Unreadable { key, reason })) => {
-                let source = match (self.origin(&node, content, &key), self.only_variable(content, &key)) {
-                    (Origin::Default, Some(name)) => format!(" (environment variable {name} needs it)"),
-                    (Origin::Default | Origin::Store(_), _) => String::new(),
-                    (origin, _) => format!(" ({origin})"),
-                };
-                return Err(problem(&key, reason + &source));
-            }
-            Ok(Err(error)) => return Err(problem(node.key(), error.to_string())),
-            Err(panic) => {
-                return Err(problem(node.key(), format!("its type panicked: {}", message(&*panic))));
-            }
-        };
+        let Reading { value, mut unknown, plain } =
+            self.read(&node, content).map_err(|Refusal { key, reason }| problem(&key, reason))?;
         for check in &self.checks {
             match catch_unwind(AssertUnwindSafe(|| check(&value))) {
                 Ok(Ok(())) => {}
@@ -148,6 +135,26 @@ impl<T> Reader<T> {
             |key: &Key| key::below(key, node.key()).is_some_and(|path| node.descendant(path).is_some());
         unknown.retain(is_stored);
         Ok(Snapshot { value, version: (index, 0), node, unknown, plain })
+    }
+
+    /// Reads `content`, which is `node` with the values of the file, but does not check it.
+    pub(super) fn read(&self, node: &Node, content: &Node) -> Result<Reading<T>, Refusal> {
+        let variables = self.environment.as_ref().map(|environment| &environment.node);
+        let read = || (self.read)(Layers { content, stored: Some(node), variables });
+        let (key, reason) = match catch_unwind(AssertUnwindSafe(read)) {
+            Ok(Ok(reading)) => return Ok(reading),
+            Ok(Err(Error::Unreadable { key, reason })) => {
+                let source = match (self.origin(node, content, &key), self.only_variable(content, &key)) {
+                    (Origin::Default, Some(name)) => format!(" (environment variable {name} needs it)"),
+                    (Origin::Default | Origin::Store(_), _) => String::new(),
+                    (origin, _) => format!(" ({origin})"),
+                };
+                (key, reason + &source)
+            }
+            Ok(Err(error)) => (node.key().clone(), error.to_string()),
+            Err(panic) => (node.key().clone(), format!("its type panicked: {}", message(&*panic))),
+        };
+        Err(Refusal { key, reason })
     }
 
     /// Returns `node` with the values of the file that it does not have.
@@ -189,14 +196,8 @@ impl<T> Reader<T> {
     }
 
     /// Returns the name of the environment variable that replaces the value at `key`.
-    pub(super) fn variable(&self, key: &Key) -> Option<&str> {
+    fn variable(&self, key: &Key) -> Option<&str> {
         self.environment.as_ref()?.variable(key)
-    }
-
-    /// Returns the name of the environment variable that replaces the list, or the variant of an enum, at `key`.
-    /// A variable for a part of it is enough.
-    pub(super) fn variable_for_whole(&self, key: &Key) -> Option<&str> {
-        self.variable(key).or_else(|| self.environment.as_ref()?.variable_below(key))
     }
 }
 

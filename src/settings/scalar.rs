@@ -1,12 +1,14 @@
 //! Deserializer for text: the value of a file, the name of a node, or a value in a JSON list.
 
 use std::borrow::Cow;
+use std::str::FromStr;
 
 use serde::de::value::{BorrowedStrDeserializer, MapDeserializer, StringDeserializer};
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 
 use super::forward::forward_similar_types;
 use super::read_error::ReadError;
+use super::refusal::Needed;
 use super::secret::{REDACTED, REDACTED_ERROR};
 use super::{duration, json};
 use crate::error::excerpt;
@@ -49,12 +51,12 @@ impl<'de> Scalar<'de> {
             visitor.visit_u64(number)
         } else if let Ok(number) = text.parse() {
             visitor.visit_i64(number)
-        } else if let Ok(number) = text.parse() {
+        } else if let Some(number) = float(text) {
             visitor.visit_f64(number)
         } else if let Ok(truth) = text.parse() {
             visitor.visit_bool(truth)
-        } else if text.starts_with('[') && text != REDACTED {
-            json::parse(text)?.deserialize_any(visitor)
+        } else if let Some(list) = text.starts_with('[').then(|| json::parse(text).ok()).flatten() {
+            list.deserialize_any(visitor)
         } else if duration::parse(text).is_some() {
             self.visit_duration(visitor)
         } else {
@@ -70,6 +72,22 @@ impl<'de> Scalar<'de> {
         let fields = [("secs", duration.as_secs()), ("nanos", u64::from(duration.subsec_nanos()))];
         visitor.visit_map(MapDeserializer::new(fields.into_iter()))
     }
+}
+
+/// Whether a type that has refused `text` may accept it as a number, duration and so on.
+pub(super) fn may_fit(text: &str, needed: Needed) -> bool {
+    match text.trim() {
+        "" => needed == Needed::Unit,
+        text if needed == Needed::SmallFloat => float::<f32>(text).is_some(),
+        "true" | "false" => true,
+        text => text.starts_with('[') || float::<f64>(text).is_some() || duration::parse(text).is_some(),
+    }
+}
+
+/// Parses a number. `None` also if it is too large for `F`, which would make it infinite.
+fn float<F: FromStr + Into<f64> + Copy>(text: &str) -> Option<F> {
+    let has_digits = text.contains(|c: char| c.is_ascii_digit());
+    text.parse().ok().filter(|number: &F| !(has_digits && (*number).into().is_infinite()))
 }
 
 /// Whether a type with this name and these fields is `std::time::Duration`.
@@ -88,12 +106,13 @@ macro_rules! integers {
     )*};
 }
 
-macro_rules! others {
-    ($($method:ident $visit:ident $expected:literal)*) => {$(
+macro_rules! floats {
+    ($($method:ident $visit:ident $type:ty)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
-            match self.text.trim().parse() {
-                Ok(value) => visitor.$visit(value),
-                Err(_) => self.is_not($expected),
+            match float(self.text.trim()) {
+                Some(number) => visitor.$visit(number),
+                None if self.text.trim().parse::<$type>().is_err() => self.is_not("a number"),
+                None => self.is_not(&format!("a number from {:e} to {:e}", <$type>::MIN, <$type>::MAX)),
             }
         }
     )*};
@@ -117,10 +136,16 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         deserialize_u128 visit_u128 u128
     }
 
-    others! {
-        deserialize_f32 visit_f32 "a number"
-        deserialize_f64 visit_f64 "a number"
-        deserialize_bool visit_bool "true or false"
+    floats! {
+        deserialize_f32 visit_f32 f32
+        deserialize_f64 visit_f64 f64
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        match self.text.trim().parse() {
+            Ok(truth) => visitor.visit_bool(truth),
+            Err(_) => self.is_not("true or false"),
+        }
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {

@@ -1,12 +1,14 @@
 //! [`Transaction::write`], and the operations that turn the content of a directory into another one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::directory;
+use super::content::{self, Content};
+use super::edit::READS_DIFFERENTLY;
 use super::secret::{REDACTED, REDACTED_ERROR};
-use super::ser::{self, Content};
+use super::{de, ser};
 use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
 use crate::key::Key;
@@ -21,7 +23,10 @@ impl Transaction<'_> {
     /// Keys that `value` does not have are deleted: `None` deletes a key, and a new variant of an enum deletes the
     /// old one. Hidden keys stay, unless their directory is deleted.
     ///
-    /// The transaction fails with [`Error::CompareFailed`] if another writer changes `dir` meanwhile. To edit
+    /// The transaction fails with [`Error::Refused`] if the keys cannot express `value`, such as `None` in a list.
+    /// It does not know how a type reads them: see [`Transaction::write_checked`].
+    ///
+    /// It fails with [`Error::CompareFailed`] if another writer changes `dir` meanwhile. To edit
     /// settings that several programs change, use [`Live::update`](crate::Live::update), which tries again.
     ///
     /// ```
@@ -43,29 +48,73 @@ impl Transaction<'_> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn write(self, dir: impl AsRef<str>, value: &impl Serialize) -> Self {
-        match changes(&self, dir.as_ref(), value) {
-            Ok((dir, view, changes)) => {
-                let is_strict = self.store().engine().knows_version(VERSION_WITH_UNCHANGED);
-                changes.add_to(self, &dir, &view, is_strict)
-            }
+        self.write_content(dir.as_ref(), ser::content(value), |_, _| Ok(()))
+    }
+
+    /// Does the same as [`Transaction::write`], and reads the result as `T`. The transaction fails with
+    /// [`Error::Refused`] and the key if that is another value than `value`.
+    ///
+    /// ```
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct App {
+    ///     #[serde(default = "a_month")]
+    ///     keep_days: Option<u32>,
+    /// }
+    /// # fn a_month() -> Option<u32> { Some(30) }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.txn().write_checked("/app", &App { keep_days: Some(365) }).commit()?;
+    /// // `None` deletes the key, and a missing key is read as 30.
+    /// let refused = store.txn().write_checked("/app", &App { keep_days: None }).commit();
+    /// assert!(matches!(refused, Err(spinney::Error::Refused { key, .. }) if key == "/app/keep_days"));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn write_checked<T: Serialize + DeserializeOwned>(self, dir: impl AsRef<str>, value: &T) -> Self {
+        self.write_content(dir.as_ref(), ser::content(value), |dir, content| {
+            let read: T = de::read(&content.to_node(dir)).map_err(|error| match error {
+                Error::Unreadable { key, reason } => Error::Refused { key, reason },
+                error => error,
+            })?;
+            let read = ser::content(&read).map_err(|error| error.refusal(dir))?;
+            refuse_at(dir, content.difference(&read), READS_DIFFERENTLY)
+        })
+    }
+
+    /// Adds the operations that write `content` after those of the transaction, if it passes `check`.
+    fn write_content(
+        self,
+        dir: &str,
+        content: Result<Content, ser::WriteError>,
+        check: impl FnOnce(&Key, &Content) -> Result<(), Error>,
+    ) -> Self {
+        let prepare = || {
+            let dir = Key::parse(dir).map_err(|reason| Error::InvalidKey { text: dir.to_owned(), reason })?;
+            let content = content.map_err(|error| error.refusal(&dir))?;
+            let lost = content.parts().find(|(_, part)| matches!(part, Content::Missing(1..)));
+            refuse_at(&dir, lost.map(|(path, _)| path), "`Some(None)` would be read as `None`")?;
+            let (view, root) = self.preview_operations()?;
+            let changes = Changes::new(&dir, &root, &content)?;
+            check(&dir, &content).map(|()| (dir, view, changes))
+        };
+        match prepare() {
+            Ok((dir, view, changes)) => changes.add_to(self, &dir, &view, Depends::OnAllKeys),
             Err(error) => self.fail(error),
         }
     }
 }
 
-/// Returns the changes that write `value` after the operations of `transaction`, with the present view.
-fn changes(
-    transaction: &Transaction<'_>,
-    dir: &str,
-    value: &impl Serialize,
-) -> Result<(Key, View, Changes), Error> {
-    let dir = Key::parse(dir).map_err(|reason| Error::InvalidKey { text: dir.to_owned(), reason })?;
-    let content = ser::content(value)
-        .map_err(|error| Error::Refused { key: dir.clone(), reason: error.to_string() })?;
-    let (view, root) = transaction.preview_operations()?;
-    let mut changes = Changes::default();
-    changes.replace(&dir, root.descendant(&dir), content.as_ref())?;
-    Ok((dir, view, changes))
+/// Refuses the value at `path` below `dir`, if there is a path.
+fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
+    let Some(path) = path else { return Ok(()) };
+    Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
+}
+
+/// Keys that must not change before a write, while members do not support a condition on the whole directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depends {
+    OnChangedKeys,
+    /// Also on those that have their value already: this member may be behind.
+    OnAllKeys,
 }
 
 /// Operations that turn the content of a directory into another one.
@@ -74,6 +123,8 @@ pub(super) struct Changes {
     steps: Vec<Step>,
     /// Changed keys. A key can also stand for everything below it.
     keys: Vec<Key>,
+    /// Files that have their value already.
+    kept: Vec<Key>,
 }
 
 enum Step {
@@ -83,86 +134,45 @@ enum Step {
 }
 
 impl Changes {
-    pub(super) fn is_empty(&self) -> bool {
-        self.steps.is_empty()
-    }
-
-    /// Removes the key below `root` that has the `field` under its former name: serde's `alias`. `is_solved` tells
-    /// whether the field is there only once. Returns false if there is no such key.
-    pub(super) fn remove_former_name(
-        &mut self,
-        field: &Key,
-        root: &Node,
-        is_solved: impl Fn(&Self) -> bool,
-    ) -> bool {
-        let directory = field.parent().and_then(|directory| root.descendant(&directory));
-        let siblings = directory.into_iter().flat_map(Node::children).filter(|node| node.key() != field);
-        for node in siblings {
-            self.keys.push(node.key().clone());
-            self.steps.push(Step::Remove(node.key().clone()));
-            if is_solved(self) {
-                return true;
-            }
-            self.keys.pop();
-            self.steps.pop();
-        }
-        false
-    }
-
-    /// Adds the operations for `key`, where `node` is at present, so that its content becomes `content`.
+    /// Returns the operations that give the directory `dir` below `root` this `content`.
     ///
     /// # Errors
     ///
     /// [`Error::InvalidKey`] if a name is no valid part of a key. [`Error::Refused`] for a hidden secret.
+    pub(super) fn new(dir: &Key, root: &Node, content: &Content) -> Result<Self, Error> {
+        let mut changes = Self::default();
+        changes.replace(dir, root.descendant(dir), content.existing())?;
+        Ok(changes)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    /// Adds the operations for `key`, where `node` is currently, so that its content becomes `content`.
     fn replace(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
         let directory = node.filter(|node| node.is_dir());
         if let (Some(node), Some(children)) = (directory, content.and_then(Content::children)) {
-            let present = node.children().map(|child| child.name().to_owned());
-            let names: BTreeSet<String> = present.chain(children.keys().cloned()).collect();
-            return names.iter().try_for_each(|name| {
-                self.replace(&child(key, name)?, node.child(name), children.get(name).copied())
-            });
-        }
-        match (node, content) {
-            (None, None) => Ok(()),
-            (Some(node), Some(Content::Value(value))) if !node.is_dir() && node.value() == value => Ok(()),
-            _ => self.overwrite(key, node, content),
-        }
-    }
-
-    /// Adds the operations for the differences between `before` and `after` at `key`, where `node` is at present.
-    /// Equal content is not written, so a default that `node` does not contain stays out of the store.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Changes::replace`].
-    pub(super) fn merge(
-        &mut self,
-        key: &Key,
-        node: Option<&Node>,
-        before: Option<&Content>,
-        after: Option<&Content>,
-    ) -> Result<(), Error> {
-        if before == after || (node.is_none() && after.is_none()) {
+            let current = node.children().map(|child| child.name().to_owned());
+            let names: BTreeSet<String> = current.chain(children.keys().cloned()).collect();
+            for name in &names {
+                self.replace(&content::below(key, name)?, node.child(name), children.get(name).copied())?;
+            }
             return Ok(());
         }
-        let is_dir = node.is_some_and(Node::is_dir);
-        if let (true, Some(Content::Directory(before)), Some(Content::Directory(after))) =
-            (is_dir, before, after)
-        {
-            let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-            return names.into_iter().try_for_each(|name| {
-                let node = node.and_then(|node| node.child(name));
-                self.merge(&child(key, name)?, node, before.get(name), after.get(name))
-            });
+        match (node, content) {
+            (None, None) => {}
+            (Some(node), Some(Content::Value(leaf))) if !node.is_dir() && node.value() == leaf.bytes => {
+                self.kept.push(key.clone());
+            }
+            _ => self.overwrite(key, node, content)?,
         }
-        self.overwrite(key, node, after)
+        Ok(())
     }
 
     /// Adds the operations that remove `node` and write all of `content`.
     fn overwrite(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
         self.keys.push(key.clone());
-        let node = node.filter(|node| !directory::is_missing(node));
         // A write replaces a file, but nothing else.
         if node.is_some_and(|node| node.is_dir() || !matches!(content, Some(Content::Value(_)))) {
             self.steps.push(Step::Remove(key.clone()));
@@ -174,32 +184,37 @@ impl Changes {
     fn write(&mut self, key: &Key, content: &Content) -> Result<(), Error> {
         match (content, content.children()) {
             // An export without secrets must not overwrite them.
-            (Content::Value(value), _) if value == REDACTED.as_bytes() => {
+            (Content::Value(leaf), _) if leaf.bytes == REDACTED.as_bytes() => {
                 return Err(Error::Refused { key: key.clone(), reason: REDACTED_ERROR.to_owned() });
             }
-            (Content::Value(value), _) => self.steps.push(Step::Set(key.clone(), value.clone())),
+            (Content::Value(leaf), _) => self.steps.push(Step::Set(key.clone(), leaf.bytes.clone())),
             (_, Some(children)) if !children.is_empty() => {
-                children.iter().try_for_each(|(name, content)| self.write(&child(key, name)?, content))?;
+                children
+                    .iter()
+                    .try_for_each(|(name, content)| self.write(&content::below(key, name)?, content))?;
             }
             _ => self.steps.push(Step::MakeDirectory(key.clone())),
         }
         Ok(())
     }
 
-    /// Adds the operations to `transaction`. If `is_strict`, it requires that nothing at or below `dir` has
-    /// changed since `view`, otherwise only that the changed keys have not.
+    /// Adds the operations to `transaction`, which then requires that nothing at or below `dir` has changed since `view`.
     pub(super) fn add_to<'a>(
         &self,
         transaction: Transaction<'a>,
         dir: &Key,
         view: &View,
-        is_strict: bool,
+        depends: Depends,
     ) -> Transaction<'a> {
         let modified = |key: &Key| view.root().descendant(key).map_or(Index::default(), Node::modified);
-        let transaction = if is_strict {
+        let transaction = if transaction.store().engine().knows_version(VERSION_WITH_UNCHANGED) {
             transaction.check_unchanged(dir, view)
         } else {
-            self.keys.iter().fold(transaction, |transaction, key| transaction.check(key).at(modified(key)))
+            let kept = self.kept.iter().filter(|_| depends == Depends::OnAllKeys);
+            self.keys
+                .iter()
+                .chain(kept)
+                .fold(transaction, |transaction, key| transaction.check(key).at(modified(key)))
         };
         self.steps.iter().fold(transaction, |transaction, step| match step {
             Step::Remove(key) => transaction.remove(key, |delete| delete.recursive()),
@@ -207,24 +222,4 @@ impl Changes {
             Step::MakeDirectory(key) => transaction.put(key, |put| put.dir()),
         })
     }
-}
-
-impl Content {
-    /// Returns the children of a directory or list by name. `None` for a value.
-    fn children(&self) -> Option<BTreeMap<String, &Self>> {
-        match self {
-            Self::Value(_) => None,
-            Self::Directory(children) => {
-                Some(children.iter().map(|(name, child)| (name.clone(), child)).collect())
-            }
-            Self::List(items) => {
-                Some(items.iter().enumerate().map(|(n, item)| (n.to_string(), item)).collect())
-            }
-        }
-    }
-}
-
-/// Returns the key of the child `name`.
-pub(super) fn child(key: &Key, name: &str) -> Result<Key, Error> {
-    key.join(name).map_err(|reason| Error::InvalidKey { text: format!("{key}/{name}"), reason })
 }

@@ -1,5 +1,6 @@
 //! [`Transaction`]: several operations that are applied together.
 
+use std::fmt;
 use std::sync::Arc;
 
 use super::value::{IntoValue, value};
@@ -32,7 +33,6 @@ use crate::types::Index;
 /// assert!(store.get("/c").is_err());
 /// # Ok::<(), spinney::Error>(())
 /// ```
-#[derive(Debug)]
 #[must_use = "call `commit` or `submit` to apply"]
 pub struct Transaction<'a> {
     store: &'a Store,
@@ -234,12 +234,6 @@ impl<'a> Transaction<'a> {
         self.run(|_, command| Ok(command))
     }
 
-    /// Returns the root that the transaction would leave. `None` if it would fail at present.
-    pub(crate) fn preview(&self) -> Option<Node> {
-        let transaction = self.command.as_ref().ok()?.clone();
-        self.store.engine().tree().preview(transaction).ok()
-    }
-
     /// Returns the present view, and the root that the operations so far would leave there. Conditions are ignored.
     ///
     /// # Errors
@@ -251,10 +245,8 @@ impl<'a> Transaction<'a> {
             // `fail` keeps the first error.
             Err(_) => Vec::new(),
         };
-        let tree = self.store.engine().tree();
-        let view = View::new(tree.root().clone(), tree.index(), tree.time());
-        let root = tree.preview(TransactionCommand { checks: Vec::new(), operations })?;
-        Ok((view, root))
+        let preview = self.store.engine().preview(TransactionCommand { checks: Vec::new(), operations })?;
+        Ok((View::new(preview.before, preview.index, self.store.now()), preview.after))
     }
 
     /// Lets the transaction fail with `error`, unless it has an error already.
@@ -276,6 +268,27 @@ impl<'a> Transaction<'a> {
         let limit = self.store.engine().settings().transaction_bytes;
         self.store.limit("transaction", codec::encoded_len(&command), limit, "transaction_bytes")?;
         run(self.store, command)
+    }
+}
+
+/// Shows the keys, but no values: [`Transaction::write`] adds those of secrets.
+impl fmt::Debug for Transaction<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut debug = f.debug_struct("Transaction");
+        let command = match &self.command {
+            Ok(command) => command,
+            Err(error) => return debug.field("error", error).finish_non_exhaustive(),
+        };
+        let checks: Vec<_> = command.checks.iter().map(|check| &check.key).collect();
+        let operations = command.operations.iter().map(|operation| match operation {
+            Operation::Put(put) => ("put", &put.key),
+            Operation::Delete(delete) => ("delete", &delete.key),
+            Operation::CreateInOrder(create) => ("create in order", &create.directory),
+        });
+        debug
+            .field("checks", &checks)
+            .field("operations", &operations.collect::<Vec<_>>())
+            .finish_non_exhaustive()
     }
 }
 

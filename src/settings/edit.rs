@@ -1,0 +1,157 @@
+//! [`Edit`]: turns an edited value into content for the store, or refuses it.
+//!
+//! ```text
+//!   before, after ──► plan ──► read back with all layers ──► equal to `after`? ──yes──► secrets, checks ──► write
+//!                      ▲                                           │ no
+//!                      └──────── pin the key that differs ◄────────┴──► refused, if it was pinned already
+//! ```
+//! So an edit that is written has taken effect, and no other part of the value has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::content::{self, Children, Content, Leaf};
+use super::environment::Environment;
+use super::json;
+use super::plan::{Place, Plan, replaced_by_variable};
+use super::ser::TEXT;
+use crate::error::Error;
+use crate::key::{self, Key};
+
+/// Maximum number of keys that one edit writes only because their default would differ. Each costs a reading of the
+/// settings.
+const PINS_MAX: usize = 100;
+
+/// Reason for a value that the type reads as another one.
+pub(super) const READS_DIFFERENTLY: &str =
+    "the type would read another value here than the one that is written";
+
+/// Change of a value, with the layers that it was read from.
+pub(super) struct Edit<'a> {
+    pub(super) dir: &'a Key,
+    pub(super) before: Content,
+    pub(super) after: Content,
+    pub(super) stored: Content,
+    /// Content of the file, and its path for messages.
+    pub(super) file: Option<(&'a Content, String)>,
+    pub(super) environment: Option<&'a Environment>,
+    /// Returns the value that the type reads if the store has this content. The error is [`Error::Refused`].
+    pub(super) read: &'a dyn Fn(&Content) -> Result<Content, Error>,
+}
+
+impl Edit<'_> {
+    /// Returns the content of the store that the type reads as the edited value.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Refused`] if there is none, or if it contains a secret of another layer. [`Error::InvalidKey`].
+    pub(super) fn content(&self) -> Result<Content, Error> {
+        let read_with =
+            |directory: &Content, children| (self.read)(&replaced(&self.stored, directory, &children)).ok();
+        let mut plan = Plan {
+            environment: self.environment,
+            read_with: &read_with,
+            before: &self.before,
+            pinned: BTreeSet::new(),
+            rewrites_lists: false,
+        };
+        // A missing directory is read as an empty one, so the defaults of its keys apply already.
+        let is_directory = self.before.as_directory().is_some();
+        let empty = Content::Directory(Children::new());
+        let top = Place {
+            stored: self.stored.existing().or(is_directory.then_some(&empty)),
+            file: self.file.as_ref().map(|(content, _)| *content),
+            before: self.before.existing(),
+            after: self.after.existing(),
+            needs_defaults: false,
+        };
+        // Reasons why keys are pinned. If a pin does not help, its own effects would be a misleading reason.
+        let mut reasons = BTreeMap::new();
+        loop {
+            let planned = plan.content(self.dir, top)?.unwrap_or(Content::Missing(0));
+            let (key, reason) = match self.read_back(&planned) {
+                Ok(()) => return self.check_secrets(&planned).map(|()| planned),
+                Err(Error::Refused { key, reason }) => (key, reason),
+                Err(error) => return Err(error),
+            };
+            if let Some((key, reason)) = reasons.iter().find(|(pin, _)| key == **pin || key.is_below(pin)) {
+                return Err(Error::Refused { key: Key::clone(key), reason: String::clone(reason) });
+            }
+            if reasons.len() == PINS_MAX {
+                return Err(Error::Refused { key, reason });
+            }
+            plan.pinned.insert(key.clone());
+            plan.rewrites_lists = true;
+            reasons.insert(key, reason);
+        }
+    }
+
+    /// Checks that the type reads `planned` as the edited value.
+    fn read_back(&self, planned: &Content) -> Result<(), Error> {
+        let Some(path) = self.after.difference(&(self.read)(planned)?) else { return Ok(()) };
+        let key = content::below(self.dir, &path)?;
+        if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
+            return Err(replaced_by_variable(&key, name));
+        }
+        let reason = match &self.file {
+            _ if has(&self.after, &path) => READS_DIFFERENTLY.to_owned(),
+            Some((file, name)) if has(file, &path) => format!("delete this value in the file {name}"),
+            _ => "this value cannot be removed, because the type would read its default for a missing key"
+                .to_owned(),
+        };
+        Err(Error::Refused { key, reason })
+    }
+
+    /// Checks that `planned` has no secret that only the file or the environment had. All members can read the store.
+    fn check_secrets(&self, planned: &Content) -> Result<(), Error> {
+        let variables = self.environment.map(|environment| Content::of(&environment.node));
+        let file = self.file.as_ref().map(|(content, name)| (*content, format!("the file {name}")));
+        let layers = [file, variables.as_ref().map(|content| (content, "the environment".to_owned()))];
+        let secrets =
+            |content| Content::leaves(content).filter(|(_, leaf)| leaf.is_secret && !leaf.bytes.is_empty());
+        for (path, leaf) in secrets(planned) {
+            // Text is read as it is. Another type may have had another spelling.
+            let Some((_, layer)) =
+                layers.iter().flatten().find(|(layer, _)| leaf.kind != TEXT || holds(layer, leaf))
+            else {
+                continue;
+            };
+            if secrets(&self.before).any(|(_, known)| known.bytes == leaf.bytes) && !holds(&self.stored, leaf)
+            {
+                let reason =
+                    format!("the edit would copy this secret from {layer} to the store: make the edit there");
+                return Err(Error::Refused { key: content::below(self.dir, &path)?, reason });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether `content` has a node at `path`.
+fn has(content: &Content, path: &str) -> bool {
+    key::parts(path)
+        .try_fold(content, |content, name| content.children()?.remove(name))
+        .is_some_and(|found| found.existing().is_some())
+}
+
+/// Whether `layer` has the value of `leaf` at some key, or in a list in JSON.
+fn holds(layer: &Content, leaf: &Leaf) -> bool {
+    layer.parts().any(|(_, part)| {
+        matches!(part, Content::Value(other) if other.bytes == leaf.bytes)
+            || json::list_in(part).is_some_and(|list| holds(&list, leaf))
+    })
+}
+
+/// Returns `content` with other `children` in `directory`, which is a part of it.
+fn replaced(content: &Content, directory: &Content, children: &Children) -> Content {
+    match content {
+        _ if std::ptr::eq(content, directory) => Content::Directory(children.clone()),
+        Content::Directory(all) => {
+            let mut copy = Children::new();
+            for (name, child) in all {
+                copy.insert(name.clone(), replaced(child, directory, children));
+            }
+            Content::Directory(copy)
+        }
+        _ => content.clone(),
+    }
+}
