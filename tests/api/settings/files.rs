@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Live, Origin, Store};
+use spinney::{Error, Live, Origin, Secret, Store};
 use tempfile::TempDir;
 
 use crate::support::run::Run as _;
@@ -282,4 +282,94 @@ fn a_check_that_refuses_the_file_names_it() {
     wait_until("the edit is refused", || app.problem().is_some());
     let expected = format!("/app: 0 workers do no work (file {})", path.display());
     assert_eq!((app.problem().unwrap().to_string(), app.load()["workers"]), (expected, 4));
+}
+
+/// Starts settings of any type with this file.
+fn with_file<T>(store: &Store, text: &str) -> (TempDir, Result<Live<T>, Error>)
+where
+    T: serde::de::DeserializeOwned + Send + Sync + 'static,
+{
+    let data = directory();
+    let path = data.path().join("app.json");
+    fs::write(&path, text).unwrap();
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
+    (data, store.settings("/app").file(&path, parse).guard().start().wait())
+}
+
+#[test]
+fn an_edit_does_not_copy_a_secret_of_the_file() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Backend {
+        host: String,
+        password: Secret<String>,
+    }
+    let store = Store::in_memory();
+    let (_data, app) = with_file::<Vec<Backend>>(&store, r#"[{"host": "a", "password": "hunter2"}]"#);
+    let app = app.unwrap();
+    let refused = app.update(|backends| backends[0].host = "b".to_owned()).wait().unwrap_err().to_string();
+    assert!(
+        refused.starts_with("refused: /app/0/password: the edit would copy this secret from the file"),
+        "{refused}"
+    );
+    assert!(store.get("/app").is_err());
+    app.update(|backends| backends[0].password = Secret::new("new".to_owned())).wait().unwrap();
+    app.update(|backends| backends[0].host = "b".to_owned()).wait().unwrap();
+}
+
+#[test]
+fn single_items_in_the_store_keep_the_others_of_the_file() {
+    let store = Store::in_memory();
+    let (_data, app) = with_file::<BTreeMap<String, Vec<String>>>(&store, r#"{"origins": ["a", "b"]}"#);
+    let app = app.unwrap();
+    for (key, value, expected) in [("1", "c", &["a", "c"][..]), ("2", "d", &["a", "c", "d"])] {
+        app.applied(store.set(format!("/app/origins/{key}"), value).unwrap().index()).wait().unwrap();
+        assert_eq!(app.load()["origins"], expected);
+    }
+    app.update(|app| app.get_mut("origins").unwrap().truncate(1)).wait().unwrap();
+    assert_eq!(app.load()["origins"], ["a"]);
+}
+
+#[test]
+fn the_store_can_choose_another_variant_than_the_file() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    enum Storage {
+        Disk { path: String },
+        Remote { name: String },
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct App {
+        direct: Storage,
+        #[serde(flatten)]
+        flattened: Storage,
+        #[serde(flatten)]
+        buffered: Buffered,
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Buffered {
+        backup: Storage,
+    }
+    let store = Store::in_memory();
+    let disk = r#""Disk": {"path": "data"}"#;
+    let (_data, app) =
+        with_file::<App>(&store, &format!(r#"{{"direct": {{{disk}}}, {disk}, "backup": {{{disk}}}}}"#));
+    let app = app.unwrap();
+    let remote = || Storage::Remote { name: "assets".to_owned() };
+    let all = move || App { direct: remote(), flattened: remote(), buffered: Buffered { backup: remote() } };
+    app.update(move |app| *app = all()).wait().unwrap();
+    assert_eq!(*app.load(), all());
+    assert!(store.get("/app/direct/Remote/name").is_ok() && store.get("/app/direct/Disk").is_err());
+}
+
+#[test]
+fn null_and_surplus_items_in_a_list_of_the_file_are_errors() {
+    let store = Store::in_memory();
+    let (_data, null) =
+        with_file::<BTreeMap<String, Vec<Option<String>>>>(&store, r#"{"hosts": ["a", null]}"#);
+    let null = null.unwrap_err().to_string();
+    assert!(null.ends_with("app.json: hosts: a list cannot contain `null`"), "{null}");
+    let surplus = with_file::<[u8; 2]>(&store, "[1, 2, 3]").1.unwrap_err().to_string();
+    assert!(
+        surplus.starts_with("cannot read /app/2: the list has 3 items, but 2 are needed (file"),
+        "{surplus}"
+    );
 }

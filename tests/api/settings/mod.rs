@@ -1,10 +1,14 @@
 //! Typed settings: reading directories as Rust types, following them, and guards.
 
 #[cfg(feature = "settings-file")]
+mod file_writers;
+#[cfg(feature = "settings-file")]
 mod files;
 mod guards;
 mod history;
+mod laws;
 mod live;
 mod round_trip;
 mod types;
+mod variables;
 mod write;

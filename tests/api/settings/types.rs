@@ -186,6 +186,42 @@ fn tagged_and_untagged_enums_are_read() {
     );
 }
 
+#[test]
+fn the_variant_of_an_untagged_value_does_not_depend_on_other_keys() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(untagged)]
+    enum Port {
+        Number(u16),
+        Name(String),
+    }
+    #[derive(Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        ports: BTreeMap<String, Port>,
+    }
+    for other in ["[::1]:81", "70000", "1.5", "true", "30s"] {
+        let files = [("admin", other), ("public", "80"), ("status", other)];
+        let expected = [Port::Name(other.to_owned()), Port::Number(80), Port::Name(other.to_owned())];
+        for ports in [read(&files).unwrap(), read::<Flat>(&files).unwrap().ports] {
+            assert!(ports.values().eq(&expected), "{ports:?}");
+        }
+    }
+}
+
+#[test]
+fn numbers_and_items_that_do_not_fit_are_errors() {
+    #[derive(Debug, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        _rest: BTreeMap<String, f32>,
+    }
+    refused::<Vec<f32>>(&[("0", "1e99")], "/0: \"1e99\" is not a number from -3.4028235e38 to 3.4028235e38");
+    refused::<Flat>(&[("a", "1e99")], "/a: text was found, but f32 is needed");
+    assert!(read::<Vec<f64>>(&[("0", "1e999")]).is_err());
+    assert_eq!(read::<Vec<f32>>(&[("0", "inf")]).unwrap(), [f32::INFINITY]);
+    refused::<[u8; 2]>(&[("0", "1"), ("1", "2"), ("2", "3")], "/2: the list has 3 items, but 2 are needed");
+}
+
 /// The type says only by errors that it needs numbers. Such an error must not lead to another pass over all entries.
 #[test]
 fn the_time_to_read_tagged_entries_is_linear() {

@@ -104,3 +104,28 @@ fn values_that_could_not_be_read_again_are_refused() {
     assert!(matches!(store.txn().write("//", &1).commit(), Err(Error::InvalidKey { .. })));
     assert!(store.get("/app").is_err());
 }
+
+#[test]
+fn values_that_the_keys_cannot_express_are_refused_with_their_key() {
+    #[derive(Serialize)]
+    struct Flat {
+        port: u16,
+        #[serde(flatten)]
+        rest: BTreeMap<&'static str, u16>,
+    }
+    let store = Store::in_memory();
+    let refused = |txn: spinney::Transaction<'_>| txn.commit().unwrap_err().to_string();
+    let twice = refused(store.txn().write("/app", &Flat { port: 80, rest: [("port", 81)].into() }));
+    assert_eq!(twice, "refused: /app/port: two different values have this key");
+    let nested = refused(store.txn().write("/app", &BTreeMap::from([("a", Some(None::<u8>))])));
+    assert_eq!(nested, "refused: /app/a: `Some(None)` would be read as `None`");
+    let null = refused(store.txn().write("/app", &serde_json::json!({"hosts": ["a", null]})));
+    assert_eq!(null, "refused: /app/hosts: a list cannot contain `null`");
+}
+
+#[test]
+fn a_transaction_shows_its_keys_but_no_secret() {
+    let store = Store::in_memory();
+    let shown = format!("{:?}", store.txn().write("/app", &app()).check("/other"));
+    assert!(shown.contains("/app/password") && !shown.contains("hunter2"), "{shown}");
+}

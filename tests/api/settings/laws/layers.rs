@@ -1,0 +1,216 @@
+//! Model of the keys of a value, and their random distribution over the file, the store and the environment.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use spinney::{Node, Store};
+
+use super::shapes::{FORMER_NAMES, Fields, place};
+use crate::support::Random;
+
+/// Directory of the settings.
+pub(super) const DIR: &str = "/app";
+
+/// Name of a key that only a newer version of `Backend` knows. Its value is the id of its backend.
+pub(super) const NEWER: &str = "newer";
+
+/// Files, and empty directories as `None`, by their path below [`DIR`].
+pub(super) type Files = BTreeMap<String, Option<String>>;
+
+/// Keys of a value.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Keys {
+    Value(String),
+    Map(BTreeMap<String, Self>),
+    List(Vec<Self>),
+}
+
+impl Keys {
+    pub(super) fn of(value: &impl Serialize) -> Self {
+        let store = Store::in_memory();
+        store.txn().write(DIR, value).commit().unwrap();
+        Self::of_node(&store.get(DIR).unwrap(), &serde_json::to_value(value).unwrap())
+    }
+
+    /// `json` is the same value. It tells lists from maps.
+    fn of_node(node: &Node, json: &Value) -> Self {
+        let child = |name: &str| node.children().find(|child| child.name() == name).unwrap();
+        match (node.text(), json) {
+            (Some(text), _) => Self::Value(text.to_owned()),
+            (None, Value::Array(items)) => Self::List(
+                items
+                    .iter()
+                    .enumerate()
+                    .map(|(n, item)| Self::of_node(child(&n.to_string()), item))
+                    .collect(),
+            ),
+            (None, _) => {
+                let entry =
+                    |node: &Node| (node.name().to_owned(), Self::of_node(node, &json[decoded(node.name())]));
+                Self::Map(node.children().map(entry).collect())
+            }
+        }
+    }
+
+    /// Adds the paths at which `other` differs. A list counts as one value.
+    pub(super) fn differences(&self, other: &Self, path: &str, found: &mut Vec<String>) {
+        let (Self::Map(left), Self::Map(right)) = (self, other) else {
+            return found.extend((self != other).then(|| path.to_owned()));
+        };
+        for name in left.keys().chain(right.keys().filter(|name| !left.contains_key(*name))) {
+            match left.get(name).zip(right.get(name)) {
+                Some((left, right)) => left.differences(right, &format!("{path}/{name}"), found),
+                None => found.push(format!("{path}/{name}")),
+            }
+        }
+    }
+
+    pub(super) fn files(&self, path: &str) -> Files {
+        let below = |name: &str, child: &Self| child.files(&format!("{path}/{name}"));
+        let files: Files = match self {
+            Self::Value(text) => return Files::from([(path.to_owned(), Some(text.clone()))]),
+            Self::Map(children) => children.iter().flat_map(|(name, child)| below(name, child)).collect(),
+            Self::List(items) => {
+                items.iter().enumerate().flat_map(|(n, item)| below(&n.to_string(), item)).collect()
+            }
+        };
+        if files.is_empty() { Files::from([(path.to_owned(), None)]) } else { files }
+    }
+
+    fn json(&self) -> Value {
+        match self {
+            Self::Value(text) => json!(text),
+            Self::Map(children) => {
+                children.iter().map(|(name, child)| (decoded(name), child.json())).collect()
+            }
+            Self::List(items) => items.iter().map(Self::json).collect(),
+        }
+    }
+}
+
+fn decoded(name: &str) -> String {
+    name.replace("%2F", "/").replace("%25", "%")
+}
+
+/// Content of the three layers.
+#[derive(Debug, Default)]
+pub(super) struct Layers {
+    pub(super) file: Option<Value>,
+    /// The same as `file`.
+    pub(super) in_file: Files,
+    pub(super) stored: Files,
+    pub(super) variables: Files,
+}
+
+impl Layers {
+    /// Returns layers that together have `keys`.
+    pub(super) fn random(mut keys: Keys, random: &mut Random) -> Self {
+        if let (Keys::Map(fields), Keys::Map(defaults)) = (&mut keys, Keys::of(&Fields::default())) {
+            fields.retain(|name, field| defaults.get(name) != Some(field));
+        }
+        let (has_file, has_variables) =
+            (cfg!(feature = "settings-file") && random.one_in(2), random.one_in(2));
+        let mut spread = Spread { layers: Self::default(), has_file, has_variables, random };
+        let file = spread.place("", &keys);
+        let mut layers = spread.layers;
+        layers.in_file = file.iter().flat_map(|keys| keys.files("")).collect();
+        layers.file = file.as_ref().map(Keys::json);
+        layers.add_keys_of_other_versions(random);
+        layers
+    }
+
+    /// Gives some stored keys their former names, and adds a key to each stored backend.
+    fn add_keys_of_other_versions(&mut self, random: &mut Random) {
+        for (name, former) in FORMER_NAMES {
+            let has_name = |path: &String| path.split('/').any(|part| part == name);
+            // serde refuses a field that is there under two names.
+            if random.one_in(2) && !self.in_file.keys().chain(self.variables.keys()).any(has_name) {
+                let stored = std::mem::take(&mut self.stored).into_iter();
+                self.stored = stored.map(|(path, value)| (renamed(&path, name, former), value)).collect();
+            }
+        }
+        let newer = |(path, id): (&String, &Option<String>)| {
+            Some((format!("{}/{NEWER}", path.strip_suffix("/id")?), id.clone()))
+        };
+        self.stored.extend(self.stored.iter().filter_map(newer).collect::<Vec<_>>());
+    }
+
+    /// Returns the variables with their names.
+    pub(super) fn environment(&self, prefix: &str) -> impl Iterator<Item = (String, String)> {
+        let name =
+            move |path: &str| format!("{prefix}{}", path.replace('/', "__").replace('-', "_").to_uppercase());
+        self.variables.iter().map(move |(path, value)| (name(path), value.clone().unwrap()))
+    }
+}
+
+/// Returns `path` with the name `new` in place of `old`.
+pub(super) fn renamed(path: &str, old: &str, new: &str) -> String {
+    path.split('/').map(|part| if part == old { new } else { part }).collect::<Vec<_>>().join("/")
+}
+
+/// Distribution of keys that is under way.
+struct Spread<'a> {
+    layers: Layers,
+    has_file: bool,
+    has_variables: bool,
+    random: &'a mut Random,
+}
+
+impl Spread<'_> {
+    /// Puts `keys` at `path` into one layer, or each child into one. Returns the part for the file.
+    fn place(&mut self, path: &str, keys: &Keys) -> Option<Keys> {
+        if let Keys::Map(children) = keys
+            && !children.is_empty()
+            && (path.is_empty() || self.random.one_in(2))
+        {
+            let place = |(name, child): (&String, &Keys)| {
+                Some((name.clone(), self.place(&format!("{path}/{name}"), child)?))
+            };
+            let in_file: BTreeMap<_, _> = children.iter().filter_map(place).collect();
+            return (!in_file.is_empty()).then_some(Keys::Map(in_file));
+        }
+        let files = keys.files(path);
+        let fits_variable = |(path, value): (&String, &Option<String>)| {
+            !path.contains('%') && value.as_ref().is_some_and(|value| !value.is_empty())
+        };
+        if self.has_variables && self.random.one_in(5) && files.iter().all(fits_variable) {
+            self.layers.variables.extend(files);
+        } else if self.has_file && self.random.one_in(2) {
+            return Some(self.in_file(path, keys));
+        } else if matches!(path, "/origins" | "/tags") && self.random.one_in(3) {
+            self.layers.stored.insert(path.to_owned(), Some(keys.json().to_string()));
+        } else {
+            self.layers.stored.extend(files);
+        }
+        if self.has_file && self.random.one_in(3) { hidden_by(path, keys) } else { None }
+    }
+
+    /// Returns the part of `keys` for the file. The store can have one item of a list.
+    fn in_file(&mut self, path: &str, keys: &Keys) -> Keys {
+        let mut keys = keys.clone();
+        if let Keys::List(items) = &mut keys
+            && items.len() > 1
+            && self.random.one_in(3)
+        {
+            let n = 1 + place(self.random, items.len() - 1);
+            self.layers.stored.extend(items[n].files(&format!("{path}/{n}")));
+            items[n] = hidden_by("", &items[n]).unwrap_or_else(|| items[n].clone());
+        }
+        keys
+    }
+}
+
+/// Returns other content for a lower layer, which has no effect below `keys` at `path`.
+fn hidden_by(path: &str, keys: &Keys) -> Option<Keys> {
+    let text = || Keys::Value("hidden".to_owned());
+    match keys {
+        Keys::Map(variant) if path == "/storage" && !variant.contains_key("Disk") => {
+            let disk = Keys::Map([("path".to_owned(), text())].into());
+            Some(Keys::Map([("Disk".to_owned(), disk)].into()))
+        }
+        Keys::Map(_) => None,
+        Keys::List(items) => Some(Keys::List(vec![text(); items.len() + 1])),
+        Keys::Value(_) => Some(text()),
+    }
+}
