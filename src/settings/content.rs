@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::de::DEPTH_MAX;
 use super::directory;
 use crate::error::Error;
 use crate::key::Key;
@@ -20,6 +21,8 @@ pub(super) enum Content {
     Value(Leaf),
     Directory(Children),
     List(Vec<Self>),
+    /// Stored directory that is deeper than any type reads. It stays as it is, and does not fill the stack.
+    TooDeep,
 }
 
 /// Content of a file.
@@ -40,14 +43,16 @@ impl Content {
 
     /// Returns the content of `node`, without hidden keys.
     pub(super) fn of(node: &Node) -> Self {
-        if !node.is_dir() {
-            return Self::untyped(node.value());
+        Self::at_depth(node, 0)
+    }
+
+    fn at_depth(node: &Node, depth: usize) -> Self {
+        let entry = |child: &Node| (child.name().to_owned(), Self::at_depth(child, depth + 1));
+        match node.is_dir() {
+            false => Self::untyped(node.value()),
+            true if depth > DEPTH_MAX => Self::TooDeep,
+            true => Self::Directory(node.children().map(entry).collect()),
         }
-        let mut children = Children::new();
-        for child in node.children() {
-            children.insert(child.name().to_owned(), Self::of(child));
-        }
-        Self::Directory(children)
     }
 
     /// Returns a directory whose children have the names of a list.
@@ -64,7 +69,7 @@ impl Content {
             match content {
                 Self::Missing(_) => return directory::empty(dir),
                 Self::Value(leaf) => entries.push((key, Some(Value::new(&*leaf.bytes)))),
-                Self::Directory(_) | Self::List(_) => entries.push((key, None)),
+                Self::Directory(_) | Self::List(_) | Self::TooDeep => entries.push((key, None)),
             }
         }
         directory::build(dir, entries, Index::default())
@@ -82,7 +87,7 @@ impl Content {
     /// Returns the children of a directory or list that have a node, by name. `None` for other content.
     pub(super) fn children(&self) -> Option<BTreeMap<String, &Self>> {
         match self {
-            Self::Missing(_) | Self::Value(_) => None,
+            Self::Missing(_) | Self::Value(_) | Self::TooDeep => None,
             Self::Directory(children) => Some(
                 children.iter().filter_map(|(name, child)| Some((name.clone(), child.existing()?))).collect(),
             ),
@@ -103,7 +108,7 @@ impl Content {
                     open.extend(children.iter().map(|(name, child)| (below(name), child)))
                 }
                 Self::List(items) => open.extend(items.iter().enumerate().map(|(n, item)| (below(&n), item))),
-                Self::Missing(_) | Self::Value(_) => {}
+                Self::Missing(_) | Self::Value(_) | Self::TooDeep => {}
             }
             Some((path, content))
         })

@@ -23,7 +23,7 @@ use crate::key::Key;
 use crate::node::Node;
 
 /// Maximum depth of directories, so that no content of the store can overflow the stack.
-const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 
 /// Reads `node` as `T`.
 ///

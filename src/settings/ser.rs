@@ -63,7 +63,7 @@ fn mark_secrets(content: &mut Content, redacted: Option<&Content>) {
             items.iter_mut().enumerate().for_each(|(n, item)| mark_secrets(item, shown.get(n)));
         }
         (Content::List(items), _) => items.iter_mut().for_each(|item| mark_secrets(item, None)),
-        (Content::Missing(_), _) => {}
+        (Content::Missing(_) | Content::TooDeep, _) => {}
     }
 }
 

@@ -161,7 +161,7 @@ impl Changes {
             return Ok(());
         }
         match (node, content) {
-            (None, None) => {}
+            (None, None) | (Some(_), Some(Content::TooDeep)) => {}
             (Some(node), Some(Content::Value(leaf))) if !node.is_dir() && node.value() == leaf.bytes => {
                 self.kept.push(key.clone());
             }

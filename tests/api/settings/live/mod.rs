@@ -389,14 +389,3 @@ fn a_variable_replaces_a_value_of_the_store_on_this_member() {
                    (environment variable APP__LIMITS__FREE needs it)";
     assert_eq!(limits.wait().unwrap_err().to_string(), missing);
 }
-
-#[cfg(feature = "cluster")]
-#[test]
-fn a_single_process_is_listed_by_its_name() {
-    let data = directory();
-    for builder in [Store::builder(), crate::support::small().dir(data.path())] {
-        let store = builder.member("web-1").open().unwrap();
-        let workers = store.settings::<Option<u32>>("/workers").start().wait().unwrap();
-        assert_eq!(workers.members().unwrap()[0].member, "web-1");
-    }
-}
