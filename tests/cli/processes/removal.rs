@@ -163,7 +163,10 @@ fn a_member_with_an_old_copy_of_its_directory_exits_without_an_old_answer() {
     assert!(has_lost_data, "{}", cluster.said(victim));
     drop(running);
     let mut old = reader.join().unwrap();
-    old.retain(|response| !response.contains("\"value\":\"19\""));
+    // A member that stops before it serves refuses the requests that have waited.
+    old.retain(|response| {
+        !response.contains("\"value\":\"19\"") && !response.contains("this member is stopping")
+    });
     assert!(old.is_empty(), "clients got old data: {old:?}");
     assert!(cluster.set(leader, "/a", "2"), "the other members work");
 }
