@@ -60,8 +60,9 @@ impl Lease {
 
     /// Writes the file at `key`, which belongs to this lease from then on, and expires with its other keys.
     ///
-    /// The puts of a lease are written one after the other, in the order in which they start. If the waiter is
-    /// dropped before the write is done, the key may still be written.
+    /// The puts of a lease are written one after the other, in the order in which they start. If one times
+    /// out, so do those that have waited as long. If the waiter is dropped before the write is done, the key may
+    /// still be written.
     ///
     /// # Errors
     ///

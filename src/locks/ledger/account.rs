@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::operations::{self, OVERHEAD_BYTES};
 use super::time::Timer;
+use super::write::{Failure, Put, Write};
 use super::{CallId, Kind, Now, Output, Status, Target, Time};
 use crate::error::Error;
 use crate::event::Change;
@@ -57,54 +58,6 @@ pub(super) struct Account {
     has_ended: bool,
     /// Whether there is a loss or a new key that the driver has not heard of.
     pub(super) has_news: bool,
-}
-
-#[derive(Debug)]
-struct Put {
-    /// `None` if no caller waits.
-    call: Option<CallId>,
-    target: Target,
-    value: Vec<u8>,
-}
-
-/// Write that was sent.
-#[derive(Debug)]
-struct Write {
-    put: Option<Put>,
-    /// Time from which the TTLs in it count.
-    start: Time,
-    /// Index of the local tree when it was sent.
-    index: Index,
-    /// Whether it gives all keys of the lease a whole TTL.
-    renews_all: bool,
-    /// Whether a key was seen to change since it was sent. That explains a refusal.
-    is_outdated: bool,
-}
-
-/// Meaning of a write's error for a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
-    /// The store has refused this write, and may accept another one.
-    Refused,
-    /// The store takes no writes at the moment, and has not applied this one.
-    Unavailable,
-    /// The write may have been applied, or may still be: but not after a later write.
-    Unknown,
-    /// The store takes no writes any more.
-    Final,
-}
-
-impl Failure {
-    pub(super) fn of(error: &Error) -> Self {
-        match (error, error.root_cause()) {
-            (_, Error::Closed | Error::Stopped { .. } | Error::ReadOnly { .. } | Error::Forked) => {
-                Self::Final
-            }
-            (Error::Unavailable { may_have_applied: true, .. }, _) => Self::Unknown,
-            (Error::Unavailable { .. } | Error::Busy, _) => Self::Unavailable,
-            _ => Self::Refused,
-        }
-    }
 }
 
 /// Time and losses.
@@ -277,7 +230,9 @@ impl Account {
             let others = self.keys.values().filter(|node| own.is_none_or(|own| own.key() != node.key()));
             transaction.operations.extend(others.map(|node| operations::renew(node, ttl)));
         }
-        self.write = Some(Write { put, start, index: now.index, renews_all, is_outdated: false });
+        let last_waiting = self.waiting.back().and_then(|put| put.call);
+        self.write =
+            Some(Write { put, start, index: now.index, renews_all, is_outdated: false, last_waiting });
         transaction
     }
 
@@ -310,6 +265,16 @@ impl Account {
         }
     }
 
+    /// Fails the puts that have waited as long as the write, which has timed out. Otherwise each would add a timeout.
+    pub(super) fn fail_waiting(&mut self, cause: &Arc<Error>, outputs: &mut Vec<Output>) {
+        let last = self.write.as_ref().and_then(|write| write.last_waiting);
+        let count = self.waiting.partition_point(|put| put.call <= last);
+        let error = || Error::Unavailable { may_have_applied: false, cause: Arc::clone(cause) };
+        outputs.extend(
+            self.waiting.drain(..count).filter_map(|put| Some(Output::Done(put.call?, Err(error())))),
+        );
+    }
+
     /// Records that the write has failed. `was_shared` tells whether it also renewed other leases. Returns the call
     /// that gets the error.
     pub(super) fn fail(&mut self, failure: Failure, was_shared: bool, now: &Now) -> Option<CallId> {
@@ -322,7 +287,8 @@ impl Account {
                 if self.was_renewal && (was_shared || write.is_outdated) {
                     self.next_renewal = Timer::default();
                 }
-                if write.is_outdated && call.is_some() {
+                // The cause was another key, or the lease's own end.
+                if (write.is_outdated || self.has_ended) && call.is_some() {
                     self.waiting.push_front(write.put?);
                     return None;
                 }
@@ -447,34 +413,6 @@ impl Account {
         }
         self.keys.insert(key, node);
         self.is_missing = false;
-    }
-}
-
-impl Put {
-    /// Key that it writes, unless it creates one in order.
-    fn key(&self) -> Option<&Key> {
-        match &self.target {
-            Target::Key(key) => Some(key),
-            Target::InOrder(_) => None,
-        }
-    }
-}
-
-impl Write {
-    /// Returns the node that its put has written, if the tree has it.
-    fn find<'a>(&self, root: &'a Node) -> Option<&'a Node> {
-        let put = self.put.as_ref()?;
-        let is_written = |node: &&Node| {
-            node.created() > self.index
-                && !node.is_dir()
-                && node.deadline().is_some()
-                && node.value() == put.value
-        };
-        let node = root.descendant(put.target.key())?;
-        match put.target {
-            Target::Key(_) => Some(node).filter(is_written),
-            Target::InOrder(_) => node.children().find(is_written),
-        }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::types::Index;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseId(pub u64);
 
-/// Number of a call that waits for [`Output::Done`]. The driver uses each once.
+/// Number of a call that waits for [`Output::Done`]. The driver counts them up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 

@@ -24,6 +24,7 @@ mod directories;
 mod interface;
 mod operations;
 mod time;
+mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -37,10 +38,11 @@ use crate::error::Error;
 use crate::key::Key;
 use crate::tree::Transaction;
 use crate::types::Index;
-use account::{Account, Failure};
+use account::Account;
 use directories::Directories;
 use operations::OVERHEAD_BYTES;
 use time::Timer;
+use write::Failure;
 
 /// Maximum size of a renewal of several leases. A larger one would delay the writes behind it.
 const SHARED_RENEWAL_BYTES_MAX: usize = 128 << 10;
@@ -127,7 +129,7 @@ impl Ledger {
                 lease
             }
             Input::Cancel(lease, call) => return self.account(lease).cancel(call),
-            Input::Check(lease) if self.releases.contains_key(&lease) => return,
+            Input::Check(lease) if self.is_released(lease) => return,
             Input::Check(lease) => {
                 self.account(lease).observe(now);
                 lease
@@ -244,6 +246,9 @@ impl Ledger {
                 // Only a put has a call, and it shares its write with no other lease.
                 let mut call = None;
                 for &(lease, _) in leases {
+                    if let Error::Unavailable { cause, .. } = &error {
+                        self.account(lease).fail_waiting(cause, outputs);
+                    }
                     call = self.account(lease).fail(failure, was_shared, now);
                 }
                 outputs.extend(call.map(|call| Output::Done(call, Err(error))));
@@ -268,7 +273,7 @@ impl Ledger {
     /// progress, so they precede all later writes of the process.
     fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
         self.account(lease).end(loss);
-        if self.releases.get(&lease).is_none() {
+        if !self.is_released(lease) {
             self.releases.insert(lease, Release::default());
             self.delete_keys(now, lease, outputs);
         }
@@ -340,6 +345,10 @@ impl Ledger {
         self.write_count += 1;
         self.writes.insert(WriteId(self.write_count), purpose);
         outputs.push(Output::Write(WriteId(self.write_count), transaction));
+    }
+
+    fn is_released(&self, lease: LeaseId) -> bool {
+        self.releases.contains_key(&lease)
     }
 
     fn account(&mut self, lease: LeaseId) -> &mut Account {
