@@ -1,9 +1,11 @@
 //! A lease ends only for its own reasons, and its keys expire together.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, Lock, Store, Timestamp};
+use spinney::internals::ledger::{CallId, Input, Kind, LeaseId, Ledger, Now, Output, Target, Time};
+use spinney::{Error, Key, Lock, Store, Timestamp};
 
 use super::TIMEOUT;
 use crate::support::wait_until;
@@ -124,4 +126,29 @@ fn a_registration_leaves_its_key_to_a_successor_with_the_same_value() {
     drop(old);
     store.set("/last", "").unwrap();
     assert_eq!(store.get("/web/1").unwrap().created(), node.created());
+}
+
+#[test]
+fn waiting_puts_do_not_time_out_one_after_the_other() {
+    let view = Store::in_memory().view();
+    let now = Now { time: Time::default(), root: view.root().clone(), index: view.index() };
+    let (mut ledger, lease, mut outputs) = (Ledger::new(1 << 20), LeaseId(0), Vec::new());
+    ledger.step(&now, Input::Open(lease, Kind::Registration, TTL), &mut outputs);
+    for call in (0..100).map(CallId) {
+        let key = Target::Key(Key::parse("/web/1").unwrap());
+        ledger.step(&now, Input::Put(lease, call, key, Vec::new()), &mut outputs);
+    }
+    let (mut timeouts, mut failures) = (0, 0);
+    while let Some(output) = outputs.pop() {
+        match output {
+            Output::Write(write, _) => {
+                timeouts += 1;
+                let error = Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::NoLeader) };
+                ledger.step(&now, Input::Answer(write, Err(error)), &mut outputs);
+            }
+            Output::Done(_, Err(Error::Unavailable { .. })) => failures += 1,
+            output => panic!("{output:?}"),
+        }
+    }
+    assert_eq!((timeouts, failures), (2, 100));
 }

@@ -1,6 +1,7 @@
 //! Leases, locks and semaphores of one store: order, fencing, losses, cancellation and bad input.
 
 mod leases;
+mod model;
 mod revert;
 
 use std::pin::Pin;

@@ -1,0 +1,134 @@
+//! Promises of leases, as checks of the model.
+
+use std::time::Duration;
+
+use spinney::internals::codec::encode;
+use spinney::internals::ledger::{CallId, CallResult, Kind, LeaseId, Status};
+use spinney::internals::tree::{Command, Transaction};
+use spinney::{Action, Change, Error, Key, Loss, Node};
+
+use super::store::OTHER_VALUE;
+use super::{Lease, TIME_STEP, World};
+
+impl World {
+    /// Each write fits into a transaction, and all versions of members know it.
+    pub(super) fn check_size(&self, transaction: &Transaction) {
+        let command = Command::Transaction(transaction.clone());
+        assert_eq!(command.protocol_version(), 1);
+        assert!(encode(&command).len() <= self.transaction_bytes, "too large: {command:?}");
+    }
+
+    /// A call has one result, and fails only for a reason of its own.
+    pub(super) fn check_result(&mut self, call: CallId, result: CallResult) {
+        let (id, is_put) = self.calls.remove(&call).expect("a call that is done or cancelled has no result");
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        match result {
+            Ok(Some(change)) => {
+                let (_, key, value) =
+                    lease.puts.iter().find(|put| put.0 == call).expect("puts keep their order");
+                assert_eq!(change.node.value(), value);
+                let key = key.clone();
+                lease.puts.retain(|put| put.0 >= call || put.1 != key);
+                lease.keys.insert(change.key().clone());
+            }
+            Ok(None) => assert!(!is_put),
+            Err(Error::LeaseLost { .. }) => assert!(self.ledger.status(id, self.clocks).remaining.is_zero()),
+            Err(Error::TooLarge { actual, limit, .. }) => assert!(actual > limit),
+            Err(Error::Refused { .. }) if lease.is_refused => {}
+            Err(Error::Busy | Error::Unavailable { .. }) if self.is_stormy => {}
+            Err(error) => panic!("{call:?} of {id:?} has failed: {error}"),
+        }
+    }
+
+    /// A lease keeps no key of another client alive, and deletes none. Only a copy can pass for its own.
+    pub(super) fn check_change(&self, change: &Change) {
+        let is_foreign = |node: &&Node| self.store.foreign.contains(&node.created());
+        let Some(previous) = change.prev_node.as_ref().filter(is_foreign) else { return };
+        let is_copy = previous.value() != OTHER_VALUE;
+        let owner = self.leases.values().find(|lease| lease.keys.contains(change.key()));
+        let is_allowed = match change.action {
+            Action::Set => owner.is_none_or(|lease| lease.kind == Kind::Keys) || (is_copy && self.is_stormy),
+            Action::CompareAndDelete => is_copy,
+            _ => is_copy && self.is_stormy,
+        };
+        assert!(is_allowed, "a lease has changed the key of another client: {change:?}");
+    }
+
+    pub(super) fn check_leases(&mut self) {
+        for id in self.leases.keys().copied().collect::<Vec<_>>() {
+            let Status { loss, remaining } = self.ledger.status(id, self.clocks);
+            let lease = &self.leases[&id];
+            match (&lease.loss, &loss) {
+                (None, Some(loss)) => self.check_loss(id, lease, loss),
+                (before, after) => assert_eq!(before, after, "a loss is final"),
+            }
+            assert!(!lease.is_released || (loss.is_some() && remaining.is_zero()));
+            if loss.is_none() && lease.kind != Kind::Registration && !lease.keys.is_empty() {
+                let tick = self.ledger.time_left(self.clocks);
+                assert!(tick.is_some_and(|tick| tick <= remaining), "no tick tells {id:?} of its expiry");
+            }
+            if !remaining.is_zero() {
+                self.check_keys(id, lease, remaining);
+            }
+            self.leases.get_mut(&id).unwrap().loss = loss;
+        }
+    }
+
+    /// A lease ends only for its own reasons, and its holder is told.
+    fn check_loss(&self, id: LeaseId, lease: &Lease, loss: &Loss) {
+        assert!(lease.was_woken, "the holder of {id:?} was not woken");
+        let is_disturbed = lease.disturbed.is_some_and(|time| self.store.time().since(time) < lease.ttl);
+        let has_reason = match loss {
+            Loss::Expired => {
+                lease.kind != Kind::Registration && (self.is_stormy || lease.is_refused || is_disturbed)
+            }
+            Loss::Deleted { key, .. } => self.store.taken.contains(key),
+            _ => lease.is_released,
+        };
+        assert!(has_reason, "{id:?} has ended without a reason of its own: {loss}");
+    }
+
+    /// The keys outlast the lease by a tenth of the TTL, have their last values, and expire together.
+    fn check_keys(&self, id: LeaseId, lease: &Lease, remaining: Duration) {
+        let mut ttls = Vec::new();
+        for key in lease.keys.iter().filter(|key| !self.store.taken.contains(*key)) {
+            let Some(node) = self.store.get(key) else {
+                panic!("{id:?} lasts for {remaining:?} without {key}")
+            };
+            let ttl = node.ttl_at(self.store.time()).unwrap();
+            assert!(ttl >= remaining + lease.ttl / 10, "{id:?} lasts for {remaining:?}, {key} for {ttl:?}");
+            if lease.kind != Kind::Contender {
+                let is_expected = lease.puts.iter().any(|put| put.1 == *key && put.2 == node.value());
+                assert!(is_expected, "{key} has an old value");
+                assert!(node.modified() > node.created(), "a revert would take {key} for a plain key");
+            }
+            ttls.push(ttl);
+        }
+        if let (Some(first), Some(last)) = (ttls.iter().min(), ttls.iter().max())
+            && !self.is_stormy
+            && lease.disturbed.is_none()
+        {
+            let gap_max = if lease.is_large { 2 * TIME_STEP } else { Duration::ZERO };
+            assert!(*last - *first <= gap_max, "the keys of {id:?} expire {:?} apart", *last - *first);
+        }
+    }
+
+    /// After a calm period, each registration has its key, or has left it to another client.
+    pub(super) fn check_registrations(&self) {
+        let is_active =
+            |lease: &&Lease| lease.kind == Kind::Registration && lease.loss.is_none() && !lease.is_refused;
+        for key in self.leases.values().filter(is_active).flat_map(|lease| &lease.keys) {
+            assert!(self.store.get(key).is_some_and(|node| node.value() != OTHER_VALUE), "{key} is not back");
+        }
+    }
+
+    /// When all leases are released, each call is done, and no key and no directory of a lock waits for its expiry.
+    pub(super) fn check_released(&self) {
+        assert!(self.calls.is_empty(), "calls without a result: {:?}", self.calls);
+        if !self.is_stormy && !self.is_disturbed {
+            let is_left = |node: &&Node| !node.is_dir() || node.key().starts_with("/locks");
+            let left: Vec<&Key> = self.store.root().descendants().filter(is_left).map(Node::key).collect();
+            assert!(left.is_empty(), "left behind: {left:?}");
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The ledger of leases against the real tree, in random orders of calls, cancellations, answers and refusals.
+//!
+//! ```text
+//!   callers ──► ledger ──► log ──► tree ◄── other clients        `store`
+//!                 ▲  ▲              │
+//!                 │  └── answers ◄──┤   in any order
+//!                 └───── views ◄────┘   behind the tree
+//! ```
+//! A history is calm or stormy. In a calm one each write is answered soon, so a lease may end only for its own
+//! reasons. A stormy one has timeouts, stalls and faulty clocks: a lease may expire, but never outlives a key.
+//! `laws` has all checks. `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the histories.
+
+mod laws;
+mod store;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use spinney::internals::ledger::{CallId, Input, Kind, LeaseId, Ledger, Now, Output, Target, Time};
+use spinney::{Key, Loss, Timestamp};
+
+use crate::support::{Random, quick_and_long, seeds};
+use store::{Interference, Store};
+
+const STEPS: usize = 600;
+const LEASES_MAX: usize = 6;
+const TTLS: [Duration; 2] = [Duration::from_secs(6), Duration::from_secs(9)];
+
+/// Maximum step of time in a calm history. A write is answered within two steps.
+const TIME_STEP: Duration = Duration::from_millis(200);
+
+/// Number of keys of a large lease: more than a put renews.
+const KEYS_OF_LARGE_LEASE: u64 = 40;
+
+fn leases_keep_their_laws(count: u64) {
+    for seed in seeds(0..count) {
+        let result = catch_unwind(|| World::new(seed).run());
+        assert!(result.is_ok(), "seed {seed}: repeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1");
+    }
+}
+
+quick_and_long!(leases_keep_their_laws, 20, 5_000);
+
+struct World {
+    random: Random,
+    is_stormy: bool,
+    /// Whether a fault of the clocks stops the monotonic one. Otherwise it sets the wall clock back.
+    suspends: bool,
+    clocks: Time,
+    transaction_bytes: usize,
+    ledger: Ledger,
+    store: Store,
+    leases: BTreeMap<LeaseId, Lease>,
+    /// Calls without a result, and whether they are puts.
+    calls: BTreeMap<CallId, (LeaseId, bool)>,
+    count: u64,
+    /// Whether other clients change the keys of leases.
+    is_disturbed: bool,
+}
+
+/// Knowledge of a lease's holder, and what others have done to the lease.
+struct Lease {
+    kind: Kind,
+    ttl: Duration,
+    /// Keys whose put has succeeded.
+    keys: BTreeSet<Key>,
+    /// Puts whose value a key may have: the last successful one, and later ones.
+    puts: Vec<(CallId, Key, Vec<u8>)>,
+    loss: Option<Loss>,
+    was_woken: bool,
+    is_large: bool,
+    is_released: bool,
+    /// Whether the store refuses to write or renew its keys.
+    is_refused: bool,
+    /// Last time at which another client has changed one of its keys.
+    disturbed: Option<Timestamp>,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut random = Random(seed);
+        let transaction_bytes = [500, 1_500, 1 << 20][random.below(3) as usize];
+        let store = Store::new();
+        Self {
+            is_stormy: random.one_in(2),
+            suspends: random.one_in(2),
+            is_disturbed: random.one_in(2),
+            random,
+            clocks: Time { running: Duration::ZERO, wall: store.time() },
+            transaction_bytes,
+            ledger: Ledger::new(transaction_bytes),
+            store,
+            leases: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            count: 0,
+        }
+    }
+
+    fn run(mut self) {
+        for _ in 0..STEPS {
+            self.act();
+            self.check_leases();
+        }
+        self.pass_calmly(TTLS[1] / 2);
+        self.check_registrations();
+
+        if self.random.one_in(2) {
+            self.leases.values_mut().for_each(|lease| lease.is_released = true);
+            self.step(Input::Close);
+            self.check_leases();
+        }
+        while let Some((lease, _)) = self.leases.pop_first() {
+            self.step(Input::Forget(lease));
+        }
+        self.answer_until(self.store.time());
+        self.check_released();
+        self.pass_calmly(TTLS[1]);
+        assert!(self.ledger.is_empty() && self.ledger.time_left(self.clocks).is_none(), "{:?}", self.ledger);
+    }
+
+    fn act(&mut self) {
+        let lease = self.random.below(LEASES_MAX as u64) as usize;
+        match (self.random.below(100), self.leases.keys().nth(lease).copied()) {
+            (0..25, _) => {
+                let step = self.up_to(TIME_STEP);
+                self.pass(step, !self.is_stormy);
+            }
+            (25..43, _) => self.apply(),
+            (43..61, _) => self.answer(),
+            (61..65, _) => self.store.catch_up(),
+            (65..71, _) if self.is_stormy => self.storm(),
+            (65..71, _) => {}
+            (_, None) => self.open(),
+            (71..86, Some(lease)) => self.put(lease),
+            (86..89, _) => self.cancel(),
+            (89..94, Some(lease)) => self.step(Input::Check(lease)),
+            (94..97, Some(lease)) if self.is_disturbed => self.interfere(lease),
+            (97, Some(lease)) => self.refuse(lease),
+            (98.., Some(lease)) => self.release(lease),
+            _ => {}
+        }
+    }
+
+    fn step(&mut self, input: Input) {
+        let (root, index) = self.store.view();
+        let mut outputs = Vec::new();
+        self.ledger.step(&Now { time: self.clocks, root, index }, input, &mut outputs);
+        for output in outputs {
+            match output {
+                Output::Write(id, transaction) => {
+                    self.check_size(&transaction);
+                    self.store.submit(id, transaction);
+                }
+                Output::Done(call, result) => self.check_result(call, result),
+                Output::Changed(id) => {
+                    if let Some(lease) = self.leases.get_mut(&id) {
+                        lease.was_woken |= self.ledger.status(id, self.clocks).loss.is_some();
+                    }
+                }
+            }
+        }
+    }
+
+    fn up_to(&mut self, limit: Duration) -> Duration {
+        Duration::from_millis(1 + self.random.below(limit.as_millis() as u64))
+    }
+}
+
+/// Callers.
+impl World {
+    fn open(&mut self) {
+        self.count += 1;
+        let (id, ttl) = (LeaseId(self.count), TTLS[usize::from(self.random.one_in(4))]);
+        let kind = [Kind::Keys, Kind::Contender, Kind::Registration][self.random.below(3) as usize];
+        let is_large = kind == Kind::Keys && self.random.one_in(6);
+        let lease = Lease {
+            kind,
+            ttl,
+            keys: BTreeSet::new(),
+            puts: Vec::new(),
+            loss: None,
+            was_woken: false,
+            is_large,
+            is_released: false,
+            is_refused: false,
+            disturbed: None,
+        };
+        self.leases.insert(id, lease);
+        self.step(Input::Open(id, kind, ttl));
+        if kind == Kind::Contender {
+            let lock = format!("/locks/{}/{}", self.random.below(2), self.random.below(2));
+            self.start_put(id, Target::InOrder(Key::parse(&lock).unwrap()), format!("contender {}", id.0));
+        }
+        for n in (0..KEYS_OF_LARGE_LEASE).filter(|_| is_large) {
+            self.start_put(id, Target::Key(key_of(id, n)), "first".to_owned());
+        }
+    }
+
+    /// Starts up to three puts, which overlap.
+    fn put(&mut self, id: LeaseId) {
+        let keys = match self.leases[&id].kind {
+            Kind::Keys => 4,
+            Kind::Registration => 1,
+            Kind::Contender => return,
+        };
+        for _ in 0..=self.random.below(3) {
+            let value = match self.random.below(20) {
+                0 => "large".repeat(100),
+                1..5 => "the same".to_owned(),
+                _ => format!("value {}", self.count),
+            };
+            let key = key_of(id, self.random.below(keys));
+            self.start_put(id, Target::Key(key), value);
+        }
+    }
+
+    fn start_put(&mut self, id: LeaseId, target: Target, value: String) {
+        self.count += 1;
+        let (call, Target::Key(key) | Target::InOrder(key)) = (CallId(self.count), target.clone());
+        self.leases.get_mut(&id).unwrap().puts.push((call, key, value.clone().into_bytes()));
+        self.calls.insert(call, (id, true));
+        self.step(Input::Put(id, call, target, value.into_bytes()));
+    }
+
+    fn cancel(&mut self) {
+        let nth = self.random.below(self.calls.len().max(1) as u64) as usize;
+        if let Some((&call, &(lease, true))) = self.calls.iter().nth(nth)
+            && self.leases.contains_key(&lease)
+        {
+            self.calls.remove(&call);
+            self.step(Input::Cancel(lease, call));
+        }
+    }
+
+    fn release(&mut self, id: LeaseId) {
+        if self.leases[&id].is_released || self.random.one_in(2) {
+            self.leases.remove(&id);
+            return self.step(Input::Forget(id));
+        }
+        self.leases.get_mut(&id).unwrap().is_released = true;
+        self.count += 1;
+        self.calls.insert(CallId(self.count), (id, false));
+        self.step(Input::Release(id, Some(CallId(self.count))));
+    }
+}
+
+/// The store, other clients, and time.
+impl World {
+    fn apply(&mut self) {
+        for change in self.store.apply() {
+            self.check_change(&change);
+        }
+    }
+
+    fn answer(&mut self) {
+        if let Some((write, answer)) = self.store.take_answer(&mut self.random) {
+            self.step(Input::Answer(write, answer));
+        }
+    }
+
+    /// Completes the writes that were submitted up to `time`.
+    fn answer_until(&mut self, time: Timestamp) {
+        for _ in 0..10_000 {
+            if !self.store.has_write_from(time) {
+                return;
+            }
+            self.apply();
+            self.answer();
+            self.check_leases();
+        }
+        panic!("the writes do not end");
+    }
+
+    fn interfere(&mut self, id: LeaseId) {
+        let lease = self.leases.get_mut(&id).unwrap();
+        let nth = self.random.below(lease.keys.len().max(1) as u64) as usize;
+        let Some(key) = lease.keys.iter().nth(nth) else { return };
+        let all = [Interference::Delete, Interference::Replace, Interference::Copy, Interference::Renew];
+        self.store.interfere(key, all[self.random.below(4) as usize], lease.ttl);
+        lease.disturbed = Some(self.store.time());
+    }
+
+    fn refuse(&mut self, id: LeaseId) {
+        let lease = self.leases.get_mut(&id).unwrap();
+        if lease.kind != Kind::Contender {
+            lease.is_refused = true;
+            self.store.refuse(key_of(id, 0).parent().unwrap());
+        }
+    }
+
+    fn storm(&mut self) {
+        let period = self.up_to(TTLS[0]);
+        match self.random.below(16) {
+            0 => self.pass(period, false),
+            1 if self.suspends => {
+                self.store.pass(period);
+                self.clocks.wall = self.clocks.wall.after(period);
+            }
+            1 => self.clocks.wall = Timestamp::new(self.clocks.wall.get() - period.as_millis() as u64),
+            _ => self.store.fail(&mut self.random),
+        }
+    }
+
+    /// Advances the time. If `is_calm`, earlier writes are answered first, and no tick is late.
+    fn pass(&mut self, period: Duration, is_calm: bool) {
+        if is_calm {
+            self.answer_until(Timestamp::new(self.store.time().get() - TIME_STEP.as_millis() as u64));
+        }
+        self.store.pass(period);
+        self.clocks = Time { running: self.clocks.running + period, wall: self.clocks.wall.after(period) };
+        if self.ledger.time_left(self.clocks) == Some(Duration::ZERO) && (is_calm || !self.random.one_in(4)) {
+            self.step(Input::Tick);
+        }
+    }
+
+    fn pass_calmly(&mut self, period: Duration) {
+        for _ in 0..period.div_duration_f64(TIME_STEP) as u32 + 1 {
+            self.answer_until(self.store.time());
+            self.store.catch_up();
+            self.pass(TIME_STEP, true);
+            self.check_leases();
+        }
+        self.answer_until(self.store.time());
+    }
+}
+
+fn key_of(lease: LeaseId, n: u64) -> Key {
+    Key::parse(&format!("/leases/{}/{n}", lease.0)).unwrap()
+}

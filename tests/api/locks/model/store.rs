@@ -1,0 +1,176 @@
+//! A store as leases see it: writes are applied in order or never, answers come in any order, and views are behind.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spinney::internals::ledger::{Answer, WriteId};
+use spinney::internals::tree::{Command, Delete, Operation, Put, PutMode, Transaction, Tree, Value};
+use spinney::{Change, Error, Index, Key, Node, Timestamp};
+
+use crate::support::Random;
+
+/// Value that only other clients write.
+pub(super) const OTHER_VALUE: &[u8] = b"of another client";
+
+pub(super) struct Store {
+    tree: Tree,
+    /// Writes that were not applied yet.
+    log: VecDeque<Write>,
+    /// Answers on their way, each with the time of its write and the index that the view must have by then.
+    answers: Vec<(WriteId, Timestamp, Answer, Index)>,
+    /// Current view, and the states of the tree after it.
+    views: VecDeque<(Node, Index)>,
+    /// Directories in which puts and renewals are refused.
+    refused: Vec<Key>,
+    /// Keys that another client has deleted or replaced at some time.
+    pub(super) taken: BTreeSet<Key>,
+    /// `created` indexes of the nodes that other clients have written.
+    pub(super) foreign: BTreeSet<Index>,
+}
+
+struct Write {
+    /// `None` if it was answered with an unknown outcome.
+    id: Option<WriteId>,
+    submitted: Timestamp,
+    transaction: Transaction,
+}
+
+/// Write of another client to a leased key.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Interference {
+    Delete,
+    Replace,
+    /// A new node with the same value.
+    Copy,
+    Renew,
+}
+
+impl Store {
+    pub(super) fn new() -> Self {
+        let mut tree = Tree::new();
+        tree.apply(Timestamp::new(1_000_000_000), Command::begin(), &mut Vec::new()).unwrap();
+        let views = VecDeque::from([(tree.root().clone(), tree.index())]);
+        let (taken, foreign) = Default::default();
+        Self { tree, log: VecDeque::new(), answers: Vec::new(), views, refused: Vec::new(), taken, foreign }
+    }
+
+    pub(super) fn time(&self) -> Timestamp {
+        self.tree.time()
+    }
+
+    pub(super) fn root(&self) -> &Node {
+        self.tree.root()
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<&Node> {
+        self.tree.get(key).ok()
+    }
+
+    pub(super) fn view(&self) -> (Node, Index) {
+        self.views[0].clone()
+    }
+
+    /// Advances the view by one write.
+    pub(super) fn catch_up(&mut self) {
+        if self.views.len() > 1 {
+            self.views.pop_front();
+        }
+    }
+
+    pub(super) fn pass(&mut self, period: Duration) {
+        self.run(self.time().after(period), Command::Expire).unwrap();
+    }
+
+    pub(super) fn submit(&mut self, id: WriteId, transaction: Transaction) {
+        self.log.push_back(Write { id: Some(id), submitted: self.time(), transaction });
+    }
+
+    /// Whether a write that was submitted up to `time` is not complete.
+    pub(super) fn has_write_from(&self, time: Timestamp) -> bool {
+        let answers = self.answers.iter().map(|answer| answer.1);
+        self.log.iter().map(|write| write.submitted).chain(answers).any(|submitted| submitted <= time)
+    }
+
+    /// Applies or refuses the next write. Returns its changes.
+    pub(super) fn apply(&mut self) -> Vec<Arc<Change>> {
+        let Some(Write { id, submitted, transaction }) = self.log.pop_front() else { return Vec::new() };
+        let refused = transaction.operations.iter().find_map(|operation| match operation {
+            Operation::Put(put) => self.refused.iter().find(|directory| put.key.is_below(directory)),
+            _ => None,
+        });
+        let answer = match refused {
+            Some(key) => Err(Error::Refused { key: key.clone(), reason: "by the model".to_owned() }),
+            None => self.run(self.time(), Command::Transaction(transaction)),
+        };
+        let changes = answer.as_ref().cloned().unwrap_or_default();
+        self.answers.extend(id.map(|id| (id, submitted, answer, self.tree.index())));
+        changes
+    }
+
+    pub(super) fn take_answer(&mut self, random: &mut Random) -> Option<(WriteId, Answer)> {
+        let nth = random.next().checked_rem(self.answers.len() as u64)?;
+        let (id, _, answer, index) = self.answers.swap_remove(nth as usize);
+        while self.views[0].1 < index {
+            self.views.pop_front();
+        }
+        Some((id, answer))
+    }
+
+    /// Lets one write fail. If its outcome is unknown, it may be applied before, later or never.
+    pub(super) fn fail(&mut self, random: &mut Random) {
+        let timeout =
+            |may_have_applied| Error::Unavailable { may_have_applied, cause: Arc::new(Error::TimedOut) };
+        let Some(nth) = random.next().checked_rem((self.log.len() + self.answers.len()) as u64) else {
+            return;
+        };
+        let Some(write) = self.log.get_mut(nth as usize) else {
+            let answer = &mut self.answers[nth as usize - self.log.len()];
+            (answer.2, answer.3) = (Err(timeout(true)), Index::default());
+            return;
+        };
+        let (error, is_dropped) = match random.below(5) {
+            0 => (Error::Busy, true),
+            1 => (timeout(false), true),
+            outcome => (timeout(true), outcome == 2),
+        };
+        self.answers.extend(write.id.take().map(|id| (id, write.submitted, Err(error), Index::default())));
+        if is_dropped {
+            self.log.remove(nth as usize);
+        }
+    }
+
+    pub(super) fn refuse(&mut self, directory: Key) {
+        self.refused.push(directory);
+    }
+
+    pub(super) fn interfere(&mut self, key: &Key, interference: Interference, ttl: Duration) {
+        let Some(node) = self.get(key) else { return };
+        let put = |mode, value: &[u8], refresh| {
+            let (key, value, ttl_ms) = (key.clone(), Value::new(value), Some(ttl.as_millis() as u64));
+            Command::Put(Put { key, mode, value, ttl_ms, dir: false, refresh })
+        };
+        let command = match interference {
+            Interference::Delete => {
+                Command::Delete(Delete { key: key.clone(), dir: false, recursive: false, condition: None })
+            }
+            Interference::Replace => put(PutMode::Set, OTHER_VALUE, false),
+            Interference::Copy => put(PutMode::Set, node.value(), false),
+            Interference::Renew => put(PutMode::Update, b"", true),
+        };
+        let index = self.run(self.time(), command).unwrap()[0].index();
+        if interference != Interference::Renew {
+            self.taken.insert(key.clone());
+            self.foreign.insert(index);
+        }
+    }
+
+    fn run(&mut self, time: Timestamp, command: Command) -> Answer {
+        let mut effects = Vec::new();
+        let own = self.tree.apply(time, command, &mut effects);
+        if !effects.is_empty() {
+            self.views.push_back((self.tree.root().clone(), self.tree.index()));
+        }
+        Ok(effects.drain(own?..).map(|effect| effect.change).collect())
+    }
+}
