@@ -1,9 +1,14 @@
-//! Queues and locks of the engines, in thousands of thread orders. The files are the crate's own. Only their
-//! locks are those of shuttle, which decides the order in which the threads run, and detects deadlocks.
+//! Queues of the engines and the renewer of leases, in thousands of thread orders. The files are the crate's own.
+//! Only their locks are those of shuttle, which decides the order in which the threads run, and detects deadlocks.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
 
 mod combiner;
+mod renewer;
 #[path = "../../src/test_sizes.rs"]
 mod test_sizes;
 mod write_queue;
+
+// The included files find these at the root of their crate.
+use spinney::Key;
+use spinney::internals::tree;
