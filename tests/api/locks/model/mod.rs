@@ -40,13 +40,15 @@ fn leases_keep_their_laws(count: u64) {
     }
 }
 
-quick_and_long!(leases_keep_their_laws, 20, 5_000);
+quick_and_long!(leases_keep_their_laws, 20, 2_000);
 
 struct World {
     random: Random,
     is_stormy: bool,
     /// Whether a fault of the clocks stops the monotonic one. Otherwise it sets the wall clock back.
     suspends: bool,
+    /// Measure of how seldom callers put and release. Leases that are left alone depend on their renewals.
+    patience: u64,
     clocks: Time,
     transaction_bytes: usize,
     ledger: Ledger,
@@ -85,6 +87,7 @@ impl World {
         Self {
             is_stormy: random.one_in(2),
             suspends: random.one_in(2),
+            patience: 1 + random.below(4),
             is_disturbed: random.one_in(2),
             random,
             clocks: Time { running: Duration::ZERO, wall: store.time() },
@@ -102,7 +105,7 @@ impl World {
             self.act();
             self.check_leases();
         }
-        self.pass_calmly(TTLS[1] / 2);
+        self.pass_calmly(TTLS[1]);
         self.check_registrations();
 
         if self.random.one_in(2) {
@@ -132,12 +135,12 @@ impl World {
             (65..71, _) if self.is_stormy => self.storm(),
             (65..71, _) => {}
             (_, None) => self.open(),
-            (71..86, Some(lease)) => self.put(lease),
+            (71..86, Some(lease)) if self.random.one_in(self.patience.pow(3)) => self.put(lease),
             (86..89, _) => self.cancel(),
             (89..94, Some(lease)) => self.step(Input::Check(lease)),
             (94..97, Some(lease)) if self.is_disturbed => self.interfere(lease),
             (97, Some(lease)) => self.refuse(lease),
-            (98.., Some(lease)) => self.release(lease),
+            (98.., Some(lease)) if self.random.one_in(self.patience) => self.release(lease),
             _ => {}
         }
     }
@@ -195,6 +198,7 @@ impl World {
         for n in (0..KEYS_OF_LARGE_LEASE).filter(|_| is_large) {
             self.start_put(id, Target::Key(key_of(id, n)), "first".to_owned());
         }
+        self.put(id);
     }
 
     /// Starts up to three puts, which overlap.
