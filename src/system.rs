@@ -143,6 +143,7 @@ fn sync_directory(directory: &File) -> io::Result<()> {
 }
 
 /// Whether an open file has no name any more. Always false on systems that do not remove open files.
+#[cfg_attr(not(unix), allow(unused_variables, reason = "such a system is not asked"))]
 pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if let Some(links) = linux::links(file) {
@@ -212,13 +213,13 @@ mod linux {
                 Access::Write => libc::O_RDWR,
                 Access::Create => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
             };
+            // Without `O_LARGEFILE`, a file ends at 2 GiB on 32-bit machines.
+            let flags = flags | libc::O_CLOEXEC | libc::O_LARGEFILE;
             let name = CString::new(name)?;
             const MODE: libc::mode_t = 0o600;
             // SAFETY: The name is a C string that outlives the call; the directory is open for as long as
             // `self` lives.
-            let file = retry(|| unsafe {
-                libc::openat(self.0.as_raw_fd(), name.as_ptr(), flags | libc::O_CLOEXEC, MODE)
-            })?;
+            let file = retry(|| unsafe { libc::openat(self.0.as_raw_fd(), name.as_ptr(), flags, MODE) })?;
             // SAFETY: The descriptor is new, and nothing else owns it.
             let file = unsafe { File::from_raw_fd(file) };
             if access == Access::Create {
@@ -410,7 +411,7 @@ mod linux {
 
 #[cfg(not(target_os = "linux"))]
 mod portable {
-    use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+    use std::fs::{self, File, OpenOptions};
     use std::io;
     use std::path::{Path, PathBuf};
 
@@ -452,7 +453,8 @@ mod portable {
             if cfg!(unix) { super::sync_directory(&File::open(&self.0)?) } else { Ok(()) }
         }
 
-        pub(crate) fn metadata(&self) -> io::Result<Metadata> {
+        #[cfg(unix)]
+        pub(crate) fn metadata(&self) -> io::Result<fs::Metadata> {
             fs::metadata(&self.0)
         }
 
@@ -462,7 +464,8 @@ mod portable {
             None
         }
 
-        pub(crate) fn set_permissions(&self, permissions: Permissions) -> io::Result<()> {
+        #[cfg(unix)]
+        pub(crate) fn set_permissions(&self, permissions: fs::Permissions) -> io::Result<()> {
             fs::set_permissions(&self.0, permissions)
         }
 
