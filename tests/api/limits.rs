@@ -1,7 +1,7 @@
 //! Limits of the tree and of the queues, what they leave to renewals, and settings without a limit.
 
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Barrier};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use spinney::{Error, KEY_PARTS_MAX, Store, Transaction};
@@ -107,8 +107,9 @@ fn guards_let_renewals_pass_but_no_new_ttl() {
 fn a_slow_guard_delays_no_renewal_and_its_queue_is_limited() {
     let store = Store::builder().queue_bytes(1_000).open().unwrap();
     store.put("/app/session").ttl(HOUR).send().unwrap();
-    let barrier = Arc::new(Barrier::new(2));
-    let in_check = Arc::clone(&barrier);
+    // The gate stays open: after the renewal, the check may run again.
+    let gate = Arc::new(OnceLock::<()>::new());
+    let in_check = Arc::clone(&gate);
     let check = move |_: Option<&spinney::Node>| {
         in_check.wait();
         Ok(())
@@ -118,7 +119,7 @@ fn a_slow_guard_delays_no_renewal_and_its_queue_is_limited() {
     let refused = store.put("/app/b").submit().wait_timeout(Duration::ZERO);
     let renewed =
         store.put("/app/session").ttl(HOUR).refresh().submit().wait_timeout(Duration::from_secs(60));
-    barrier.wait();
+    gate.set(()).unwrap();
     assert!(matches!((refused, renewed), (Ok(Err(Error::Busy)), Ok(Ok(_)))));
     slow.wait().unwrap();
 }
