@@ -79,6 +79,16 @@ fn the_history_ends_with_its_limit_and_after_a_lost_directory() {
 
 /// Otherwise, a key that has got a TTL by mistake would expire after the revert.
 #[test]
+fn a_revert_of_the_deepest_key_fits_on_a_small_stack() {
+    let (store, key) = (Store::in_memory(), "/a".repeat(1_000));
+    let good = store.set(&key, "good").unwrap().index();
+    store.set(&key, "bad").unwrap();
+    let revert = move || store.revert("/a", good).wait().unwrap()[0].node.text().map(str::to_owned);
+    let reverted = thread::Builder::new().stack_size(1 << 20).spawn(revert).unwrap().join().unwrap();
+    assert_eq!(reverted.as_deref(), Some("good"));
+}
+
+#[test]
 fn a_revert_restores_ttls() {
     let store = Store::in_memory();
     let (long, short) = (Duration::from_secs(900), Duration::from_secs(60));
