@@ -281,7 +281,9 @@ impl Account {
         let mut write = self.write.take().expect("an answer follows a write");
         let call = write.put.as_ref().and_then(|put| put.call);
         match failure {
-            Failure::Refused => {
+            Failure::Conflict | Failure::Refused => {
+                // A missing key may have come and gone, which the tree does not show.
+                write.is_outdated |= failure == Failure::Conflict && self.is_missing;
                 write.is_outdated |= self.observe(now);
                 self.was_refused |= self.was_renewal;
                 if self.was_renewal && (was_shared || write.is_outdated) {

@@ -6,7 +6,7 @@
 //!   now: clocks, local tree └────────────────────┘   Changed:  a loss, or a new key
 //! ```
 //! The driver submits the writes in order, and reports their answers in any order. It need not be a member: the ledger
-//! relies on transactions, on a copy of the leased keys, and on the rule that a write which has failed is not applied
+//! relies on transactions, on a copy of the leased keys with their indexes, and on the rule that a write which has failed is not applied
 //! after a later one.
 //!
 //! Invariants:

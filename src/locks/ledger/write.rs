@@ -34,7 +34,9 @@ pub(super) struct Write {
 /// Meaning of a write's error for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The store has refused this write, and may accept another one.
+    /// A condition of this write has failed.
+    Conflict,
+    /// The store has refused this write for another reason, and may accept another one.
     Refused,
     /// The store takes no writes at the moment, and has not applied this one.
     Unavailable,
@@ -52,6 +54,7 @@ impl Failure {
             }
             (Error::Unavailable { may_have_applied: true, .. }, _) => Self::Unknown,
             (Error::Unavailable { .. } | Error::Busy, _) => Self::Unavailable,
+            (Error::CompareFailed { .. }, _) => Self::Conflict,
             _ => Self::Refused,
         }
     }

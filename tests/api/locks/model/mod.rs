@@ -42,6 +42,11 @@ fn leases_keep_their_laws(count: u64) {
 
 quick_and_long!(leases_keep_their_laws, 20, 2_000);
 
+#[test]
+fn a_put_is_repeated_if_a_missing_key_has_come_and_gone() {
+    World::new(11_191).run();
+}
+
 struct World {
     random: Random,
     is_stormy: bool,
