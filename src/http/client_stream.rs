@@ -81,12 +81,25 @@ pub(super) struct ConnectionState {
     unsent: AtomicUsize,
     /// Whether a request had a wrong password.
     had_wrong_password: AtomicBool,
+    /// Whether the last response is [`Urgent`](super::memory::Urgent).
+    is_urgent: AtomicBool,
+    /// Whether a head has reserved memory of a tight pool. Only the end of the connection releases it.
+    must_close: AtomicBool,
 }
 
 impl ConnectionState {
     pub(super) fn begin_request(&self, has_body: bool) {
         self.requests.store(self.requests() + 1, Ordering::Relaxed);
         self.is_body_unread.store(has_body, Ordering::Relaxed);
+        self.is_urgent.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_urgent(&self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn must_close(&self) -> bool {
+        self.must_close.load(Ordering::Relaxed)
     }
 
     pub(super) fn end_body(&self) {
@@ -171,12 +184,16 @@ struct HeadMemory {
 }
 
 impl HeadMemory {
-    /// Counts `bytes` of the head that follows `request` requests. Returns whether there is memory for them.
-    fn add(&mut self, request: u64, bytes: usize) -> bool {
-        self.bytes = bytes + if request == self.request { self.bytes } else { 0 };
-        self.request = request;
-        self.is_refused |= self.bytes > SMALL_BYTES_MAX
-            && self.pool.grow(&mut self.reservation, self.bytes.saturating_mul(FORM_EXPANSION)).is_err();
+    /// Counts a read of `bytes` for the next head of `connection`. Returns whether there is memory for them.
+    fn add(&mut self, connection: &ConnectionState, bytes: usize) -> bool {
+        let before = if connection.requests() == self.request { self.bytes } else { 0 };
+        (self.request, self.bytes) = (connection.requests(), before + bytes);
+        // Only the earlier reads are known to be all head. This one may have a part of the body.
+        if before >= SMALL_BYTES_MAX {
+            self.is_refused |=
+                self.pool.grow(&mut self.reservation, self.bytes.saturating_mul(FORM_EXPANSION)).is_err();
+            connection.must_close.fetch_or(self.pool.is_tight(), Ordering::Relaxed);
+        }
         !self.is_refused
     }
 }
@@ -214,6 +231,12 @@ impl<S: Transport> ClientStream<S> {
         let count = part.filled().len();
         buffer.advance(count);
         Poll::Ready(Ok(()))
+    }
+
+    /// Returns the stream, with the write timeout of the current response.
+    fn writer(&mut self) -> Pin<&mut WriteTimeout<S>> {
+        let urgent = self.state.is_urgent.load(Ordering::Relaxed).then(|| self.state.requests());
+        Pin::new(self.stream.share_deadline(urgent))
     }
 
     /// Moves received bytes to `buffer`, as many as fit.
@@ -327,9 +350,7 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
         } else {
             this.fill(buffer);
         }
-        if !this.state.is_body_unread()
-            && !this.head.add(this.state.requests(), buffer.filled().len() - before)
-        {
+        if !this.state.is_body_unread() && !this.head.add(&this.state, buffer.filled().len() - before) {
             // hyper then writes an error after the responses that it still has, and this stream replaces the error.
             buffer.set_filled(before);
             this.received = INVALID_HEAD_END.to_vec();
@@ -358,7 +379,7 @@ impl<S: Transport> AsyncWrite for ClientStream<S> {
         if self.replace_error(bytes) {
             return Poll::Ready(Ok(bytes.len()));
         }
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        self.writer().poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -369,7 +390,7 @@ impl<S: Transport> AsyncWrite for ClientStream<S> {
         if self.replace_error(slices.first().map_or(&[][..], |first| first)) {
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        self.writer().poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -379,7 +400,7 @@ impl<S: Transport> AsyncWrite for ClientStream<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_error_response(context))?;
         self.detect_half_close(context);
-        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        ready!(self.writer().poll_flush(context))?;
         // hyper flushes the stream only after it has written all that it has.
         if self.state.is_congested() {
             wake_after_other_tasks(context);

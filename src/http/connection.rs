@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
-use axum::http::header::AUTHORIZATION;
+use axum::http::header::{AUTHORIZATION, CONNECTION, HeaderValue};
 use axum::http::{Request, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -28,7 +28,7 @@ use super::certificate_user::CertificateUser;
 use super::client_stream::{ClientStream, ConnectionState, Transport};
 use super::limits::Limits;
 use super::listener::{AcceptedConnection, Protocol};
-use super::memory::Pool;
+use super::memory::{Pool, Urgent};
 use super::pacing::PacedBody;
 use super::passwords::Client;
 use super::response::ApiResponse;
@@ -131,14 +131,15 @@ async fn serve_http<S: Transport, H: Handler>(
     let service = service_fn(move |request: Request<Incoming>| {
         let (handler, busy_poll) = (Arc::clone(&handler), busy_poll.clone());
         let (state, shutdown, user) = (Arc::clone(&state), shutdown.clone(), user.clone());
+        // hyper reads the body before it polls the future, and the stream must not take that input for a head.
+        let mut request = track_body(request, &state);
         async move {
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| busy_poll.on_request(*id));
             let is_chunked = request.version() > Version::HTTP_10;
-            let mut request = track_body(request, &state);
             if !S::IS_TLS
                 && let Some(refusal) = handler.refuse_host(&request)
             {
-                return Ok(refusal);
+                return Ok(for_connection(refusal, &state));
             }
             if let Some(user) = user {
                 request.extensions_mut().insert(user);
@@ -146,7 +147,7 @@ async fn serve_http<S: Transport, H: Handler>(
             if request.headers().contains_key(AUTHORIZATION) {
                 request.extensions_mut().insert(Client { address, connection: Arc::clone(&state) });
             }
-            let mut response = handler.handle(request, load).await;
+            let mut response = for_connection(handler.handle(request, load).await, &state);
             if let (Load::SingleClient, Some((_, busy_poll))) = (load, busy_poll) {
                 busy_poll.on_response();
             }
@@ -177,6 +178,17 @@ async fn serve_http<S: Transport, H: Handler>(
             let _ = connection.await;
         }
     }
+}
+
+/// Keeps a slow or idle client from holding the memory of a tight pool.
+fn for_connection(mut response: ApiResponse, state: &ConnectionState) -> ApiResponse {
+    if response.extensions().get::<Urgent>().is_some() {
+        state.set_urgent();
+    }
+    if state.must_close() {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Records a new request in the state of its connection, and the end of its body once that is read.

@@ -35,7 +35,8 @@ pub struct Limits {
     /// Maximum time to receive the body of a request. Default: 30 seconds.
     pub body_timeout: Duration,
     /// Maximum time for which a client reads nothing while a write waits for it. It does not apply to a watch
-    /// without events. Default: 30 seconds.
+    /// without events. While more than half of a share of `buffer_bytes` is in use, it is also the time for a whole
+    /// response that keeps a large request body or a large error. Default: 30 seconds.
     pub write_timeout: Duration,
     /// Maximum time for the requests in progress when the server stops. Default: 5 seconds.
     pub stop_timeout: Duration,

@@ -12,6 +12,8 @@
 //! - The pools are separate, so slow senders cannot block readers. No client can hold the pool of commands.
 //! - A request waits only for a pool below those of which it holds a part, so there is no deadlock.
 //! - A reservation takes at most its whole pool. So each allowed request can be served, alone if it has to be.
+//! - Beyond half of a pool, a client cannot keep a large part by idling or by reading slowly: a connection with a
+//!   large head closes after its response, and a response is [`Urgent`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -61,6 +63,11 @@ impl fmt::Display for BuffersFull {
 
 impl std::error::Error for BuffersFull {}
 
+/// Response extension for a response that keeps much of a tight pool. Its client has one [`Limits::write_timeout`] for
+/// all of it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Urgent;
+
 /// A share of [`Limits::buffer_bytes`]. Clones are handles of the same pool.
 #[derive(Clone, Debug)]
 pub(super) struct Pool {
@@ -94,6 +101,11 @@ impl Pool {
             None => reservation.0 = Some(more),
         }
         Ok(())
+    }
+
+    /// Whether more than half of the pool is reserved.
+    pub(super) fn is_tight(&self) -> bool {
+        self.free.available_permits() < (self.permits as usize).div_ceil(2)
     }
 
     fn try_reserve(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
@@ -179,7 +191,7 @@ impl MemoryBudget {
         &self,
         method: &Method,
         account: Account,
-        response: ApiResponse,
+        mut response: ApiResponse,
     ) -> Result<ApiResponse, BuffersFull> {
         let request = account.0.map(|reserved| std::mem::take(&mut *reserved.lock()).body);
         let length = response.body().size_hint().exact();
@@ -197,7 +209,12 @@ impl MemoryBudget {
             Err(full) if length.is_some() => return Err(full),
             Err(_) => Box::pin(self.responses.clone().reserve(bytes, self.wait)).await?,
         };
-        let held = Arc::new([reservation, request.unwrap_or_default()]);
+        let request = request.unwrap_or_default();
+        if request.0.is_some() && self.bodies.is_tight() || bytes > STREAM_BYTES && self.responses.is_tight()
+        {
+            response.extensions_mut().insert(Urgent);
+        }
+        let held = Arc::new([reservation, request]);
         Ok(response.map(|body| Body::new(ReservedBody { body, held })))
     }
 

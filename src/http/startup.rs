@@ -26,6 +26,7 @@ use super::error::ApiError;
 use super::hosts::HostWhitelist;
 use super::limits::Limits;
 use super::listener::{Listener, Protocol};
+use super::memory::SMALL_BYTES_MAX;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::response::{self, ApiResponse};
 use super::route::{Report, Route};
@@ -39,6 +40,9 @@ const MONITORING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of connections at the listeners for metrics. Their descriptors come from those that the program
 /// reserves.
 const METRICS_CONNECTIONS_MAX: usize = 64;
+
+/// Maximum time for which one of those connections is idle. Otherwise a few idle clients would keep monitoring out.
+const METRICS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// Handle of a server whose store may not be ready yet. Dropping it stops the server and waits for its threads.
 pub(crate) struct Startup {
@@ -69,7 +73,12 @@ impl Startup {
         let protocols = clients.iter().chain(&metrics).map(|listener| listener.protocol.clone()).collect();
         let mut startup = Self { gate: Arc::clone(&gate), protocols, running: Vec::new() };
         if !metrics.is_empty() {
-            let limits = Limits { connections: METRICS_CONNECTIONS_MAX, ..limits.clone() };
+            let limits = Limits {
+                connections: METRICS_CONNECTIONS_MAX,
+                head_bytes: SMALL_BYTES_MAX,
+                head_timeout: METRICS_IDLE_MAX,
+                ..limits.clone()
+            };
             startup.running.push(start_threads(metrics, Monitoring(Arc::clone(&gate)), limits, 1)?);
         }
         startup.running.push(start_threads(clients, Clients(gate), limits, threads())?);
@@ -223,5 +232,32 @@ impl Handler for Monitoring {
             "/health" | "/metrics" => self.0.handle(request, Load::Shared).await,
             _ => response::not_found(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn idle_connections_do_not_keep_monitoring_out() {
+        let listener =
+            || Listener { socket: TcpListener::bind("127.0.0.1:0").unwrap(), protocol: Protocol::Tcp };
+        let metrics = listener();
+        let address = metrics.address().unwrap();
+        let _startup =
+            Startup::begin(vec![listener()], vec![metrics], HostWhitelist::default(), Limits::default())
+                .unwrap();
+        let connect = || TcpStream::connect(address).unwrap();
+        let _idle: Vec<_> = (0..METRICS_CONNECTIONS_MAX).map(|_| connect()).collect();
+        let (mut monitoring, mut response) = (connect(), String::new());
+        monitoring.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        monitoring.write_all(b"GET /health HTTP/1.0\r\n\r\n").unwrap();
+        monitoring.read_to_string(&mut response).unwrap();
+        assert!(response.contains(r#""health":"false""#), "{response}");
     }
 }

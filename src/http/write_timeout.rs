@@ -18,11 +18,21 @@ pub(super) struct WriteTimeout<S> {
     limit: Duration,
     /// Deadline of the pending write; `None` while there is none.
     deadline: Option<Pin<Box<Sleep>>>,
+    /// Number of the response whose writes share one deadline.
+    shared_by: Option<u64>,
 }
 
 impl<S> WriteTimeout<S> {
     pub(super) fn new(stream: S, limit: Duration) -> Self {
-        Self { stream, limit, deadline: None }
+        Self { stream, limit, deadline: None, shared_by: None }
+    }
+
+    /// Lets all writes of the response with this number share one deadline. With `None`, each write has its own.
+    pub(super) fn share_deadline(&mut self, response: Option<u64>) -> &mut Self {
+        if self.shared_by != response {
+            (self.shared_by, self.deadline) = (response, None);
+        }
+        self
     }
 
     /// Calls `poll`. Returns an error if the write has been pending for longer than the limit.
@@ -32,7 +42,9 @@ impl<S> WriteTimeout<S> {
         poll: impl FnOnce(&mut S, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if let Poll::Ready(outcome) = poll(&mut self.stream, context) {
-            self.deadline = None;
+            if self.shared_by.is_none() {
+                self.deadline = None;
+            }
             return Poll::Ready(outcome);
         }
         let limit = self.limit;

@@ -1,5 +1,6 @@
 //! `Limits::buffer_bytes`, and responses that are sent in pieces.
 
+use std::io::Read as _;
 use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
@@ -116,13 +117,60 @@ fn a_large_head_gets_status_503_while_another_connection_has_the_buffers() {
         client.reply("GET").unwrap().head.status
     };
     let (mut first, mut second) = (Client::new(address).unwrap(), Client::new(address).unwrap());
-    assert_eq!(status(&mut first, LARGE), 200);
+    first.send("GET", "/v2/keys/a?wait=true", &[("X-Large", &"x".repeat(LARGE))], None).unwrap();
+    assert_eq!(first.head().unwrap().status, 200);
     for _ in 0..10 {
         assert_eq!(status(&mut second, 15_000), 200, "small heads do not add up");
+    }
+    // The server reads the end of such a head together with a part of the body.
+    let form = format!("value={}", "x".repeat(LARGE));
+    let headers =
+        format!("Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}", form.len());
+    for bytes in [15_000, 0] {
+        let request =
+            format!("POST /v2/keys/b HTTP/1.1\r\n{headers}\r\nX-Large: {}\r\n\r\n{form}", "x".repeat(bytes));
+        second.send_raw(request.as_bytes()).unwrap();
+        assert_eq!(second.reply("POST").unwrap().head.status, 201, "a body is no part of its head");
     }
     assert_eq!(status(&mut second, LARGE), 503);
     drop(first);
     wait_until("the buffers are free", || status(&mut Client::new(address).unwrap(), LARGE) == 200);
+}
+
+#[test]
+fn an_idle_connection_does_not_keep_the_last_buffers_for_heads() {
+    let (_running, address) = start_smallest(&Store::in_memory());
+    let mut idle = Vec::new();
+    wait_until("two large heads are served", || {
+        let mut client = Client::new(address).unwrap();
+        client.send("GET", "/version", &[("X-Large", &"x".repeat(LARGE))], None).unwrap();
+        if client.reply("GET").unwrap().head.status == 200 {
+            idle.push(client);
+        }
+        idle.len() == 2
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_slow_reader_does_not_keep_the_last_buffers_for_bodies() {
+    // Each byte takes six in JSON, so the response is larger than the buffers of the sockets.
+    let (store, value) = (Store::in_memory(), "\x01".repeat(1 << 20));
+    store.set("/a", &value).unwrap();
+    let mut limits = Limits::default();
+    (limits.buffer_bytes, limits.write_timeout) = (0, Duration::from_secs(2));
+    let (_running, address) = start(Server::new(store).limits(limits));
+    let mut slow = Client::new(address).unwrap();
+    let headers = [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
+    slow.send("PUT", "/v2/keys/a", &headers, Some(format!("value={value}").as_bytes())).unwrap();
+    assert_eq!(slow.head().unwrap().status, 200);
+    let (mut received, mut part) = (0, vec![0; 64 << 10]);
+    while let Ok(count @ 1..) = slow.stream().read(&mut part) {
+        received += count;
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!(received < 11 * value.len(), "{received}");
+    wait_until("all buffers are free", || reserved_bytes(address) == 0);
 }
 
 #[test]
