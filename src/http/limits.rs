@@ -23,7 +23,7 @@ pub struct Limits {
     pub body_bytes: usize,
     /// Maximum size of a request's head in bytes. The request line is also limited to 64 KiB. Default: 1 MiB.
     pub head_bytes: usize,
-    /// Maximum memory of all large requests and responses together, in bytes. Beyond it, they wait for a third of
+    /// Maximum memory of all large requests and responses together, in bytes. Beyond it, they wait for a tenth of
     /// `body_timeout`, and then get status 503. Requests and responses of up to 16 KiB, and watches, are not counted:
     /// `connections` and `waits` bound them. A single request that needs more is served alone. Default: 256 MiB.
     pub buffer_bytes: usize,

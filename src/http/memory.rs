@@ -135,7 +135,8 @@ pub(super) struct MemoryBudget {
     bodies: Pool,
     commands: Pool,
     responses: Pool,
-    /// Maximum time for which a request waits for a pool. The rest of `body_timeout` is left for its body.
+    /// Maximum time for which a request waits for a pool. A proxy takes a member that is silent for 10 s for
+    /// failed, so the waits for all three pools together have to be shorter.
     wait: Duration,
 }
 
@@ -156,7 +157,7 @@ impl MemoryBudget {
             bodies: Pool::new(limits, 2),
             commands: Pool::new(limits, 2),
             responses: Pool::new(limits, 3),
-            wait: limits.body_timeout / 3,
+            wait: limits.body_timeout / 10,
         }
     }
 
@@ -365,6 +366,11 @@ mod tests {
                 prop_assert_eq!(pool.reserved_bytes(), model.iter().sum::<usize>());
             }
         }
+    }
+
+    #[test]
+    fn a_request_is_refused_before_a_proxy_gives_up_on_its_member() {
+        assert!(3 * MemoryBudget::new(&Limits::default()).wait < Duration::from_secs(10));
     }
 
     #[test]
