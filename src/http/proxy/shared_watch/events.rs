@@ -147,7 +147,7 @@ impl SharedWatch {
     /// Adds events as they arrive.
     pub(super) async fn receive(self: &Arc<Self>, body: &mut Body) -> Received {
         let mut decoder = EventDecoder::default();
-        let mut _pending = None;
+        let (mut _pending, mut overdraft) = (None, None);
         let mut check = tokio::time::interval(LINGER);
         loop {
             let frame = tokio::select! {
@@ -161,12 +161,14 @@ impl SharedWatch {
                 }
             };
             let Some(Ok(frame)) = frame else { return Received::Broken };
-            if !self.memory.admits(decoder.pending_bytes() + self.events.lock().bytes) {
+            if !self.memory.admits(decoder.pending_bytes() + self.events.lock().bytes, &mut overdraft) {
                 return Received::NoSpace;
             }
-            match decoder
-                .decode(&frame.into_data().unwrap_or_default(), |index, event| self.add(index, event))
-            {
+            let on_event = |index, event| {
+                self.add(index, event);
+                overdraft = None;
+            };
+            match decoder.decode(&frame.into_data().unwrap_or_default(), on_event) {
                 Ok(()) => _pending = Some(self.memory.charge(decoder.pending_bytes())),
                 Err(DecodeError::NoEvent) => return Received::Broken,
                 Err(DecodeError::TooLarge) => return Received::TooLarge,

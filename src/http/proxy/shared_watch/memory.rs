@@ -6,11 +6,11 @@
 //! | more | drops events once its clients have had time to take them |
 //! | beyond the limit | leaves large events at the member, and asks again later |
 //!
-//! A watch with little memory always continues, so large events never delay the small ones of other keys. So does a
-//! watch that causes the excess alone: each event can be served.
+//! A watch with little memory always continues, so large events never delay the small ones of other keys. One other
+//! watch at a time may exceed the limit until its event is complete. Otherwise all could give up in turn, forever.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
@@ -22,7 +22,13 @@ const SMALL_BYTES_MAX: usize = 64 << 10;
 pub(super) struct EventMemory {
     used: AtomicUsize,
     limit: usize,
+    /// Whether an [`Overdraft`] exists.
+    is_overdrawn: AtomicBool,
 }
+
+/// The right to exceed the limit, until this is dropped.
+#[derive(Debug)]
+pub(super) struct Overdraft(Arc<EventMemory>);
 
 /// Bytes that count as used until this is dropped.
 #[derive(Debug)]
@@ -33,7 +39,7 @@ pub(super) struct Charge {
 
 impl EventMemory {
     pub(super) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { used: AtomicUsize::new(0), limit })
+        Arc::new(Self { used: AtomicUsize::new(0), limit, is_overdrawn: AtomicBool::new(false) })
     }
 
     pub(super) fn used(&self) -> usize {
@@ -45,10 +51,18 @@ impl EventMemory {
         self.used() > self.limit / 2
     }
 
-    /// Whether a watch that uses `own` bytes may receive more.
-    pub(super) fn admits(&self, own: usize) -> bool {
+    /// Whether a watch that uses `own` bytes may receive more. If that needs an `overdraft`, the watch has to drop it
+    /// when its event is complete.
+    pub(super) fn admits(self: &Arc<Self>, own: usize, overdraft: &mut Option<Overdraft>) -> bool {
         let used = self.used();
-        own <= SMALL_BYTES_MAX || used <= self.limit || used.saturating_sub(own) <= self.limit / 2
+        if own <= SMALL_BYTES_MAX || used <= self.limit || overdraft.is_some() {
+            return true;
+        }
+        // The event of the last overdraft may still be kept.
+        if used.saturating_sub(own) <= self.limit && !self.is_overdrawn.swap(true, Ordering::Relaxed) {
+            *overdraft = Some(Overdraft(Arc::clone(self)));
+        }
+        overdraft.is_some()
     }
 
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
@@ -65,6 +79,12 @@ impl EventMemory {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.memory.used.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Overdraft {
+    fn drop(&mut self) {
+        self.0.is_overdrawn.store(false, Ordering::Relaxed);
     }
 }
 
@@ -86,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: usize = 4 << 20;
+    const LIMIT: usize = 2 << 20;
     const FRAME_BYTES: usize = 32 << 10;
 
     proptest! {
@@ -95,26 +115,27 @@ mod tests {
         /// Watches receive one event each, in any order of frames. One that is not admitted begins again.
         #[test]
         fn memory_is_bounded_and_each_event_arrives(
-            mut event_frames in vec(1..200_usize, 1..40),
+            mut event_frames in vec(1..100_usize, 1..20),
             order in vec(any::<prop::sample::Index>(), 50),
         ) {
-            let bound = LIMIT + 200 * FRAME_BYTES + event_frames.len() * (SMALL_BYTES_MAX + FRAME_BYTES);
+            let bound = LIMIT + 100 * FRAME_BYTES + event_frames.len() * (SMALL_BYTES_MAX + FRAME_BYTES);
             let memory = EventMemory::new(LIMIT);
-            let mut received: Vec<Vec<Charge>> = event_frames.iter().map(|_| Vec::new()).collect();
+            let mut watches: Vec<(Vec<Charge>, _)> = event_frames.iter().map(|_| (Vec::new(), None)).collect();
             for (turn, choice) in order.iter().cycle().enumerate().take(1_000_000) {
                 if event_frames.is_empty() {
                     break;
                 }
                 let watch = (choice.index(event_frames.len()) + turn / order.len()) % event_frames.len();
-                if memory.admits(received[watch].len() * FRAME_BYTES) {
-                    received[watch].push(memory.charge(FRAME_BYTES));
+                let (received, overdraft) = &mut watches[watch];
+                if memory.admits(received.len() * FRAME_BYTES, overdraft) {
+                    received.push(memory.charge(FRAME_BYTES));
                 } else {
-                    received[watch].clear();
+                    received.clear();
                 }
                 prop_assert!(memory.used() <= bound);
-                if received[watch].len() == event_frames[watch] {
+                if received.len() == event_frames[watch] {
                     event_frames.swap_remove(watch);
-                    received.swap_remove(watch);
+                    watches.swap_remove(watch);
                 }
             }
             prop_assert_eq!((event_frames.len(), memory.used()), (0, 0));
