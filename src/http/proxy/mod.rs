@@ -56,8 +56,8 @@ pub(crate) use members::parse_url;
 pub(crate) use shared_watch::decoder::EventDecoder;
 use shared_watch::{SharedWatches, WatchRequest};
 
-/// Memory per byte of a request body: its frames, and their copy in one piece.
-const BODY_EXPANSION: usize = 2;
+/// Memory per byte of a request body, besides its frames: their copy in one piece.
+const BODY_EXPANSION: usize = 1;
 
 /// Settings of a proxy.
 #[derive(Clone, Debug)]
