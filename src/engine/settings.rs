@@ -63,6 +63,10 @@ impl Default for Settings {
 /// It is more than the real overhead, and limits settings only.
 const OVERHEAD_BYTES: usize = 16 << 10;
 
+/// Space for the writes in progress that `queue_bytes` does not count. It holds the renewals of 100,000 small leases.
+#[cfg(feature = "cluster")]
+const UNQUEUED_BYTES: usize = 16 << 20;
+
 impl Settings {
     /// Maximum size of the log, before it grows with the tree. Writes wait for a snapshot when the log reaches
     /// it.
@@ -80,6 +84,14 @@ impl Settings {
     /// Maximum size of an encoded write that fits into a log record.
     pub(crate) fn record_bytes_max(&self) -> usize {
         (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::codec::ENCODED_BYTES_MAX / 2)
+    }
+
+    /// Maximum size of the writes in progress at a member. It is more than `queue_bytes` admits, so that submitted
+    /// writes leave space for renewals and for callers that block.
+    #[cfg(feature = "cluster")]
+    pub(super) fn in_progress_bytes_max(&self) -> u64 {
+        // The last submitted write can exceed `queue_bytes`.
+        self.queue_bytes.saturating_add(self.record_bytes_max()).saturating_add(UNQUEUED_BYTES) as u64
     }
 
     /// Checks each setting, and the settings together.

@@ -103,6 +103,23 @@ fn writes_count_until_they_have_a_result() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_large_queue_leaves_space_for_renewals() {
+    let cluster = start_cluster(3, |builder| builder.queue_bytes(80 << 20).request_timeout(HOUR));
+    let (leader, _) = roles(&cluster);
+    let store = cluster.store(leader);
+    store.put("/session").ttl(HOUR).send().unwrap();
+    (0..3).filter(|member| *member != leader).for_each(|member| cluster.slow_disk(member, HOUR));
+    let writes: Vec<_> = (0..600).map(|_| store.put("/k").value(vec![0; 128 << 10]).submit()).collect();
+    let renewal = store.put("/session").ttl(HOUR).refresh().submit();
+    (0..3).for_each(|member| cluster.slow_disk(member, Duration::ZERO));
+    for write in writes.into_iter().chain([renewal]) {
+        // A member that catches up by a snapshot does not learn the results.
+        assert!(!matches!(result(write).as_ref().map_err(Error::root_cause), Err(Error::Busy)));
+    }
+}
+
+#[test]
 fn writes_keep_their_order_beside_changes_of_members_without_a_leader() {
     let (cluster, store) = without_leader(|builder| builder.request_timeout(PATIENCE));
     let first = store.put("/k").value(1).submit();

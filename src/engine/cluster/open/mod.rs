@@ -195,6 +195,7 @@ fn replica_settings(settings: &Settings, cluster: &ClusterSettings) -> replica::
     // The entries of one message are one log record. A quarter of a segment leaves little unused space at its
     // end.
     raft.message_bytes = raft.message_bytes.min(u64::from(settings.segment_bytes) / 4);
+    raft.uncommitted_bytes = raft.uncommitted_bytes.max(settings.in_progress_bytes_max());
     replica::Settings {
         raft,
         wal: WalSettings { segment_bytes: settings.segment_bytes, salt_seed: random() },
