@@ -51,7 +51,18 @@ pub(crate) struct Engine {
 
 /// Moment by which a request has its result, counted from the call. `None` without a cluster, where a write waits
 /// for nothing but the disk.
-pub(super) type Deadline = Option<Instant>;
+pub(crate) type Deadline = Option<Instant>;
+
+/// Work that the thread of a caller may do when it submits a write. It saves a hand-over to another thread.
+#[derive(Clone, Copy)]
+pub(super) enum Help {
+    None,
+    /// It may run the driver of a member.
+    Driver,
+    /// It may also write and sync by itself, in a store without a cluster.
+    #[cfg(feature = "http")]
+    QuickWrite,
+}
 
 /// A view, and the content that a transaction would leave in it.
 pub(crate) struct Preview {
@@ -183,8 +194,9 @@ impl Engine {
     pub(crate) fn submit_prepared<T: Outcome>(
         &self,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
+        deadline: Deadline,
     ) -> Pending<T> {
-        self.guards.submit_prepared(prepare, self.deadline())
+        self.guards.submit_prepared(prepare, deadline)
     }
 
     /// Returns the error that the guards or the tree have for `command` at present.
@@ -244,34 +256,52 @@ impl Engine {
 
     /// Queues a write.
     pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        self.try_submit(command, StandaloneEngine::submit).unwrap_or_else(|error| Pending::ready(Err(error)))
+        self.submit_until(command, self.deadline())
+    }
+
+    /// Queues a write as a step of a request that has a deadline already.
+    pub(crate) fn submit_until<T: Outcome>(&self, command: Command, deadline: Deadline) -> Pending<T> {
+        self.submit_with(command, deadline, Help::Driver)
+    }
+
+    /// Queues a write, and leaves all work to the store's threads. For callers that hold a lock: the driver of a
+    /// member wakes other callers, and so runs code of the program.
+    pub(crate) fn post<T: Outcome>(&self, command: Command) -> Pending<T> {
+        self.submit_with(command, self.deadline(), Help::None)
     }
 
     /// Writes on this thread if that is quick, else queues the write. For threads that other requests wait
     /// for.
     #[cfg(feature = "http")]
     pub(crate) fn write_or_submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        let submitted = self.try_submit(command, StandaloneEngine::write_or_submit);
-        submitted.unwrap_or_else(|error| Pending::ready(Err(error)))
+        self.submit_with(command, self.deadline(), Help::QuickWrite)
     }
 
-    /// Admits a write and queues it. Without a cluster, `submit_alone` does the latter.
+    fn submit_with<T: Outcome>(&self, command: Command, deadline: Deadline, help: Help) -> Pending<T> {
+        self.try_submit(command, deadline, help).unwrap_or_else(|error| Pending::ready(Err(error)))
+    }
+
     fn try_submit<T: Outcome>(
         &self,
         command: Command,
-        submit_alone: impl FnOnce(&StandaloneEngine, Command, Ticket) -> Pending<T>,
+        deadline: Deadline,
+        help: Help,
     ) -> Result<Pending<T>, Error> {
         self.check_process()?;
         let queued = self.admission().reserve_queue(&command)?;
         let guards = self.guards.concerned(&command, self.state());
         if !guards.is_empty() {
-            return Ok(self.guards.submit(command, guards, queued, self.deadline()));
+            return Ok(self.guards.submit(command, guards, queued, deadline));
         }
         let ticket = Ticket::new(queued, self.admission().reserve_growth(&command)?);
-        Ok(match &self.kind {
-            EngineKind::Standalone(engine) => submit_alone(engine, command, ticket),
+        Ok(match (&self.kind, help) {
+            #[cfg(feature = "http")]
+            (EngineKind::Standalone(engine), Help::QuickWrite) => engine.write_or_submit(command, ticket),
+            (EngineKind::Standalone(engine), _) => engine.submit(command, ticket),
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.submit(&command, ticket),
+            (EngineKind::Cluster(engine), _) => {
+                engine.submit(&command, ticket, deadline.unwrap_or_else(|| engine.request_deadline()), help)
+            }
         })
     }
 

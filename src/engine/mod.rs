@@ -68,7 +68,7 @@ pub(crate) use cluster::join_protocol;
 pub(crate) use cluster::{ClusterEngine, ClusterSettings, ClusterStatus, PeerStatus};
 #[cfg(feature = "cluster")]
 pub use cluster::{Flow, Follower, Latency, Traffic};
-pub(crate) use dispatch::Engine;
+pub(crate) use dispatch::{Deadline, Engine};
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
 pub(crate) use log_maintenance::LogStats;
 pub(crate) use pending::sealed::FromWriteResult;

@@ -134,6 +134,6 @@ impl Backend for Member {
     }
 
     fn submit(&self, transaction: Transaction) -> Self::Write {
-        self.store.engine().submit(Command::Transaction(transaction))
+        self.store.engine().post(Command::Transaction(transaction))
     }
 }

@@ -13,7 +13,7 @@ use super::live::{Live, Shared};
 use super::reader::Problem;
 use super::ser;
 use super::write::{Changes, Depends};
-use crate::engine::Refusal;
+use crate::engine::{Deadline, Refusal};
 use crate::error::Error;
 use crate::store::{Store, Transaction, View, Waiter};
 use crate::types::Index;
@@ -62,19 +62,18 @@ impl<T: Send + Sync + 'static> Live<T> {
             // The edit must see all writes that were done before the call. Otherwise, it could find nothing to
             // change in an old value.
             store.latest().await?;
-            // Each try can last for `request_timeout`, and these times must not add up.
             for _ in (0..FREE_TRIES_MAX).take_while(|_| !store.engine().has_passed(deadline)) {
                 let view = store.view();
                 let Some(transaction) = shared.edited(&store, &view, &edit)? else {
                     return Ok(shared.catch_up(&store, &view));
                 };
-                match transaction.submit().await {
-                    Ok(_) => return Ok(shared.apply_newest(&store)),
+                match store.engine().submit_until(transaction.into_command()?, deadline).await {
+                    Ok(()) => return Ok(shared.apply_newest(&store)),
                     Err(Error::CompareFailed { .. } | Error::NotUpgraded { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
-            shared.update_in_turn(&store, edit).await?;
+            shared.update_in_turn(&store, edit, deadline).await?;
             Ok(shared.apply_newest(&store))
         })
     }
@@ -86,6 +85,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         self: &Arc<Self>,
         store: &Store,
         edit: impl Fn(&mut T) + Send + 'static,
+        deadline: Deadline,
     ) -> Result<(), Error>
     where
         T: Serialize + Clone,
@@ -93,7 +93,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let _turns = Guard::take_turns(store, self.dir.clone())?;
         let panic = Arc::new(Mutex::new(None));
         let (caller, shared) = (Arc::downgrade(&panic), Arc::clone(self));
-        let written = store.engine().submit_prepared::<()>(move || {
+        let prepare = move || {
             // The caller may not wait any more.
             let Some(panic) = caller.upgrade() else { return Ok(None) };
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
@@ -103,8 +103,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 *panic.lock() = Some(payload);
                 Ok(None)
             })
-        });
-        written.await?;
+        };
+        store.engine().submit_prepared::<()>(prepare, deadline).await?;
         let payload = panic.lock().take();
         payload.map_or(Ok(()), |payload| resume_unwind(payload))
     }

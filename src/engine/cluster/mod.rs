@@ -71,6 +71,7 @@ use parking_lot::Mutex;
 use super::admission::{Admission, Ticket};
 use super::callbacks::Callbacks;
 use super::clock::{Clock, Moment, TIMEOUT_MAX};
+use super::dispatch::Help;
 use super::latch::NextLatch;
 use super::pending::{self, Answer, Outcome, Pending};
 use super::responder::Responder;
@@ -147,15 +148,21 @@ impl ClusterEngine {
     pub(super) fn write(&self, command: &Command, deadline: Instant) -> Answer {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
-        self.queue_write(command, responder, deadline)?;
+        self.queue_write(command, responder, deadline, Help::Driver)?;
         latch.wait();
         pending::wait(&result)
     }
 
     /// Queues a write.
-    pub(super) fn submit<T: Outcome>(&self, command: &Command, ticket: Ticket) -> Pending<T> {
+    pub(super) fn submit<T: Outcome>(
+        &self,
+        command: &Command,
+        ticket: Ticket,
+        deadline: Instant,
+        help: Help,
+    ) -> Pending<T> {
         let (responder, result) = Responder::new();
-        match self.queue_write(command, responder.holding(ticket), self.request_deadline()) {
+        match self.queue_write(command, responder.holding(ticket), deadline, help) {
             Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
             Err(error) => Pending::ready(Err(error)),
         }
@@ -166,10 +173,17 @@ impl ClusterEngine {
         command: &Command,
         responder: Responder<Answer>,
         deadline: Instant,
+        help: Help,
     ) -> Result<(), Error> {
         self.check_versions(command.protocol_version())?;
         let request = PendingRequest::Write { command: codec::encode_shared(command), responder };
-        self.send(HandleRequest::Submit { request, deadline })
+        let request = HandleRequest::Submit { request, deadline };
+        match help {
+            Help::None => {
+                self.event_queue.post(DriverEvent::Request(request)).then_some(()).ok_or(Error::Closed)
+            }
+            _ => self.send(request),
+        }
     }
 
     /// Checks that all members know the commands of this `version` of the protocol.

@@ -55,6 +55,13 @@ impl EventQueue {
         is_open
     }
 
+    /// Pushes an event for the tick thread to handle. Returns false if the driver was closed.
+    pub(super) fn post(&self, event: DriverEvent) -> bool {
+        let is_open = self.events.send(event).is_ok();
+        self.tick_thread.wake();
+        is_open
+    }
+
     /// Has the waiting events handled: those of this queue and those of the network.
     pub(super) fn run_pending(&self) {
         if self.combiner.run(Driver::turn) == TurnResult::MoreEvents {
