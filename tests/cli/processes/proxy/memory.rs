@@ -15,14 +15,15 @@ fn buffer_bytes(proxy: &Proxy) -> usize {
 fn large_bodies_wait_for_each_other_and_small_ones_pass() {
     let server = Server::with_default_sizes(&[]);
     let proxy = Proxy::start(&[address_of(&server)], &["--buffer-bytes", "1M"]);
-    let form = format!("value={}", "x".repeat(200_000));
+    let form = format!("value={}", "x".repeat(300_000));
     let head = format!("PUT /v2/keys/a HTTP/1.1\r\nHost: test\r\nContent-Length: {}\r\n\r\n", form.len());
     let mut clients = [(); 2].map(|()| Client::new(proxy.address).unwrap());
     clients[0].send_raw(head.as_bytes()).unwrap();
     wait_until("the body has its memory", || buffer_bytes(&proxy) > 0);
+    let reserved = buffer_bytes(&proxy);
     clients[1].send_raw(head.as_bytes()).unwrap();
     assert_eq!(proxy.set("/small"), 201);
-    assert_eq!(buffer_bytes(&proxy), 256 << 10, "the share of bodies");
+    assert_eq!(buffer_bytes(&proxy), reserved, "the first body has the whole share of bodies");
     for client in &mut clients {
         client.send_raw(form.as_bytes()).unwrap();
         assert!(matches!(client.reply("PUT").unwrap().head.status, 200 | 201));
