@@ -119,7 +119,7 @@ pub(super) struct WatchBody {
     /// Changes that are sent before the next event: those from the history, and a duplicate.
     past: VecDeque<Arc<Change>>,
     /// Rest of a large change that is being sent.
-    large: Option<Pieces<LineEnd>>,
+    large: Option<Box<Pieces<LineEnd>>>,
     stream: bool,
     /// Whether the last event was received.
     is_finished: bool,
@@ -164,10 +164,10 @@ impl WatchBody {
 
     /// Returns the JSON of a change, or its first piece.
     fn encode_change(&mut self, change: &Arc<Change>) -> Bytes {
-        self.event_cache.encode(change).unwrap_or_else(|| self.next_piece(encode::change(change)))
+        self.event_cache.encode(change).unwrap_or_else(|| self.next_piece(Box::new(encode::change(change))))
     }
 
-    fn next_piece(&mut self, mut large: Pieces<LineEnd>) -> Bytes {
+    fn next_piece(&mut self, mut large: Box<Pieces<LineEnd>>) -> Bytes {
         let piece = large.next(PIECE_BYTES);
         self.large = (!large.is_finished()).then_some(large);
         piece.into()
