@@ -221,3 +221,54 @@ fn the_value_of_a_folder_of_consul_is_reported() {
     assert_eq!(keys, json!({"billing": {}}));
     assert!(out.contains("\nomitted the value of 1 directory (billing/)"), "{out}");
 }
+
+#[test]
+fn a_dump_of_etcd_prunes_only_what_it_covers() {
+    let server = Server::spinney(&[]);
+    for key in ["/a/app/k", "/a/app/old", "/a/ap/k", "/a/apple", "/other/k"] {
+        server.request("PUT", &format!("/v2/keys{key}"), "value=1");
+    }
+    let value = json!({"key": "/a/app/k", "value": "1", "modifiedIndex": 1, "createdIndex": 1});
+    let directory = json!({"key": "/a/app", "dir": true, "nodes": [value]});
+    let file = server.scratch().join("dump.json");
+    for (node, key, old) in [(&value, "/", true), (&value, "/a/app", true), (&directory, "/", false)] {
+        fs::write(&file, json!({"action": "get", "node": node}).to_string()).unwrap();
+        let out = good(&server, &["import", "--yes", "--prune", key, file.to_str().unwrap()]);
+        assert!(out.contains("--prune applies only to /a/app"), "{out}");
+        let app = if old { json!({"k": "1", "old": "1"}) } else { json!({"k": "1"}) };
+        assert_eq!(
+            serde_json::from_str::<Value>(&good(&server, &["export", "/"])).unwrap(),
+            json!({"a": {"app": app, "ap": {"k": "1"}, "apple": "1"}, "other": {"k": "1"}})
+        );
+    }
+}
+
+#[test]
+fn an_export_that_is_cut_off_after_a_line_removes_nothing() {
+    let keys = json!({"a": "1", "b": "two\nlines\n\n"});
+    for flags in [&["yaml"][..], &["toml"], &["properties"], &["env"], &["env", "--env-prefix", "APP"]] {
+        let app = App::with(&keys);
+        let name = format!("all.{}", flags[0]);
+        let (_, text, _) = app.run("export", &[&["--all", "--format"], flags].concat());
+        assert!(app.import(&name, &text, &["--prune"]).1.contains("already matches"), "{text}");
+        let lines: Vec<_> = text.split_inclusive('\n').collect();
+        let cut = lines[..=lines.iter().position(|line| !line.starts_with('#')).unwrap()].concat();
+        let (code, _, err) = app.import(&name, &cut, &["--prune"]);
+        assert!(code == 1 && err.contains("it lacks the last line"), "{cut}: {err}");
+        assert_eq!(app.keys(), keys);
+        assert_eq!(app.import(&name, &(cut + "# end\n"), &["--prune"]).0, 0, "a key was removed by hand");
+        assert_eq!(app.keys(), json!({"a": "1"}));
+    }
+    let app = App::with(&keys);
+    assert_eq!(app.import("older.yaml", "# spinney: {\"index\":1}\na: 1\n", &["--prune"]).0, 0);
+    assert_eq!(app.keys(), json!({"a": "1"}));
+}
+
+#[test]
+fn a_dry_run_says_that_the_file_may_be_incomplete() {
+    let app = App::with(&json!({"a": "1", "b": "2"}));
+    let file = app.0.path().join("cut.yaml");
+    fs::write(&file, "a: 1").unwrap();
+    let (code, out, err) = app.run("import", &[file.to_str().unwrap(), "--dry-run", "--prune"]);
+    assert!(code == 1 && out.contains("- /app/b") && err.contains("has no line break"), "{out}{err}");
+}

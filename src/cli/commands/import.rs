@@ -32,6 +32,8 @@ pub(super) struct Source<'a> {
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
     pub(super) doubt: Option<Doubt>,
+    /// The only key or directory that the file covers, if that is not the whole target.
+    scope: Option<String>,
     /// Keys of the source that the file lacks, since they are not UTF-8.
     omitted: Vec<String>,
     /// Keys of the file whose TTL a client of the source renewed.
@@ -50,6 +52,7 @@ impl<'a> Source<'a> {
             index: None,
             notes: Vec::new(),
             doubt: None,
+            scope: None,
             omitted: Vec::new(),
             renewed: BTreeSet::new(),
             adapts_names: false,
@@ -60,7 +63,7 @@ impl<'a> Source<'a> {
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failure> {
     reject_empty_key(&import.key)?;
     let key = directory(&import.key)?;
-    let Content { document, metadata, notes, doubt, has_variable_names } = read(import, &key)?;
+    let Content { document, metadata, notes, doubt, scope, has_variable_names } = read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let wanted = match document {
@@ -83,8 +86,18 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failu
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
-    let source =
-        Source { file: &import.file, wanted, lifetimes, index, notes, doubt, omitted, renewed, adapts_names };
+    let source = Source {
+        file: &import.file,
+        wanted,
+        lifetimes,
+        index,
+        notes,
+        doubt,
+        scope,
+        omitted,
+        renewed,
+        adapts_names,
+    };
     import_source(&mut backend, &key, source, &import.mode)
 }
 
@@ -103,6 +116,7 @@ pub(super) fn import_source(
         index: source_index,
         notes,
         doubt,
+        scope,
         omitted,
         renewed,
         adapts_names,
@@ -114,6 +128,9 @@ pub(super) fn import_source(
             formats::adapt_variables(&mut wanted, current);
         }
         add_hidden(backend, key, &wanted, current)?;
+        if let Some(scope) = &scope {
+            narrow(current, scope);
+        }
     }
     let left_behind = left_behind(omitted, current.as_ref());
     // etcd has no leases. After the way back from Spinney, its clients go on to renew the copied keys.
@@ -131,6 +148,9 @@ pub(super) fn import_source(
     let show = || {
         let mut out = io::BufWriter::new(anstream::stdout().lock());
         notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
+        if let Some(scope) = scope.as_ref().filter(|_| prune) {
+            writeln!(out, "--prune applies only to {}, which the dump covers", terminal::name(scope))?;
+        }
         show_plan(&mut out, &plan, key, prune)?;
         show_left_behind(&mut out, &left_behind)?;
         match to {
@@ -140,7 +160,7 @@ pub(super) fn import_source(
                 let is_same = plan.kept.is_empty() && plan.kept_bytes.is_empty();
                 let state =
                     if is_same { "already matches the file" } else { "already has all keys of the file" };
-                writeln!(out, "{} {state}", terminal::name(key))?;
+                writeln!(out, "{} {state}", terminal::name(scope.as_deref().unwrap_or(key)))?;
             }
             None if source_index.is_some() => {
                 writeln!(
@@ -165,11 +185,11 @@ pub(super) fn import_source(
         };
     }
     check(backend, &plan.steps, options)?;
-    if dry_run {
-        return Err(Failure::silent(exit::BAD_ARGUMENTS));
-    }
     if let Some(doubt) = doubt.filter(|_| !complete) {
         check_doubt(&plan, doubt, file)?;
+    }
+    if dry_run {
+        return Err(Failure::silent(exit::BAD_ARGUMENTS));
     }
     if !yes {
         confirm(&format!("Make {}?", count(plan.steps.len(), "change", "changes")))?;
@@ -259,6 +279,15 @@ fn last_created_in_order(document: &Document) -> Option<u64> {
     let Document::Directory(children) = document else { return None };
     let index_of = |name: &str| name.parse().ok().filter(|index| name.len() == DIGITS && is_index(index));
     children.iter().map(|(name, child)| index_of(name).max(last_created_in_order(child))).max().flatten()
+}
+
+/// Leaves only the key `scope` in `current`, with the directories above it and the keys below it.
+fn narrow(current: &mut Current, scope: &str) {
+    let CurrentContent::Directory(nodes) = &mut current.content else { return };
+    nodes.retain(|node| {
+        scope.strip_prefix(&node.key).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    });
+    nodes.iter_mut().filter(|node| node.key != scope).for_each(|node| narrow(node, scope));
 }
 
 /// Adds the hidden keys that the file contains to `current`. Recursive reads of a directory omit hidden keys.

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::json::Fields;
 use super::{Content, Doubt, Metadata};
 use crate::cli::client::Node;
-use crate::cli::commands::document::{Children, Document, FormatError, add, check_level, name};
+use crate::cli::commands::document::{Children, Document, FormatError, add, below, check_level, name};
 use crate::cli::commands::export::list;
 use crate::cli::output::count;
 use crate::cli::terminal;
@@ -232,11 +232,16 @@ fn etcd2(root: Node, key: &str) -> Result<Content, FormatError> {
     let shallow = Doubt::Keys("all its directories are empty, as in a dump without --recursive");
     let doubt = if has_keys { is_shallow.then_some(shallow) } else { Some(Doubt::NO_KEYS) };
     let metadata = Some(dump.metadata);
+    let scope = match key {
+        "/" => (root_key != "/").then_some(root_key),
+        _ => (!root.dir).then(|| below(key, name(&root_key))),
+    };
     Ok(Content {
         document: Some(Document::Directory(children)),
         metadata,
         notes,
         doubt,
+        scope,
         ..Content::default()
     })
 }

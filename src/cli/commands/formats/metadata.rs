@@ -4,6 +4,9 @@
 //!   JSON             {"//": {"index": 1234, "ttl": {"lock": 300}}, "lock": "me"}
 //!   other formats    # spinney: {"index":1234}              comments at the start of the file
 //!                    # spinney: {"ttl":{"lock":300}}
+//!                    # The export ends with "# end".        an ordinary comment for versions that do not know it
+//!                    …
+//!                    # end
 //! ```
 //! A JSON field with the name `//` is a comment by convention, and no key can have this name.
 
@@ -18,6 +21,11 @@ pub(super) const FIELD: &str = "//";
 
 /// Prefix of the comments in other formats.
 const COMMENT: &str = "# spinney: ";
+
+/// Last line of a file in these formats, which are still valid if they are cut off after any line.
+const END: &str = "# end";
+/// Last comment at the start of a file that has [`END`]. Files of older versions have neither.
+const END_NOTICE: &str = "# The export ends with \"# end\".";
 
 /// TTLs, the index of the source, and its keys that the file lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -58,8 +66,22 @@ pub(super) fn from_comments(text: &str) -> Result<Option<Metadata>, FormatError>
     Ok(found)
 }
 
+/// Returns whether the file has lost the last line that its first comments announce.
+pub(super) fn lacks_end(text: &str) -> bool {
+    text.lines().take_while(|line| line.starts_with('#')).any(|line| line == END_NOTICE)
+        && !text.lines().any(|line| line == END)
+}
+
+/// Returns a file with the `metadata`, other `comments` and the lines of the `keys`.
+pub(super) fn around(metadata: Option<&Metadata>, comments: &str, keys: &str) -> String {
+    match metadata {
+        Some(metadata) => format!("{}{comments}{END_NOTICE}\n{keys}{END}\n", to_comments(metadata)),
+        None => format!("{comments}{keys}"),
+    }
+}
+
 /// Formats the metadata as comments: one for the index, and one for each TTL and each other path.
-pub(super) fn to_comments(metadata: &Metadata) -> String {
+fn to_comments(metadata: &Metadata) -> String {
     let index = Metadata { index: metadata.index, ..Metadata::default() };
     let ttls = metadata
         .ttl

@@ -40,6 +40,8 @@ pub(super) struct Content {
     /// Notes for the user about a recognised dump and omitted keys.
     pub(super) notes: Vec<String>,
     pub(super) doubt: Option<Doubt>,
+    /// The only key or directory that a dump covers, if that is not the whole target of the import.
+    pub(super) scope: Option<String>,
     /// Whether the names come from variables such as `APP__DB__URL`, which do not tell their spelling.
     pub(super) has_variable_names: bool,
 }
@@ -120,7 +122,9 @@ pub(super) fn read_selected(
         return Ok(content);
     }
     let cut_off = Doubt::Keys("its last line has no line break, as in a file that was cut off");
-    let doubt = (!text.ends_with('\n')).then_some(cut_off);
+    let lacks_end =
+        Doubt::Keys("it lacks the last line that `export --all` wrote, as a file that was cut off");
+    let doubt = (!text.ends_with('\n')).then_some(cut_off).or(metadata::lacks_end(text).then_some(lacks_end));
     Ok(Content { metadata: metadata::from_comments(text)?, doubt, ..content })
 }
 
@@ -158,7 +162,7 @@ pub(super) fn write(
         },
         TextFormat::Properties => properties::write(document)?,
     };
-    Ok(metadata.map_or_else(String::new, metadata::to_comments) + &text)
+    Ok(metadata::around(metadata, "", &text))
 }
 
 /// Formats a .env file with `variables`, whose names have `prefix`.
@@ -171,8 +175,7 @@ pub(super) fn write_variables(
     metadata: Option<&Metadata>,
     prefix: &str,
 ) -> Result<String, FormatError> {
-    let comments = metadata.map_or_else(String::new, metadata::to_comments) + &variables::to_comment(prefix);
-    Ok(comments + &env::write(&variables.values)?)
+    Ok(metadata::around(metadata, &variables::to_comment(prefix), &env::write(&variables.values)?))
 }
 
 /// Returns whether the format can represent values that are not UTF-8.
