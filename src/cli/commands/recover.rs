@@ -1,6 +1,8 @@
 //! `recover`: makes a new cluster from the data directory of one member.
 
 use std::io::{self, Write};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::Duration;
 
 use super::backend::not_a_data_directory;
 use super::confirm::confirm;
@@ -9,6 +11,9 @@ use crate::cli::failure::{Failure, exit, explain};
 use crate::cli::output::{after_change, before_change, count};
 use crate::store::{BackupInfo, ClusterRecovery, Store};
 
+/// Maximum time to connect to an address of another member.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
     let path = &recover.directory;
     let failed = |error| Failure::plain(explain(&error));
@@ -16,6 +21,16 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
         .map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;
     let mut out = anstream::stdout();
     before_change(describe(&recovery).iter().try_for_each(|line| writeln!(out, "{line}")))?;
+    // No error: the directory may be a copy, or be meant to leave its cluster.
+    for member in &recovery.lost {
+        if let Some(address) = member.peer_addresses.iter().find(|address| accepts_connections(address)) {
+            eprintln!(
+                "warning: {} seems to run at {address}, and would stay in the old cluster; recover only if the \
+                 majority is lost, and stop the other members first",
+                member.name
+            );
+        }
+    }
     if recover.dry_run {
         return Err(Failure::silent(exit::BAD_ARGUMENTS));
     }
@@ -30,6 +45,12 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
         "{} is now cluster {cluster}, with {name} (member {member}) alone; the next index is {next}",
         path.display()
     ))
+}
+
+/// Returns whether a process listens at `address`. To ask which one would need the secret and the certificates.
+fn accepts_connections(address: &str) -> bool {
+    let mut candidates = address.to_socket_addrs().into_iter().flatten();
+    candidates.any(|candidate| TcpStream::connect_timeout(&candidate, CONNECT_TIMEOUT).is_ok())
 }
 
 /// Returns a line for each member and each part of the data that is kept or lost.

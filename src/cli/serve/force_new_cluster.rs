@@ -59,7 +59,9 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     }
     describe(&recovery).iter().for_each(|line| log(&format!("{FLAG}: {line}")));
     recovery.recover().map_err(|error| failed(&error))?;
-    log(&format!("{FLAG}: done; remove the flag before the next start"));
+    log(&format!(
+        "{FLAG}: done; remove the flag before the next start, which could recover again and lose changes of other members"
+    ));
     Ok(())
 }
 

@@ -54,7 +54,9 @@ fn cluster_health_tells_clusters_apart() {
     let apart = (cluster.leader(&[0, 1, 2]) + 1) % 3;
     let rest: Vec<_> = (0..3).filter(|&member| member != apart).collect();
     cluster.stop(apart);
-    assert!(spinney().args(["recover", "--yes"]).arg(cluster.data(apart)).run().status.success());
+    let recovered = spinney().args(["recover", "--yes"]).arg(cluster.data(apart)).run();
+    let warnings = String::from_utf8(recovered.stderr).unwrap();
+    assert!(recovered.status.success() && warnings.matches(" seems to run at ").count() == 2, "{warnings}");
     // With the others in this flag, the member would refuse to serve beside them.
     let alone = cluster.initial_cluster().split(',').nth(apart).unwrap().to_owned();
     cluster.start_with(apart, "new", &["--initial-cluster", &alone]);
