@@ -6,7 +6,8 @@ use std::process::{Child, Stdio};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::servers::{signal_process, spinney};
+use crate::own::on;
+use crate::servers::{Server, signal_process, spinney};
 use crate::support::run::{Run as _, ended};
 
 /// Starts a server whose log is a pipe. Returns when it serves clients, with both ends of the pipe.
@@ -72,7 +73,7 @@ fn the_script_for_the_suites_of_etcd_fails_without_tests() {
 fn the_script_for_the_suites_of_etcd_ends_only_its_own_servers() {
     let directory = tempfile::tempdir().unwrap();
     let scratch = directory.path().display();
-    let other = crate::servers::Server::spinney(&["--name", "testname"]);
+    let other = Server::spinney(&["--name", "testname"]);
     // The suite leaves a server running.
     let (code, said) = run_suite(&format!(
         r#"[ "$1" = -test.list ] && echo TestLeak && exit
@@ -84,4 +85,40 @@ fn the_script_for_the_suites_of_etcd_ends_only_its_own_servers() {
         spinney::Store::open(directory.path().join("data")).is_ok()
     });
     assert!(other.request("GET", "/health", "").contains("true"));
+}
+
+#[test]
+fn the_client_shows_why_a_host_is_refused() {
+    let server = Server::spinney(&["--host-whitelist", "test"]);
+    let backup = server.scratch().join("backup");
+    for words in [
+        &["ls"][..],
+        &["--no-sync", "ls"],
+        &["cluster-health"],
+        &["snapshot", "save", backup.to_str().unwrap()],
+    ] {
+        let (code, _, err) = on(&server, words);
+        assert!(code != 0 && err.contains("add the host to --host-whitelist"), "{words:?}: {err}");
+    }
+}
+
+#[test]
+fn a_missing_previous_secret_may_be_removed_from_the_settings() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("secret"), "a secret of many words").unwrap();
+    let mut command = spinney();
+    command.current_dir(directory.path()).env("ETCD_PREVIOUS_PEER_SECRET_FILE", "hunter2");
+    command.args(["serve", "--peer-secret-file", "secret", "--listen-peer-urls", "http://127.0.0.1:0"]);
+    let said =
+        String::from_utf8(command.args(["--listen-client-urls", "http://127.0.0.1:0"]).run().stderr).unwrap();
+    assert!(
+        said.contains("remove this flag or ETCD_PREVIOUS_PEER_SECRET_FILE") && !said.contains("hunter2"),
+        "{said}"
+    );
+}
+
+#[test]
+fn an_unknown_name_of_a_member_gets_the_known_ones() {
+    let (code, _, err) = on(&Server::spinney(&["--name", "n1"]), &["member", "remove", "n9"]);
+    assert!(code == 1 && err.ends_with("of n9.\nThe members are: n1\n"), "{err}");
 }

@@ -204,6 +204,13 @@ pub(super) fn unusable(what: String) -> ClientError {
     ClientError::Connection { what, fault: ConnectionFault::Unusable }
 }
 
+/// Creates the error for status 421, with the reason in `body`: the server does not accept the host in the URL.
+pub(super) fn misdirected(endpoint: &Endpoint, body: &[u8]) -> ClientError {
+    const BYTES_MAX: usize = 1000;
+    let reason = String::from_utf8_lossy(&body[..body.len().min(BYTES_MAX)]).replace(char::is_control, " ");
+    unusable(format!("{endpoint} returned status 421: {}", reason.trim()))
+}
+
 /// Converts an error of a request to `endpoint`, with the message of Go's client.
 pub(super) fn explain(endpoint: &Endpoint, error: &hyper::Error) -> ClientError {
     let (host, port) = endpoint.host_and_port();

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::curl;
 use super::deadline::Deadline;
 use super::endpoint::Endpoint;
-use super::error::{ClientError, ConnectionFault, dial_error, explain, unusable};
+use super::error::{ClientError, ConnectionFault, dial_error, explain, misdirected, unusable};
 use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
@@ -387,7 +387,11 @@ impl Transport {
             }
             Err(error) => ClientError::Message(error.to_string()),
         })?;
-        Ok(Reply { status: head.status.as_u16(), index, body: body.to_bytes().into() })
+        let body = body.to_bytes();
+        if head.status == StatusCode::MISDIRECTED_REQUEST {
+            return Err(misdirected(endpoint, &body));
+        }
+        Ok(Reply { status: head.status.as_u16(), index, body: body.into() })
     }
 }
 
@@ -423,5 +427,6 @@ fn index_of(headers: &HeaderMap) -> Option<u64> {
 fn is_of_proxy(answer: &Response<Incoming>) -> bool {
     let is_error = answer.status().is_client_error() || answer.status().is_server_error();
     is_error
+        && answer.status() != StatusCode::MISDIRECTED_REQUEST
         && !answer.headers().keys().any(|name| name.as_str().starts_with("x-etcd") || name == "x-raft-index")
 }

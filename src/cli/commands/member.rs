@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 
+use super::export;
 use crate::cli::args::MemberCommand;
 use crate::cli::client::{Member, quoted};
 use crate::cli::context::CommandContext;
@@ -71,9 +72,15 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
         Failure::plain(format_args!("Error while verifying ID against known members: {error}"))
     })?;
     let Some(id) = find_id(&members, wanted) else {
-        return Err(Failure::plain(format_args!(
-            "Couldn't find a member in the cluster with an ID of {wanted}."
-        )));
+        let mut message = format!("Couldn't find a member in the cluster with an ID of {wanted}.");
+        // For an id, the message is that of etcdctl.
+        if u64::from_str_radix(wanted, 16).is_err() {
+            let label =
+                |member: &Member| if member.name.is_empty() { &member.id } else { &member.name }.clone();
+            let labels: Vec<_> = members.iter().map(label).collect();
+            message += &format!("\nThe members are: {}", export::list(&labels));
+        }
+        return Err(Failure::plain(message));
     };
     if let Err(error) = cluster.remove_member(id, deadline) {
         // etcdctl prints no line break here.

@@ -311,7 +311,9 @@ impl Membership {
         let read = |flag, path: Option<&Path>| path.map(|path| read_secret(flag, path)).transpose();
         Ok([
             read("peer-secret-file", self.secret_file.as_deref())?,
-            read("previous-peer-secret-file", self.previous_secret_file.as_deref())?,
+            read("previous-peer-secret-file", self.previous_secret_file.as_deref()).map_err(|why| {
+                format!("{why}; if all members have the new secret, remove this flag or ETCD_PREVIOUS_PEER_SECRET_FILE")
+            })?,
         ])
     }
 
