@@ -35,6 +35,16 @@ fn assert_refused(builder: Builder) {
     }
 }
 
+/// Opens `outsider` again and again, as a supervisor does, until `member` has had no leader for over 5 s.
+pub(crate) fn assert_refused_while_leaderless(outsider: &Builder, member: &Store) {
+    wait_until("no leader", || member.cluster().unwrap().leader().is_none());
+    for _ in 0..6 {
+        thread::sleep(Duration::from_secs(1));
+        assert_refused(outsider.clone());
+    }
+    assert!(!member.cluster().unwrap().has_found_other_cluster());
+}
+
 fn wait_for_three_voters(store: &Store) {
     wait_until("three voters", || {
         let members = store.cluster().unwrap().members();
@@ -84,17 +94,13 @@ fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
 
 #[test]
 #[ignore = "long"]
-fn a_member_that_has_had_no_leader_for_long_stops_for_the_other_cluster() {
+fn a_former_single_process_does_not_stop_a_member_that_waits_for_its_majority() {
     let members = after_one_process();
-    let [leftover, lost] = begin_without_first(&members);
-    drop(lost);
-    let mut first = None;
-    wait_until("the first member opens", || {
-        first = members.builder(0).open().ok();
-        first.is_some()
-    });
-    wait_until("the leftover stops", || leftover.cluster().unwrap().has_found_other_cluster());
-    first.unwrap().set("/app/a", 2).unwrap();
+    let [second, third] = begin_without_first(&members);
+    drop(third);
+    assert_refused_while_leaderless(&members.builder(0), &second);
+    let third = members.open(2);
+    wait_until("the cluster continues", || [&second, &third].iter().all(|store| store.set("/b", 2).is_ok()));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::growing::assert_refused_while_leaderless;
 use crate::support::members::Members;
 use crate::support::{directory, patiently, wait_until, with_small_sizes};
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
@@ -15,8 +16,8 @@ use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, WalSettings};
 use spinney::internals::{BootId, open_on, recover_cluster_on};
 use spinney::{
-    BackupInfo, ClusterId, ClusterRecovery, Error, Event, Index, MemberId, RESTORE_INDEX_JUMP, Store,
-    WalError,
+    BackupInfo, Builder, ClusterId, ClusterRecovery, Error, Event, Index, MemberId, RESTORE_INDEX_JUMP,
+    Store, WalError,
 };
 
 /// Three initial members with small logs, not started yet.
@@ -146,6 +147,69 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
     assert_eq!(joined[1].get_latest("/again").unwrap().text(), Some("1"));
     assert_eq!(content(&joined[1]), before);
     assert_eq!(joined[1].status().cluster, cluster);
+}
+
+/// Three members that have written `/n/a`, and have ended. The directory of the first is recovered.
+fn trio_with_first_recovered() -> Members {
+    let mut trio = trio();
+    trio.start_all();
+    wait_until("all members write", || trio.running().all(|store| store.set("/n/a", 1).is_ok()));
+    trio.stores.fill(None);
+    // The recovery is later than the last change, even if the log's time is slightly ahead of the clock.
+    std::thread::sleep(Duration::from_secs(1));
+    read_directory(trio.path(0)).unwrap().recover().unwrap();
+    trio
+}
+
+/// Checks that the recovered member opens beside a leftover, also after that one has stopped.
+fn assert_replaces_leftover(trio: &Members, recovered: &Builder) {
+    let leftover = trio.open(1);
+    wait_until("the recovered member opens", || recovered.clone().open().is_ok());
+    assert!(leftover.cluster().unwrap().has_found_other_cluster());
+    patiently(|| recovered.clone().open()).unwrap().set("/n/a", 2).unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leftover_stops_for_the_recovered_member() {
+    let trio = trio_with_first_recovered();
+    assert_replaces_leftover(&trio, &trio.builder(0));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leftover_stops_for_a_recovered_member_with_the_setting_join() {
+    let trio = trio_with_first_recovered();
+    let recovered = with_small_sizes(Store::builder()).dir(trio.path(0)).member("n1");
+    assert_replaces_leftover(&trio, &recovered.listen(&trio.peers[0].1).join(&trio.peers[1].1));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leftover_does_not_stop_a_recovered_cluster_that_waits_for_its_majority() {
+    let trio = trio_with_first_recovered();
+    let first = trio.open(0);
+    trio.lose_disk(1);
+    let second = trio.builder(1).wait_for_peers(Duration::from_secs(60)).open().unwrap();
+    wait_until("two voters", || {
+        first.cluster().unwrap().members().iter().filter(|member| member.is_voter).count() == 2
+    });
+    drop((first, second));
+
+    let first = trio.open(0);
+    assert_refused_while_leaderless(&trio.builder(2), &first);
+    let _second = trio.open(1);
+    wait_until("the recovered cluster continues", || first.set("/n/a", 2).is_ok());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_recovered_member_does_not_stop_a_cluster_that_has_continued_since() {
+    let trio = trio_with_first_recovered();
+    let [second, third] = [1, 2].map(|n| trio.open(n));
+    wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
+    drop(third);
+    assert_refused_while_leaderless(&trio.builder(0), &second);
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a

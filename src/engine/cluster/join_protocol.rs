@@ -9,14 +9,26 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{LogPosition, MemberAddresses};
-use crate::types::{ClusterId, MemberId};
+use crate::types::{ClusterId, Index, MemberId};
 
 /// Version of this protocol.
 pub const VERSION: u16 = 4;
 
-/// Sender of a [`JoinQuestion::CheckInitialMember`] that has the settings of an initial member, but belongs to another
-/// cluster than the member that it asks. No member has this id. An earlier version replies as to any new member.
-pub const OUTSIDER: MemberId = MemberId::new(u64::MAX);
+/// Lowest id of an [`outsider`]. No member has this id, or a higher one.
+pub const OUTSIDER: MemberId = MemberId::new(1 << 63);
+
+/// Returns the sender of a [`JoinQuestion::CheckInitialMember`] that belongs to another cluster than the member that it
+/// asks, and whose data has `index`. An earlier version replies as to any new member.
+#[must_use]
+pub fn outsider(index: Index) -> MemberId {
+    MemberId::new(OUTSIDER.get() | index.get())
+}
+
+/// Returns the index of the sender's data, if it is an [`outsider`].
+#[must_use]
+pub fn outsider_index(from: MemberId) -> Option<Index> {
+    from.get().checked_sub(OUTSIDER.get()).map(Index::new)
+}
 
 /// Addresses at which members listen for their peers.
 pub type Addresses = BTreeMap<MemberId, Vec<String>>;

@@ -19,8 +19,10 @@
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
 //! | Which addresses does a member dial? | [`peers`] |
 //! | Does a peer run in another cluster? | [`peer_check`] |
+//! | Which of the two stops then? | [`outsider`] |
 
 mod newcomers;
+mod outsider;
 mod own_entry;
 mod peer_check;
 mod peers;
@@ -29,7 +31,7 @@ mod place;
 use std::time::{Duration, Instant};
 
 use super::driver::Driver;
-use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, OUTSIDER, VERSION};
+use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, VERSION, outsider_index};
 use super::pending_requests::PendingRequest;
 use super::settings::ClusterSettings;
 use crate::codec;
@@ -137,12 +139,11 @@ impl Driver {
                 self.join.retries.retain(|(earlier, ..)| *earlier != addresses);
                 self.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
             }
-            JoinQuestion::CheckInitialMember { cluster, from: OUTSIDER, .. } => {
-                let response = self.respond_to_outsider(cluster);
-                request.respond(codec::encode(&response));
-            }
             JoinQuestion::CheckInitialMember { cluster, from, to } => {
-                let response = self.respond_to_initial_member(from, Identity { cluster, member: to });
+                let response = match outsider_index(from) {
+                    Some(index) => self.respond_to_outsider(cluster, index),
+                    None => self.respond_to_initial_member(from, Identity { cluster, member: to }),
+                };
                 request.respond(codec::encode(&response));
             }
         }

@@ -6,7 +6,7 @@
 //! ```text
 //!   member that starts ── CheckInitialMember from an outsider ──► peer in another cluster, with the same settings
 //!       stops   ◄── AlreadyMember ──  the peer serves
-//!       serves  ◄── Refused ────────  the peer has stopped, or stops now: it has not served yet, or has no leader
+//!       serves  ◄── Refused ────────  the peer has stopped, or stops now: see `outsider`
 //! ```
 //! A member asks after it listens, and serves after all peers have responded or are unreachable. So of two members that
 //! reach each other, at most one serves, in whichever order they start.
@@ -22,27 +22,28 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 
+use super::outsider::{Phase, Reaction, Standing};
 use super::place::shares_address;
 use super::stopped;
 use crate::codec;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::driver::Driver;
-use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER};
+use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER, outsider};
 use crate::engine::cluster::open::without_scheme;
 use crate::engine::cluster::status::SharedStatus;
+use crate::engine::restored_index::restored_index;
 use crate::entry::{LogPosition, MemberAddresses, Membership};
 use crate::net::{self, Secret};
 use crate::raft::{InitialMemberReply, StopReason};
 use crate::replica::Input;
 use crate::threads::spawn;
-use crate::types::{ClusterId, MemberId};
+use crate::types::{ClusterId, Index, MemberId};
 use crate::wal::Identity;
 
 /// Interval between rounds of questions. Two clusters that reach each other again both serve for about this long.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Minimum time without a leader after which a member stops for an outsider. So a leftover of a lost cluster does not
-/// stop the recovered one. Elections take less time.
+/// Minimum time without a leader after which a member counts as a leftover of a lost cluster. Elections take less time.
 const LEADERLESS_MIN: Duration = Duration::from_secs(5);
 
 /// Way out for the operator of two clusters.
@@ -62,6 +63,8 @@ pub(in crate::engine::cluster) enum Expected {
 pub(in crate::engine::cluster) struct PeerCheck {
     /// The cluster that this member belongs to.
     pub(in crate::engine::cluster) cluster: ClusterId,
+    /// Index of this member's data at its start.
+    pub(in crate::engine::cluster) index: Index,
     pub(in crate::engine::cluster) expected: Expected,
     pub(in crate::engine::cluster) secret: Option<Secret>,
     pub(in crate::engine::cluster) settings: net::Settings,
@@ -161,7 +164,7 @@ impl PeerCheck {
         let question =
             |from| codec::encode(&JoinMessage::new(JoinQuestion::CheckInitialMember { cluster, from, to }));
         // The second question has no effect on the peer.
-        let (as_outsider, as_member) = (question(OUTSIDER), question(to));
+        let (as_outsider, as_member) = (question(outsider(self.index)), question(to));
         let question_for = |theirs| if theirs == self.cluster { &as_member[..] } else { &as_outsider[..] };
         let (theirs, response) =
             net::ask(address, &question_for, self.secret.as_ref(), &self.settings).ok()?;
@@ -202,25 +205,46 @@ impl Driver {
         self.status.update(|status| status.is_checking_peers = false);
     }
 
-    /// Responds to a member of another cluster, whose setting `peers` describes the cluster `configured`.
-    pub(super) fn respond_to_outsider(&mut self, configured: ClusterId) -> JoinResponse {
-        let mut identities = self.join.unused_identity.into_iter().chain([self.replica.identity()]);
-        if !identities.any(|identity| identity.cluster == configured) {
-            return JoinResponse::WrongMember;
-        }
-        let raft = self.replica.raft();
-        if raft.is_bootstrapping() && raft.log_position() == LogPosition::default() {
-            // This member's probe may have found the outsider unreachable a moment ago.
-            self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
-        } else if self.join.peer_check.as_ref().is_some_and(|check| check.is_first_round)
-            || self.is_leaderless()
-        {
-            let own = self.replica.identity().cluster;
-            self.stop_for_other_cluster(format!(
-                "has a member that runs in another cluster than {own}, to which this directory belongs: {WAY_OUT}"
-            ));
+    /// Responds to a member of another cluster, whose data has `index`, and whose setting `peers` describes the cluster
+    /// `configured`.
+    pub(super) fn respond_to_outsider(&mut self, configured: ClusterId, index: Index) -> JoinResponse {
+        match self.standing(configured, index).reaction() {
+            Reaction::Deny => return JoinResponse::WrongMember,
+            Reaction::Stay => {}
+            Reaction::Rejoin => {
+                self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
+            }
+            Reaction::Stop => {
+                let own = self.replica.identity().cluster;
+                self.stop_for_other_cluster(format!(
+                    "has a member that runs in another cluster than {own}, to which this directory belongs: {WAY_OUT}"
+                ));
+            }
         }
         if self.replica.raft().is_stopped() { stopped() } else { JoinResponse::AlreadyMember }
+    }
+
+    fn standing(&self, configured: ClusterId, index: Index) -> Standing {
+        let mut identities = self.join.unused_identity.into_iter().chain([self.replica.identity()]);
+        let is_leaderless = self.is_leaderless();
+        let (raft, tree) = (self.replica.raft(), self.replica.state().tree());
+        let phase = if raft.is_stopped() {
+            Phase::Stopped
+        } else if raft.is_bootstrapping() && raft.log_position() == LogPosition::default() {
+            Phase::Empty
+        } else if self.join.peer_check.as_ref().is_some_and(|check| check.is_first_round) {
+            Phase::Starting
+        } else if is_leaderless {
+            Phase::Leaderless
+        } else {
+            Phase::Serving
+        };
+        Standing {
+            phase,
+            has_same_peers: identities.any(|identity| identity.cluster == configured),
+            // Only a later restore gives a higher index than one at the time of the last change would have given.
+            is_superseded: index > restored_index(tree.index(), tree.time(), tree.time()),
+        }
     }
 
     fn is_leaderless(&self) -> bool {

@@ -230,6 +230,7 @@ fn start(
     };
     let peer_check = expected.map(|expected| PeerCheck {
         cluster: identity.cluster,
+        index: replica.state().tree().index(),
         expected,
         secret: secret.clone(),
         settings: net::Settings { join_timeout: net_settings.handshake_timeout, ..net_settings.clone() },
