@@ -123,7 +123,8 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::delete`]. The keys then expire by their TTL.
+    /// Those of [`Store::delete`]. If the store was busy or unavailable, the deletion is repeated in the
+    /// background. Otherwise the keys expire by their TTL.
     pub fn revoke(self) -> Waiter<()> {
         Waiter::new(async move { self.0.ticket()?.revoke().await.map(drop) })
     }

@@ -269,7 +269,8 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::delete`]. The lock is then released after its TTL.
+    /// Those of [`Store::delete`]. If the store was busy or unavailable, the release is repeated in the
+    /// background. Otherwise the lock is released after its TTL.
     pub fn release(self) -> Waiter<()> {
         self.0.lease.revoke()
     }

@@ -307,8 +307,8 @@ impl Account {
         call
     }
 
-    /// Returns the deletions of all keys that the lease may have, and forgets those keys.
-    pub(super) fn deletions(&mut self, now: &Now) -> Vec<(Key, Transaction)> {
+    /// Returns the deletions of all keys that the lease may have, and moves those that it knows to `nodes`.
+    pub(super) fn deletions(&mut self, now: &Now, nodes: &mut Vec<Node>) -> Vec<(Key, Transaction)> {
         self.observe(now);
         let is_exact = self.write.is_none() && !self.is_unsure;
         let delete = |node: &Node| match is_exact {
@@ -322,7 +322,7 @@ impl Account {
             put.key().map(|key| (key.clone(), operations::delete_by_value(key, &put.value)))
         });
         let deletions = known.chain(possible).collect();
-        self.keys.clear();
+        nodes.extend(mem::take(&mut self.keys).into_values());
         // A key in order has no name yet. It is deleted when it appears.
         self.unknown.retain(|write| write.put.as_ref().is_some_and(|put| put.key().is_none()));
         deletions

@@ -23,6 +23,7 @@ mod account;
 mod directories;
 mod interface;
 mod operations;
+mod release;
 mod time;
 mod write;
 
@@ -36,11 +37,13 @@ pub use time::Time;
 use super::Loss;
 use crate::error::Error;
 use crate::key::Key;
+use crate::node::Node;
 use crate::tree::Transaction;
 use crate::types::Index;
 use account::Account;
 use directories::Directories;
 use operations::OVERHEAD_BYTES;
+use release::Release;
 use time::Timer;
 use write::Failure;
 
@@ -61,17 +64,6 @@ pub struct Ledger {
     /// Never later than the next time at which a lease has something to do.
     next_tick: Option<Timer>,
     is_closed: bool,
-}
-
-/// Deletion of the keys of a lease.
-#[derive(Debug, Default)]
-struct Release {
-    /// Number of deletions without an answer.
-    deletions: usize,
-    /// First error of a deletion.
-    error: Option<Error>,
-    calls: Vec<CallId>,
-    is_forgotten: bool,
 }
 
 #[derive(Debug)]
@@ -190,6 +182,7 @@ impl Ledger {
         let leases: Vec<LeaseId> = self.accounts.keys().copied().collect();
         let mut batch = Batch::default();
         for &lease in &leases {
+            self.delete_again(now, lease, outputs);
             let account = self.account(lease);
             if !(account.is_due(now.time) || account.can_share_renewal() && due.contains(&account.ttl)) {
                 continue;
@@ -215,19 +208,20 @@ impl Ledger {
     }
 
     fn answer(&mut self, now: &Now, write: WriteId, answer: Answer, outputs: &mut Vec<Output>) {
-        let (lease, error) = match self.writes.remove(&write).expect("each write has one answer") {
+        let (lease, is_key) = match self.writes.remove(&write).expect("each write has one answer") {
             Purpose::Update(leases) => return self.updated(now, &leases, answer, outputs),
-            // A key that is gone or has changed needs no deletion.
-            Purpose::DeleteKey(lease, _) => (lease, answer.err().filter(|error| error.index().is_none())),
+            Purpose::DeleteKey(lease, _) => (lease, true),
             Purpose::DeleteDirectory(lease, key, created) => {
                 if matches!(answer, Ok(_) | Err(Error::CompareFailed { .. })) {
                     self.directories.remove(&key, created);
                 }
-                (lease, None)
+                (lease, false)
             }
         };
         let release = self.releases.get_mut(&lease).expect("a release outlasts its deletions");
-        release.deletions -= 1;
+        release.answer(now.time, answer.as_ref().err());
+        // A key that is gone or has changed needs no deletion.
+        let error = answer.err().filter(|error| is_key && error.index().is_none());
         release.error = release.error.take().or(error);
         self.advance(now, lease, outputs);
     }
@@ -274,10 +268,11 @@ impl Ledger {
     fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
         self.account(lease).end(loss);
         if !self.is_released(lease) {
-            self.releases.insert(lease, Release::default());
+            let release = Release::new(now.time, self.account(lease).ttl);
+            self.releases.insert(lease, release);
             self.delete_keys(now, lease, outputs);
         }
-        self.releases.entry(lease).or_default()
+        self.releases.get_mut(&lease).expect("the lease is released")
     }
 
     /// Deletes the keys that `lease` has now, if it is released.
@@ -286,19 +281,27 @@ impl Ledger {
         else {
             return;
         };
-        let keys = account.deletions(now).into_iter();
+        let keys = account.deletions(now, &mut release.nodes).into_iter();
         let mut deletions: Vec<_> =
             keys.map(|(key, write)| (Purpose::DeleteKey(lease, key), write)).collect();
-        if let Some(contender) = account.contender.take() {
-            deletions.extend(self.directories.above(&contender, &now.root).into_iter().map(|node| {
-                (
-                    Purpose::DeleteDirectory(lease, node.key().clone(), node.created()),
-                    operations::delete(node),
-                )
-            }));
+        let directories =
+            account.contender.take().map(|contender| self.directories.above(&contender, &now.root));
+        for directory in directories.unwrap_or_default() {
+            release.nodes.push(directory.without_children());
+            deletions.push(deletion(lease, directory));
         }
         release.deletions += deletions.len();
         deletions.into_iter().for_each(|(purpose, write)| self.send(purpose, write, outputs));
+    }
+
+    /// Repeats the deletions of `lease`, if that is due.
+    fn delete_again(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
+        let Some(release) = self.releases.get_mut(&lease) else { return };
+        let nodes = release.take_due(now);
+        release.deletions += nodes.len();
+        for (purpose, write) in nodes.into_iter().map(|node| deletion(lease, node)) {
+            self.send(purpose, write, outputs);
+        }
     }
 
     /// Does what follows from any change of `lease`: its next put, news, the end of its release, and its next tick.
@@ -313,7 +316,9 @@ impl Ledger {
             outputs.push(Output::Changed(lease));
         }
         let (is_writing, expects_key) = (account.is_writing(), account.expects_key());
-        if let Some(left) = account.time_left(now.time)
+        let time_left = account.time_left(now.time);
+        let retry = self.releases.get(&lease).and_then(|release| release.time_left(now.time));
+        if let Some(left) = time_left.into_iter().chain(retry).min()
             && self.time_left(now.time).is_none_or(|earlier| left < earlier)
         {
             self.next_tick = Some(Timer::new(now.time, left));
@@ -324,7 +329,7 @@ impl Ledger {
             for call in release.calls.drain(..) {
                 outputs.push(Output::Done(call, release.error.take().map_or(Ok(None), Err)));
             }
-            if release.is_forgotten && !expects_key {
+            if release.is_forgotten && !expects_key && retry.is_none() {
                 self.releases.remove(&lease);
                 self.accounts.remove(&lease);
             }
@@ -354,4 +359,13 @@ impl Ledger {
     fn account(&mut self, lease: LeaseId) -> &mut Account {
         self.accounts.get_mut(&lease).expect("the lease is open")
     }
+}
+
+/// Returns the write that deletes `node` for `lease`.
+fn deletion(lease: LeaseId, node: &Node) -> (Purpose, Transaction) {
+    let purpose = match node.is_dir() {
+        true => Purpose::DeleteDirectory(lease, node.key().clone(), node.created()),
+        false => Purpose::DeleteKey(lease, node.key().clone()),
+    };
+    (purpose, operations::delete(node))
 }

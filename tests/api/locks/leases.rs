@@ -152,3 +152,16 @@ fn waiting_puts_do_not_time_out_one_after_the_other() {
     }
     assert_eq!((timeouts, failures), (2, 100));
 }
+
+#[test]
+fn a_release_that_finds_the_queue_full_is_repeated() {
+    let directory = crate::support::directory();
+    let store = Store::builder().dir(directory.path()).queue_bytes(1_000).open().unwrap();
+    for _ in 0..3 {
+        let lock = store.lock("/jobs/a").ttl(Duration::from_secs(900)).acquire().wait().unwrap();
+        let writes: Vec<_> = (0..1_000).map(|n| store.put("/n").value(n).submit()).collect();
+        drop(lock);
+        writes.into_iter().for_each(|write| drop(write.wait()));
+        wait_until("the lock is released", || store.get("/jobs").is_err());
+    }
+}

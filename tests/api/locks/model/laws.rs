@@ -122,6 +122,12 @@ impl World {
         }
     }
 
+    /// A moment after its release, no key of a lease is left, also if the first deletion has failed.
+    pub(super) fn check_deleted(&self, keys: &[Key]) {
+        let left: Vec<_> = keys.iter().filter(|key| self.store.get(key).is_some()).collect();
+        assert!(left.is_empty(), "not deleted: {left:?}");
+    }
+
     /// When all leases are released, each call is done, and no key and no directory of a lock waits for its expiry.
     pub(super) fn check_released(&self) {
         assert!(self.calls.is_empty(), "calls without a result: {:?}", self.calls);

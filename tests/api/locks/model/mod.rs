@@ -113,6 +113,8 @@ impl World {
         self.pass_calmly(TTLS[1]);
         self.check_registrations();
 
+        let undisturbed = self.leases.values().filter(|lease| lease.disturbed.is_none());
+        let keys: Vec<Key> = undisturbed.flat_map(|lease| lease.keys.clone()).collect();
         if self.random.one_in(2) {
             self.leases.values_mut().for_each(|lease| lease.is_released = true);
             self.step(Input::Close);
@@ -121,8 +123,13 @@ impl World {
         while let Some((lease, _)) = self.leases.pop_first() {
             self.step(Input::Forget(lease));
         }
+        if self.is_stormy {
+            (0..3).for_each(|_| self.store.fail(&mut self.random));
+        }
         self.answer_until(self.store.time());
         self.check_released();
+        self.pass_calmly(TIME_STEP);
+        self.check_deleted(&keys);
         self.pass_calmly(TTLS[1]);
         assert!(self.ledger.is_empty() && self.ledger.time_left(self.clocks).is_none(), "{:?}", self.ledger);
     }
