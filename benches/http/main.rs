@@ -6,6 +6,9 @@
 //!   cargo bench --features http --bench http -- --quick      fewer and shorter rounds, fewer keys
 //! ```
 //!
+//! With `--earlier=PROGRAM`, a build of this benchmark from another commit takes the place of etcd, and each ratio
+//! comes with its spread over the rounds. `cargo bench --no-run` prints the path of that program.
+//!
 //! Each server is a process. All use the same disk, and sync every write. The servers get the same load in
 //! turns, from one thread of this process over keep-alive connections. The table has medians over the rounds;
 //! a ratio is the median of the ratios of each round.
@@ -33,6 +36,8 @@ struct Options {
     /// Number of keys in the row about memory.
     keys: usize,
     wanted: Vec<String>,
+    /// Build of this benchmark from another commit.
+    earlier: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -60,10 +65,12 @@ impl Options {
     fn parse(arguments: &[String]) -> Self {
         let is_quick = arguments.iter().any(|argument| argument == "--quick");
         let wanted = arguments.iter().filter(|argument| !argument.starts_with("--")).cloned().collect();
+        let earlier =
+            arguments.iter().find_map(|argument| argument.strip_prefix("--earlier=")).map(PathBuf::from);
         if is_quick {
-            Self { rounds: 3, slice: Duration::from_millis(500), keys: 50_000, wanted }
+            Self { rounds: 3, slice: Duration::from_millis(500), keys: 50_000, wanted, earlier }
         } else {
-            Self { rounds: 7, slice: Duration::from_secs(2), keys: 1_000_000, wanted }
+            Self { rounds: 7, slice: Duration::from_secs(2), keys: 1_000_000, wanted, earlier }
         }
     }
 

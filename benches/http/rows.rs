@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::shared::load::{self, Connection, fill, name, put, request};
-use crate::shared::servers::Contestant;
+use crate::shared::servers::{Contestant, FLAG};
 use crate::shared::waiting::{told, waiting};
 use crate::{Options, Result, bare};
 
@@ -33,19 +33,20 @@ enum Promise {
 
 pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
     std::fs::create_dir_all(scratch)?;
-    println!("| what | spinney | etcd | ratio | reach | bare | ratio to it |");
+    let (peer, remark) = if options.earlier.is_some() { ("earlier", "spread") } else { ("etcd", "reach") };
+    println!("| what | spinney | {peer} | ratio | {remark} | bare | ratio to it |");
     println!("| --- | --- | --- | --- | --- | --- | --- |");
     let rows: Vec<Row> = rows(options).into_iter().filter(|row| options.wants(&row.name)).collect();
     if !rows.is_empty() {
         let contestants = Contestants {
             spinney: Contestant::spinney(&scratch.join("spinney"))?,
-            etcd: Contestant::etcd(&scratch.join("etcd"))?,
+            peer: start_peer(options, &scratch.join("peer"))?,
             bare: Some(bare::start(&scratch.join("bare"))?),
         };
         for contestant in contestants.that_store() {
             fill(contestant.address, KEYS)?;
         }
-        rows.iter().try_for_each(|row| show(row, options.rounds, &contestants))?;
+        rows.iter().try_for_each(|row| show(row, options.rounds, &contestants, options))?;
     }
     // The rows about memory use new servers.
     let fresh =
@@ -56,11 +57,11 @@ pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
             let directory = scratch.join(name.replace(' ', "-"));
             let contestants = Contestants {
                 spinney: Contestant::spinney(&directory.with_extension("spinney"))?,
-                etcd: Contestant::etcd(&directory.with_extension("etcd"))?,
+                peer: start_peer(options, &directory.with_extension("peer"))?,
                 bare: None,
             };
             let turn = Box::new(move |contestant: &Contestant| turn(contestant, count));
-            show(&Row { name: name.to_owned(), unit, promise, turn }, 1, &contestants)
+            show(&Row { name: name.to_owned(), unit, promise, turn }, 1, &contestants, options)
         };
     fresh(&format!("{IDLE} clients wait: memory each"), idle_kib, " KiB", Promise::Nothing, IDLE)?;
     fresh(&format!("{IDLE} clients wait: threads"), idle_threads, "", Promise::Nothing, IDLE)?;
@@ -68,6 +69,11 @@ pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
     fresh(&name, memory_mib, " MiB", Promise::AtMost(0.35), options.keys)?;
     let _ = std::fs::remove_dir_all(scratch);
     Ok(())
+}
+
+fn start_peer(options: &Options, directory: &Path) -> Result<Option<Contestant>> {
+    let Some(program) = &options.earlier else { return Contestant::etcd(directory) };
+    Contestant::of_program("earlier", program, [FLAG.as_ref(), directory.as_os_str()]).map(Some)
 }
 
 fn rows(options: &Options) -> Vec<Row> {
@@ -99,21 +105,22 @@ fn rows(options: &Options) -> Vec<Row> {
 /// Servers of one row.
 struct Contestants {
     spinney: Contestant,
-    etcd: Option<Contestant>,
+    /// etcd, or an earlier Spinney.
+    peer: Option<Contestant>,
     bare: Option<Contestant>,
 }
 
 impl Contestants {
     fn that_store(&self) -> impl Iterator<Item = &Contestant> {
-        [Some(&self.spinney), self.etcd.as_ref()].into_iter().flatten()
+        [Some(&self.spinney), self.peer.as_ref()].into_iter().flatten()
     }
 }
 
 /// Results of one server, by round. Empty if the server is not available.
 type Measured = Vec<f64>;
 
-fn show(row: &Row, rounds: usize, contestants: &Contestants) -> Result<()> {
-    let servers = [Some(&contestants.spinney), contestants.etcd.as_ref(), contestants.bare.as_ref()];
+fn show(row: &Row, rounds: usize, contestants: &Contestants, options: &Options) -> Result<()> {
+    let servers = [Some(&contestants.spinney), contestants.peer.as_ref(), contestants.bare.as_ref()];
     let mut measured = [const { Measured::new() }; 3];
     for round in 0..rounds {
         for place in 0..servers.len() {
@@ -123,19 +130,22 @@ fn show(row: &Row, rounds: usize, contestants: &Contestants) -> Result<()> {
             }
         }
     }
-    let ratio = |other: &Measured| {
-        median(measured[0].iter().zip(other).map(|(ours, theirs)| ours / theirs).collect())
+    let ratios = |other: &Measured| -> Measured {
+        measured[0].iter().zip(other).map(|(ours, theirs)| ours / theirs).collect()
     };
-    let (to_etcd, to_bare) = (ratio(&measured[1]), ratio(&measured[2]));
-    let [spinney, etcd, bare] = measured.map(|values| shown(median(values), row.unit));
-    println!(
-        "| {} | {spinney} | {etcd} | {} | {} | {bare} | {} |",
-        row.name,
-        shown(to_etcd, ""),
-        row.promise.verdict(to_etcd),
-        shown(to_bare, "")
-    );
+    let (to_peer, to_bare) = (median(ratios(&measured[1])), median(ratios(&measured[2])));
+    let remark =
+        if options.earlier.is_some() { spread(&ratios(&measured[1])) } else { row.promise.verdict(to_peer) };
+    let [spinney, peer, bare] = measured.map(|values| shown(median(values), row.unit));
+    let (to_peer, to_bare) = (shown(to_peer, ""), shown(to_bare, ""));
+    println!("| {} | {spinney} | {peer} | {to_peer} | {remark} | {bare} | {to_bare} |", row.name);
     Ok(())
+}
+
+/// Formats the least and the greatest of `ratios`.
+fn spread(ratios: &[f64]) -> String {
+    let [least, greatest] = [f64::min, f64::max].map(|pick| ratios.iter().copied().fold(f64::NAN, pick));
+    format!("{least:.2} to {greatest:.2}")
 }
 
 /// Formats `value` with about three digits. Returns an empty text if there is no value.

@@ -37,11 +37,17 @@ impl Contestant {
         name: &'static str,
         arguments: impl IntoIterator<Item = &'a OsStr>,
     ) -> Result<Self> {
-        let mut process = Command::new(std::env::current_exe()?)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
+        Self::of_program(name, &std::env::current_exe()?, arguments)
+    }
+
+    /// Does the same with another build of this program.
+    pub(crate) fn of_program<'a>(
+        name: &'static str,
+        program: &Path,
+        arguments: impl IntoIterator<Item = &'a OsStr>,
+    ) -> Result<Self> {
+        let mut process =
+            Command::new(program).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let mut line = String::new();
         BufReader::new(process.stdout.take().ok_or("no output")?).read_line(&mut line)?;
         let address = line.trim().parse()?;
