@@ -8,7 +8,7 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -146,6 +146,9 @@ impl Members {
         for member in &members {
             match self.ask(member, request()).await {
                 Ok(response) => return Ok(response),
+                // The request itself is slow, as in a flood of wrong passwords. It must not suspend one member
+                // after the other.
+                Err(failure) if failure.is_timeout && self.is_responsive(member).await => break,
                 Err(failure) => {
                     self.suspend(member, &failure.message);
                     if failure.may_be_executed && !is_read {
@@ -155,6 +158,12 @@ impl Members {
             }
         }
         Err(members.len())
+    }
+
+    /// Whether `member` responds at once to a request that needs no work.
+    async fn is_responsive(&self, member: &Arc<Upstream>) -> bool {
+        let response = tokio::time::timeout(self.dial_timeout, self.ask(member, get("/version"))).await;
+        matches!(response, Ok(Ok(_)))
     }
 
     /// Sends a request of the proxy itself, with some headers of a client. `method` is GET or HEAD.
@@ -197,9 +206,7 @@ impl Members {
         let mut upstreams = self.all();
         upstreams.sort_by_key(|member| member.is_suspended());
         for member in upstreams {
-            let mut request = Request::new(Full::new(Bytes::new()));
-            *request.uri_mut() = axum::http::Uri::from_static("/v2/members");
-            let Ok(response) = self.ask(&member, request).await else { continue };
+            let Ok(response) = self.ask(&member, get("/v2/members")).await else { continue };
             if response.status() != StatusCode::OK {
                 continue;
             }
@@ -238,6 +245,12 @@ impl Members {
         }
         *upstreams = members;
     }
+}
+
+fn get(path: &'static str) -> Request<Full<Bytes>> {
+    let mut request = Request::new(Full::new(Bytes::new()));
+    *request.uri_mut() = Uri::from_static(path);
+    request
 }
 
 /// Returns the sorted client URLs of a list of members. `https` URLs are omitted unless `with_tls` is set.

@@ -47,15 +47,17 @@ pub(super) struct Failure {
     pub(super) message: String,
     /// Whether the member may have received and executed the request.
     pub(super) may_be_executed: bool,
+    /// Whether the request was sent, and no response came in time.
+    pub(super) is_timeout: bool,
 }
 
 impl Failure {
     pub(super) fn before_sending(error: impl ToString) -> Self {
-        Self { message: error.to_string(), may_be_executed: false }
+        Self { message: error.to_string(), may_be_executed: false, is_timeout: false }
     }
 
     fn after_sending(error: impl ToString) -> Self {
-        Self { message: error.to_string(), may_be_executed: true }
+        Self { message: error.to_string(), may_be_executed: true, is_timeout: false }
     }
 }
 
@@ -120,7 +122,9 @@ impl Upstream {
                     Some(_) => return Err(Failure::before_sending(error.into_error())),
                     None => return Err(Failure::after_sending(error.into_error())),
                 },
-                Err(_) => return Err(Failure::after_sending("it took too long")),
+                Err(_) => {
+                    return Err(Failure { is_timeout: true, ..Failure::after_sending("it took too long") });
+                }
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Headers that the proxy forwards or removes, web pages, and requests that come back.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use super::{Proxy, address_of, next_key};
 use crate::processes::cluster::{call, json, url};
@@ -21,6 +21,22 @@ fn ask(server: SocketAddr, method: &str, target: &str, headers: &str) -> Head {
 fn set(member: SocketAddr, key: &str, value: &str) -> u64 {
     let reply = call(member, "PUT", &format!("/v2/keys/w/{key}"), Some(&format!("value={value}"))).unwrap();
     json(&reply)["node"]["modifiedIndex"].as_u64().unwrap()
+}
+
+/// Accepts a connection of the proxy, and reads the lines of a request's head.
+fn accept(member: &TcpListener) -> (TcpStream, Vec<String>) {
+    member.set_nonblocking(true).unwrap();
+    let mut accepted = None;
+    wait_until("the proxy connects", || {
+        accepted = member.accept().ok();
+        accepted.is_some()
+    });
+    let (stream, _) = accepted.unwrap();
+    stream.set_nonblocking(false).unwrap();
+    stream.set_read_timeout(Some(FOREVER)).unwrap();
+    let lines = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+    let lines = lines.collect();
+    (stream, lines)
 }
 
 #[test]
@@ -72,17 +88,8 @@ fn headers_that_connection_names_end_at_the_proxy() {
         [("Connection", "X-Hop, X-Spinney-User, Via"), ("X-Hop", "1"), ("X-End", "2"), ("Via", "1.1 a")];
     client.send("GET", "/v2/keys/a", &headers, None).unwrap();
 
-    member.set_nonblocking(true).unwrap();
-    let mut accepted = None;
-    wait_until("the proxy connects", || {
-        accepted = member.accept().ok();
-        accepted.is_some()
-    });
-    let (mut stream, _) = accepted.unwrap();
-    stream.set_nonblocking(false).unwrap();
-    stream.set_read_timeout(Some(FOREVER)).unwrap();
-    let lines = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
-    let mut names: Vec<_> = lines.skip(1).map(|line| line.split(':').next().unwrap().to_owned()).collect();
+    let (mut stream, lines) = accept(&member);
+    let mut names: Vec<_> = lines[1..].iter().map(|line| line.split(':').next().unwrap()).collect();
     names.sort_unstable();
     // Without `X-Spinney-User`, the client would have the rights of the proxy's certificate.
     assert_eq!(names, ["Host", "Via", "X-End", "X-Spinney-User"]);
@@ -92,6 +99,30 @@ fn headers_that_connection_names_end_at_the_proxy() {
     stream.write_all(response.as_bytes()).unwrap();
     let head = client.head().unwrap();
     assert_eq!((head.header("X-Hop"), head.header("X-End")), (None, Some("2")));
+}
+
+/// Otherwise, a flood of wrong passwords would suspend all members.
+#[test]
+#[ignore = "long"]
+fn a_slow_request_suspends_no_member_that_answers_others() {
+    let member = TcpListener::bind("127.0.0.1:0").unwrap();
+    let flags =
+        ["--proxy-refresh-interval", "0", "--proxy-dial-timeout", "30000", "--proxy-failure-wait", "600000"];
+    let proxy = Proxy::start(&[member.local_addr().unwrap()], &flags);
+    let mut clients = [(); 2].map(|()| Client::new(proxy.address).unwrap());
+    let answer = |target: &str| {
+        let (mut stream, lines) = accept(&member);
+        assert_eq!(lines[0], format!("GET {target} HTTP/1.1"));
+        stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").unwrap();
+    };
+    clients[0].send("GET", "/v2/keys/slow", &[], None).unwrap();
+    let _unanswered = accept(&member);
+    answer("/version");
+    assert_eq!(clients[0].head().unwrap().status, 502);
+
+    clients[1].send("GET", "/v2/keys/quick", &[], None).unwrap();
+    answer("/v2/keys/quick");
+    assert_eq!(clients[1].head().unwrap().status, 200);
 }
 
 #[test]
