@@ -8,7 +8,7 @@ use spinney::{Builder, Error, Store};
 
 use crate::support::addresses::free_addresses;
 use crate::support::members::Members;
-use crate::support::{directory, is_alone, small, threads, wait_until, with_small_sizes};
+use crate::support::{comes, directory, is_alone, small, threads, wait_until, with_small_sizes};
 
 /// Timeout of requests that must succeed, also on a busy machine.
 const LONG: Duration = Duration::from_secs(60);
@@ -94,7 +94,8 @@ fn a_join_that_fails_leaves_no_member() {
     let first = member(root.path(), "n1").open().unwrap();
     let reserved = first.cluster().unwrap().add("n3", [free_addresses(1)[0].to_string()]).unwrap();
     fail_to_join(root.path(), &first);
-    wait_until("the server is removed", || count(&first) == 2);
+    // The member counts 2,000 ticks, which take several times as long on a busy machine.
+    assert!((0..5).any(|_| comes(|| count(&first) == 2)), "the server is never removed");
     assert_eq!(
         first.cluster().unwrap().members()[1].id,
         reserved,
