@@ -73,7 +73,8 @@ impl Edit<'_> {
                 Err(Error::Refused { key, reason }) => (key, reason),
                 Err(error) => return Err(error),
             };
-            if let Some((key, reason)) = reasons.iter().find(|(pin, _)| key == **pin || key.is_below(pin)) {
+            let is_near = |pin: &Key| key == *pin || key.is_below(pin) || pin.is_below(&key);
+            if let Some((key, reason)) = reasons.iter().find(|(pin, _)| is_near(pin)) {
                 return Err(Error::Refused { key: Key::clone(key), reason: String::clone(reason) });
             }
             if reasons.len() == PINS_MAX {
@@ -87,7 +88,18 @@ impl Edit<'_> {
 
     /// Checks that the type reads `planned` as the edited value.
     fn read_back(&self, planned: &Content) -> Result<(), Error> {
-        let Some(path) = self.after.difference(&(self.read)(planned)?) else { return Ok(()) };
+        let is_left_in_file = |path: &str| {
+            !has(&self.after, path) && self.file.as_ref().is_some_and(|(file, _)| has(file, path))
+        };
+        let path = match (self.read)(planned) {
+            Ok(read) => self.after.difference(&read),
+            Err(Error::Refused { key, reason }) => match key::below(&key, self.dir) {
+                Some(path) if is_left_in_file(path) => Some(path.to_owned()),
+                _ => return Err(Error::Refused { key, reason }),
+            },
+            Err(error) => return Err(error),
+        };
+        let Some(path) = path else { return Ok(()) };
         let key = content::below(self.dir, &path)?;
         if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
             return Err(replaced_by_variable(&key, name));

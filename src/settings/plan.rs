@@ -146,11 +146,24 @@ impl Plan<'_> {
         sort_items(&mut stored);
         let in_file = if let Some(Content::List(items)) = place.file { items.len() } else { 0 };
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
+        let positions = former_positions(before, after);
+        if let (false, Some(Content::List(items))) = (is_whole, place.file) {
+            let kept = positions.iter().flatten().filter_map(|at| Some((at, items.get(*at)?)));
+            for (at, item) in kept {
+                let in_store = children.and_then(|children| children.get(&at.to_string()));
+                if let Some(path) = lost_value(item, &before[*at], in_store) {
+                    let reason = "the list would replace the one of the file without this value, which the type does \
+                                  not write: make the edit in the file";
+                    let key = content::below(key, &format!("/{at}{path}"))?;
+                    return Err(Error::Refused { key, reason: reason.to_owned() });
+                }
+            }
+        }
         if self.rewrites_lists && !has_unknown_keys(&stored, before) {
             return Ok(Content::List(after.to_vec()));
         }
         let mut items = Vec::new();
-        for (n, (after, former)) in after.iter().zip(former_positions(before, after)).enumerate() {
+        for (n, (after, former)) in after.iter().zip(positions).enumerate() {
             let stored = former.and_then(|at| match is_whole {
                 true => stored.get(at).map(|(_, item)| *item),
                 false => children?.get(&at.to_string()),
@@ -186,6 +199,13 @@ pub(super) fn are_single_items<'a>(names: impl Iterator<Item = &'a str>, in_file
     let Some(numbers) = names.map(number).collect::<Option<BTreeSet<_>>>() else { return false };
     let Some(&last) = numbers.last() else { return false };
     last >= numbers.len() && (in_file..last).all(|number| numbers.contains(&number))
+}
+
+/// Returns the path of a value of an item `in_file` that neither the `serialized` item nor the `stored` one has.
+fn lost_value(in_file: &Content, serialized: &Content, stored: Option<&Content>) -> Option<String> {
+    let known: BTreeSet<_> =
+        serialized.parts().chain(stored.into_iter().flat_map(Content::parts)).map(|(path, _)| path).collect();
+    in_file.leaves().map(|(path, _)| path).find(|path| !known.contains(path))
 }
 
 /// Whether a stored item has a name that no item of the value has.

@@ -43,7 +43,7 @@ pub(super) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
 /// Returns the content for the `value` that the parser of a file has returned.
 #[cfg(feature = "settings-file")]
 pub(super) fn content_of_file<T: Serialize>(value: &T) -> Written {
-    secret::exposed(|| ContentSerializer::File.part(value))
+    secret::exposed(|| ContentSerializer::Untyped.part(value))
 }
 
 /// Marks the values that `redacted`, the same content without its secrets, does not show.
@@ -102,11 +102,8 @@ impl std::error::Error for WriteError {}
 enum ContentSerializer {
     /// For a type that decides how its values are read.
     Typed,
-    /// For a type such as `serde_json::Value`. It reads values as text and lists as maps, and its unit is `null`.
+    /// For a type such as `serde_json::Value`, or a parsed file. Its unit is `null`.
     Untyped,
-    /// For a parsed file. Its unit is `null`, too.
-    #[cfg_attr(not(feature = "settings-file"), allow(dead_code, reason = "only files use it"))]
-    File,
 }
 
 impl ContentSerializer {
@@ -123,7 +120,6 @@ impl ContentSerializer {
     }
 
     fn value(self, kind: &'static str, bytes: Vec<u8>) -> Written {
-        let kind = if self == Self::Typed { kind } else { "" };
         Ok(Content::Value(Leaf { bytes, kind, is_secret: false }))
     }
 
@@ -288,11 +284,7 @@ impl Items {
     }
 
     fn finish(self) -> Written {
-        let is_map = self.serializer == ContentSerializer::Untyped;
-        in_variant(
-            self.variant,
-            if is_map { Content::numbered(self.items) } else { Content::List(self.items) },
-        )
+        in_variant(self.variant, Content::List(self.items))
     }
 }
 

@@ -151,6 +151,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let checked = reader.snapshot(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
         let changes = Changes::new(dir, view.root(), &planned)?;
+        changes.refuse_if_spared()?;
         Ok((!changes.is_empty()).then(|| changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys)))
     }
 

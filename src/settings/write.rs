@@ -12,6 +12,7 @@ use super::{de, ser};
 use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
 use crate::key::Key;
+use crate::locks::is_leased;
 use crate::node::Node;
 use crate::store::{Transaction, View};
 use crate::types::Index;
@@ -21,7 +22,8 @@ impl Transaction<'_> {
     /// unchanged key keeps its TTL. A [`Secret`](crate::Secret) is written with its value.
     ///
     /// Keys that `value` does not have are deleted: `None` deletes a key, and a new variant of an enum deletes the
-    /// old one. Hidden keys stay, unless their directory is deleted.
+    /// old one. Hidden keys stay, unless their directory is deleted. The keys of locks, leases and registrations stay,
+    /// with their directories.
     ///
     /// The transaction fails with [`Error::Refused`] if the keys cannot express `value`, such as `None` in a list.
     /// It does not know how a type reads them: see [`Transaction::write_checked`].
@@ -125,6 +127,8 @@ pub(super) struct Changes {
     keys: Vec<Key>,
     /// Files that have their value already.
     kept: Vec<Key>,
+    /// For each node that stays although the content does not have it, a key of a lock or lease at or below it.
+    spared: Vec<Key>,
 }
 
 enum Step {
@@ -143,6 +147,11 @@ impl Changes {
         let mut changes = Self::default();
         changes.replace(dir, root.descendant(dir), content.existing())?;
         Ok(changes)
+    }
+
+    /// Refuses the operations if a lock or lease keeps them from leading to the content.
+    pub(super) fn refuse_if_spared(&self) -> Result<(), Error> {
+        self.spared.first().map_or(Ok(()), |key| Err(held(key)))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -172,12 +181,37 @@ impl Changes {
 
     /// Adds the operations that remove `node` and write all of `content`.
     fn overwrite(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
+        let is_removed = |node: &&Node| node.is_dir() || !matches!(content, Some(Content::Value(_)));
+        if let Some(node) = node.filter(is_removed)
+            && let Some(leased) = first_leased(node)
+        {
+            if content.is_some() {
+                return Err(held(leased.key()));
+            }
+            self.spared.push(leased.key().clone());
+            self.remove_around_leases(node);
+            return Ok(());
+        }
         self.keys.push(key.clone());
         // A write replaces a file, but nothing else.
-        if node.is_some_and(|node| node.is_dir() || !matches!(content, Some(Content::Value(_)))) {
+        if node.filter(is_removed).is_some() {
             self.steps.push(Step::Remove(key.clone()));
         }
         content.map_or(Ok(()), |content| self.write(key, content))
+    }
+
+    /// Adds the operations that remove all at and below `node`, except leased keys and their directories.
+    fn remove_around_leases(&mut self, node: &Node) {
+        let mut open = vec![node];
+        while let Some(node) = open.pop() {
+            match first_leased(node) {
+                Some(_) => open.extend(node.children()),
+                None => {
+                    self.keys.push(node.key().clone());
+                    self.steps.push(Step::Remove(node.key().clone()));
+                }
+            }
+        }
     }
 
     /// Writes all of `content` at `key`, where no node is left.
@@ -222,4 +256,14 @@ impl Changes {
             Step::MakeDirectory(key) => transaction.put(key, |put| put.dir()),
         })
     }
+}
+
+fn first_leased(node: &Node) -> Option<&Node> {
+    std::iter::once(node).chain(node.descendants_with_hidden()).find(|node| is_leased(node))
+}
+
+/// Returns the error for a write that would delete the leased `key`.
+fn held(key: &Key) -> Error {
+    let reason = "a lock or lease has this key, and the write would end it: release it first";
+    Error::Refused { key: key.clone(), reason: reason.to_owned() }
 }

@@ -373,3 +373,33 @@ fn null_and_surplus_items_in_a_list_of_the_file_are_errors() {
         "{surplus}"
     );
 }
+
+#[test]
+fn an_edit_that_the_file_prevents_names_the_way_out() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct User {
+        name: String,
+        #[serde(skip_serializing, default)]
+        password: String,
+    }
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(tag = "t", content = "c")]
+    enum Retry {
+        Never,
+        Times(u32),
+    }
+    let store = Store::in_memory();
+    let (_data, users) = with_file::<Vec<User>>(&store, r#"[{"name": "ann", "password": "pa"}]"#);
+    let users = users.unwrap();
+    let refused = users.update(|users| users.push(users[0].clone())).wait().unwrap_err().to_string();
+    assert!(
+        refused.starts_with("refused: /app/0/password: ") && refused.ends_with("in the file"),
+        "{refused}"
+    );
+    assert_eq!(users.load()[0].password, "pa");
+
+    let store = Store::in_memory();
+    let (_data, retry) = with_file::<Retry>(&store, r#"{"t": "Times", "c": 1}"#);
+    let refused = retry.unwrap().update(|retry| *retry = Retry::Never).wait().unwrap_err().to_string();
+    assert!(refused.starts_with("refused: /app/c: delete this value in the file"), "{refused}");
+}

@@ -129,3 +129,22 @@ fn a_transaction_shows_its_keys_but_no_secret() {
     let shown = format!("{:?}", store.txn().write("/app", &app()).check("/other"));
     assert!(shown.contains("/app/password") && !shown.contains("hunter2"), "{shown}");
 }
+
+#[test]
+fn locks_and_registrations_are_not_deleted() {
+    let (store, ttl) = (Store::in_memory(), Duration::from_secs(600));
+    let lock = store.lock("/app/jobs/nightly").ttl(ttl).acquire().wait().unwrap();
+    let _here = store.register("/app/hosts/web-1", "10.0.0.1", ttl).wait().unwrap();
+    store.set("/app/jobs/last", "yesterday").unwrap();
+    store.txn().write("/app", &BTreeMap::from([("rate", 1)])).commit().unwrap();
+    assert!(store.get(lock.key()).is_ok() && store.get("/app/jobs/last").is_err());
+
+    let hosts = store.settings::<BTreeMap<String, String>>("/app/hosts").start().wait().unwrap();
+    for refused in [
+        hosts.update(BTreeMap::clear).wait().unwrap_err(),
+        store.txn().write("/app/hosts", &1).commit().unwrap_err(),
+    ] {
+        assert!(matches!(&refused, Error::Refused { key, .. } if key == "/app/hosts/web-1"), "{refused}");
+    }
+    assert!(store.get("/app/hosts/web-1").is_ok());
+}

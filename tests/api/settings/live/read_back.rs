@@ -135,9 +135,13 @@ fn sets_untyped_values_and_changing_defaults_can_be_edited() {
     }
     let (_store, app) = started::<App>(&[("tags", "[1, 2, 3, 4, 5, 6, 7, 8]"), ("any/a", "1")]);
     app.update(|app| app.tags.retain(|tag| tag % 2 == 0)).wait().unwrap();
-    app.update(|app| app.any = json!({"a": null, "b": [2, true]})).wait().unwrap();
+    app.update(|app| app.any = json!({"a": null, "b": "2"})).wait().unwrap();
+    for read_as_text_or_map in [json!(2), json!(true), json!(["a"])] {
+        let refused = app.update(move |app| app.any["c"] = read_as_text_or_map.clone()).wait().unwrap_err();
+        assert!(refused.to_string().starts_with("refused: /app/any/c: the type would read"), "{refused}");
+    }
     assert_eq!(app.load().tags, HashSet::from([2, 4, 6, 8]));
-    assert_eq!(app.load().any, json!({"b": {"0": "2", "1": "true"}}));
+    assert_eq!(app.load().any, json!({"b": "2"}));
 }
 
 /// After other writers were faster, the edit runs on the thread that all guarded writes share.
