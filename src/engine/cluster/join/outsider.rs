@@ -18,7 +18,7 @@ pub(super) enum Phase {
     Serving,
 }
 
-/// What the member that is asked knows about itself and the outsider.
+/// Knowledge of the asked member about itself and the outsider.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Standing {
     pub(super) phase: Phase,
@@ -28,7 +28,7 @@ pub(super) struct Standing {
     pub(super) is_superseded: bool,
 }
 
-/// What the member that is asked does.
+/// Reaction of the member that is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reaction {
     /// It changes nothing, and replies whether it has stopped.
