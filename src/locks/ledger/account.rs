@@ -367,8 +367,10 @@ impl Account {
     /// Adds the nodes that puts with an unknown outcome have written. Returns whether there are any.
     fn adopt(&mut self, now: &Now) -> bool {
         let mut unknown = mem::take(&mut self.unknown);
-        if self.keys.is_empty() {
-            unknown.retain(|write| !validity(write.start, self.ttl).left(now.time).is_zero());
+        // An overdue put is forgotten only with all later ones: one of them could take its node for its own.
+        let is_overdue = |write: &Write| validity(write.start, self.ttl).left(now.time).is_zero();
+        if self.keys.is_empty() && self.write.is_none() && unknown.iter().all(is_overdue) {
+            unknown.clear();
         }
         let count = unknown.len();
         unknown.retain(|write| {

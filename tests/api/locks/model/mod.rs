@@ -47,6 +47,11 @@ fn a_put_is_repeated_if_a_missing_key_has_come_and_gone() {
     World::new(11_191).run();
 }
 
+#[test]
+fn a_put_does_not_adopt_the_node_of_an_overdue_one_with_the_same_value() {
+    World::new(1_002_373).run();
+}
+
 struct World {
     random: Random,
     is_stormy: bool,
