@@ -103,8 +103,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::get_at`] and [`Transaction::commit`]. [`Error::Busy`] if other writers were faster two
-    /// hundred times.
+    /// Those of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit). [`Error::Busy`] if other
+    /// writers were faster two hundred times.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
