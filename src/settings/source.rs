@@ -89,16 +89,9 @@ impl<'de> Source<'de> {
         items
     }
 
-    /// Whether the names are those of a list: `0`, `1`, `2` and so on, or from 1, or of keys created in order.
+    /// Whether the names are those of a list, in all layers. A variable with another name makes it a map.
     pub(super) fn has_list_names(self) -> bool {
-        let names = || self.node.children().map(Node::name);
-        let is_in_order = |name: &str| name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
-        let Some(mut numbers) = names().map(|name| name.parse().ok()).collect::<Option<Vec<usize>>>() else {
-            return names().all(is_in_order);
-        };
-        numbers.sort_unstable();
-        let counts_from = |first| numbers.iter().enumerate().all(|(n, number)| *number == n + first);
-        counts_from(0) || counts_from(1) || names().all(is_in_order)
+        has_list_names(self.node) && self.variables.is_none_or(has_list_names)
     }
 
     /// Whether the directory may have other entries as an enum than as a map.
@@ -109,6 +102,18 @@ impl<'de> Source<'de> {
             None => self.stored.is_some_and(has_one_child) && !has_one_child(self.node),
         }
     }
+}
+
+/// Whether the names are those of a list: `0`, `1`, `2` and so on, or from 1, or of keys created in order.
+fn has_list_names(directory: &Node) -> bool {
+    let names = || directory.children().map(Node::name);
+    let is_in_order = |name: &str| name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
+    let Some(mut numbers) = names().map(|name| name.parse().ok()).collect::<Option<Vec<usize>>>() else {
+        return names().all(is_in_order);
+    };
+    numbers.sort_unstable();
+    let counts_from = |first| numbers.iter().enumerate().all(|(n, number)| *number == n + first);
+    counts_from(0) || counts_from(1) || names().all(is_in_order)
 }
 
 /// Sorts children that are sorted by name into the order of a list: by number if all names are numbers.

@@ -65,3 +65,21 @@ fn variables_set_renamed_fields_with_flatten_and_tag() {
     let rest = BTreeMap::from([("any_other".to_owned(), "x".to_owned())]);
     assert_eq!(*app.load(), App { log_level: "debug".to_owned(), tls, rest });
 }
+
+#[test]
+fn a_variable_with_a_name_makes_numbered_keys_of_an_untagged_enum_a_map() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(untagged)]
+    enum Hosts {
+        List(Vec<String>),
+        Map(BTreeMap<String, String>),
+    }
+    if !has_variables(&[("NUMBERED__SPARE", "b")]) {
+        return;
+    }
+    let store = Store::in_memory();
+    store.set("/hosts/0", "a").unwrap();
+    let hosts = store.settings::<Hosts>("/hosts").environment("NUMBERED").start().wait().unwrap();
+    let expected = [("0", "a"), ("spare", "b")].map(|(name, host)| (name.to_owned(), host.to_owned()));
+    assert_eq!(*hosts.load(), Hosts::Map(expected.into()));
+}
