@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::servers::{Server, clear_settings, installed};
 use crate::support::http_client::{Client, Reply};
 use crate::support::run::Run as _;
-use crate::support::{directory, quick_and_long};
+use crate::support::quick_and_long;
 
 const MIB: usize = 1 << 20;
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
@@ -309,8 +309,8 @@ fn requests_are_answered_at_the_limit_of_threads() {
         }
         command
     };
-    // That user may have no access to the directory of the build.
-    let directory = directory();
+    // That user may have no access to the directory of the build, nor to `TMPDIR`.
+    let directory = tempfile::tempdir_in("/tmp").unwrap();
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o777)).unwrap();
     let program = directory.path().join("spinney");
     assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_spinney")).arg(&program).run().status.success());
