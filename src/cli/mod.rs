@@ -174,8 +174,9 @@ fn with_variables(command: clap::Command) -> clap::Command {
         match value.to_str().map(values::unquoted) {
             Some("") => arg.env(Resettable::Reset),
             Some(text) if value != text => {
-                let text = text.to_owned();
-                arg.env(Resettable::Reset).default_value(text).hide_default_value(true)
+                // The help shows no default of a switch, and clap refuses to hide one.
+                let (text, hides) = (text.to_owned(), arg.get_action().takes_values());
+                arg.env(Resettable::Reset).default_value(text).hide_default_value(hides)
             }
             _ => arg,
         }
