@@ -8,8 +8,8 @@ use std::process::Command;
 
 use crate::servers::{Server, clear_settings, installed};
 use crate::support::http_client::{Client, Reply};
-use crate::support::run::Run as _;
 use crate::support::quick_and_long;
+use crate::support::run::Run as _;
 
 const MIB: usize = 1 << 20;
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");

@@ -92,16 +92,13 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
 }
 
 fn update(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
-    let [wanted, urls] = names else {
+    let [id, urls] = names else {
         return Err(Failure::plain(
             "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)",
         ));
     };
     let cluster = context.cluster()?;
     let urls: Vec<_> = urls.split(',').collect();
-    // The server reports an unknown member, and any other failure.
-    let members = cluster.members(context.deadline()).unwrap_or_default();
-    let id = find_id(&members, wanted).unwrap_or(wanted);
     cluster.update_member(id, &urls, context.deadline()).map_err(Failure::plain)?;
     writeln!(io::stdout(), "Updated member with ID {id} in cluster")?;
     Ok(())

@@ -41,8 +41,8 @@ pub(crate) enum MemberCommand {
     Remove(Names),
     /// Change the peer URLs of a member
     #[command(
-        override_usage = "spinney member update <MEMBER> <PEER-URLS>",
-        after_help = "MEMBER is an ID or a name.\n\nExamples:\n  spinney member update 8e9e05c52164694d http://10.0.0.5:2380"
+        override_usage = "spinney member update <ID> <PEER-URLS>",
+        after_help = "Examples:\n  spinney member update 8e9e05c52164694d http://10.0.0.5:2380"
     )]
     Update(Names),
     /// Transfer leadership to another member, such as before maintenance of the leader
