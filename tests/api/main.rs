@@ -13,6 +13,7 @@ mod locks;
 mod manual;
 #[path = "../support/model/mod.rs"]
 mod model;
+mod second_version;
 mod settings;
 mod store;
 #[path = "../support/mod.rs"]
