@@ -6,14 +6,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::key::{Key, KeyError};
 use crate::locks::Loss;
+use crate::model::ids::Index;
+use crate::model::key::{Key, KeyError};
 #[cfg(feature = "cluster")]
 use crate::net::NetError;
 use crate::node::Node;
 use crate::raft::LeaderError;
 use crate::tree::TreeError;
-use crate::types::Index;
 use crate::wal::WalError;
 
 /// Maximum number of characters of a value in a message.

@@ -32,9 +32,9 @@ impl Store {
 #[cfg(feature = "cluster")]
 mod cluster {
     use crate::error::Error;
+    use crate::model::ids::MemberId;
     use crate::net::RejectedConnections;
     use crate::store::Cluster;
-    use crate::types::MemberId;
 
     #[doc(hidden)]
     impl Cluster {

@@ -84,22 +84,16 @@
 
 #[cfg(feature = "client")]
 pub mod cli;
-mod codec;
-mod dedup;
 mod engine;
-mod entry;
 mod error;
-mod event;
 mod former_names;
-#[cfg(any(feature = "client", feature = "cluster"))]
-mod hidden;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(all(feature = "client", not(feature = "http")))]
 #[path = "http/without_server.rs"]
 mod http;
-mod key;
 mod locks;
+mod model;
 #[cfg(feature = "cluster")]
 mod net;
 mod node;
@@ -109,7 +103,6 @@ mod parsers;
 mod problems;
 mod raft;
 mod replica;
-mod rfc3339;
 mod settings;
 mod store;
 #[cfg(feature = "stream")]
@@ -123,14 +116,12 @@ mod threads;
 #[cfg(any(feature = "client", feature = "tls"))]
 mod tls;
 mod tree;
-mod types;
 mod wal;
 mod watch;
 
 pub use crossbeam_channel::{RecvError, RecvTimeoutError, TryRecvError};
 pub use engine::{Durability, Outcome, Pending};
 pub use error::Error;
-pub use event::{Action, Change, Event, Resync};
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs use them")]
@@ -138,8 +129,10 @@ pub use former_names::TurnedAway;
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs use them")]
 pub use former_names::{Denied, Survivor};
-pub use key::{KEY_PARTS_MAX, Key, KeyError};
 pub use locks::{Election, Leader, Leaders, Lease, Lock, LockBuilder, Loss, Registration};
+pub use model::event::{Action, Change, Event, Resync};
+pub use model::ids::{ClusterId, Index, LogIndex, MemberId, Term, Timestamp};
+pub use model::key::{KEY_PARTS_MAX, Key, KeyError};
 #[cfg(all(feature = "cluster", feature = "tls"))]
 pub use net::PeerTls;
 #[cfg(feature = "cluster")]
@@ -153,7 +146,6 @@ pub use store::{
 };
 #[cfg(feature = "cluster")]
 pub use store::{Cluster, MemberInfo};
-pub use types::{ClusterId, Index, LogIndex, MemberId, Term, Timestamp};
 pub use wal::{Identity, WalError};
 pub use watch::{Subscription, Watch, WatchIter, WatchStats};
 
@@ -169,11 +161,11 @@ pub mod traffic {
 pub mod internals {
     /// Encoding of stored and sent data.
     pub mod codec {
-        pub use crate::codec::*;
+        pub use crate::model::codec::*;
     }
     /// Entries of the Raft log.
     pub mod entry {
-        pub use crate::entry::*;
+        pub use crate::model::entry::*;
     }
     /// Tree of keys.
     pub mod tree {
@@ -187,10 +179,10 @@ pub mod internals {
     pub use crate::store::{open_on, recover_cluster_on};
     /// Duplicate detection for proposals.
     pub mod dedup {
-        pub use crate::dedup::*;
+        pub use crate::model::dedup::*;
     }
     /// Number of a member's start.
-    pub use crate::types::BootId;
+    pub use crate::model::ids::BootId;
     /// Cluster member without threads, clock and sockets.
     pub mod replica {
         pub use crate::replica::*;

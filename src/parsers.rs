@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 pub use crate::cli::plain_files::{Document, read_file, write_file, write_variables};
 use crate::error::Error;
 use crate::http::EventDecoder;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::settings;
 use crate::tls::certificate::Certificate;
 use crate::tls::{pem, subject};
-use crate::types::Index;
 
 /// Reads a value of the settings as `T`.
 ///

@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 
-use crate::event::Event;
 use crate::locks::{Leader, Leaders};
+use crate::model::event::Event;
 use crate::settings::{Current, Updates};
 use crate::watch::Watch;
 

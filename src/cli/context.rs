@@ -8,7 +8,7 @@ use super::args::{Global, non_empty};
 use super::client::{ClientError, Cluster, Credentials, Deadline, Endpoint, TlsFiles, Transport};
 use super::failure::{Failure, exit};
 use super::output::Format;
-use crate::hidden::Hidden;
+use crate::model::redact::Hidden;
 
 /// Default of `--endpoints`.
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";

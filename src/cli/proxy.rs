@@ -12,8 +12,8 @@ use super::serve::config::{tls, urls};
 use super::serve::descriptors::Descriptors;
 use super::serve::listen::{self, Url};
 use super::serve::{cannot_serve, log, runtime, service_manager, until_signal};
-use crate::hidden::without_password;
 use crate::http::{HostWhitelist, Limits, ProxySettings, parse_url, run_proxy};
+use crate::model::redact::without_password;
 use crate::tls::member_tls::MemberTls;
 
 pub(super) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {

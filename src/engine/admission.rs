@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{QUEUED_WRITE_BYTES, Settings};
-use crate::codec;
 use crate::error::Error;
+use crate::model::codec;
 use crate::node::Node;
 use crate::replica::StateMachine;
 use crate::tree::{Command, OperationRef, Transaction, growth, growth_bound};

@@ -9,14 +9,14 @@ use super::clock::Clock;
 use super::open::{self, FIRST_MEMBER, random, random_cluster};
 use super::restored_index::restored_index;
 use super::{Settings, StandaloneEngine};
-use crate::codec;
-use crate::dedup::AppliedProposals;
-use crate::entry::{EntryId, Membership};
 use crate::error::Error;
+use crate::model::codec;
+use crate::model::dedup::AppliedProposals;
+use crate::model::entry::{EntryId, Membership};
+use crate::model::ids::{LogIndex, Timestamp};
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{self, SnapshotContent, SnapshotMeta};
 use crate::tree::Tree;
-use crate::types::{LogIndex, Timestamp};
 use crate::wal::{
     self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
     Wal, WalSettings,

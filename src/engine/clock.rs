@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::replica::ClockReading;
 #[cfg(feature = "cluster")]
-use crate::types::BootId;
-use crate::types::Timestamp;
+use crate::model::ids::BootId;
+use crate::model::ids::Timestamp;
+use crate::replica::ClockReading;
 
 #[cfg(feature = "testing")]
 pub(crate) use crate::testing::ClockFaults;

@@ -16,13 +16,13 @@ use super::guards::{self, GuardedDirectory, Guards};
 use super::pending::{Answer, Outcome, Pending};
 use super::{BackupFacts, LogStats, Settings, StandaloneEngine};
 use crate::error::Error;
+use crate::model::ids::{Index, Timestamp};
+#[cfg(feature = "http")]
+use crate::model::ids::{LogIndex, Term};
 use crate::node::Node;
 use crate::replica::StateMachine;
 use crate::system::Process;
 use crate::tree::{self, Command, Transaction, Tree};
-use crate::types::{Index, Timestamp};
-#[cfg(feature = "http")]
-use crate::types::{LogIndex, Term};
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};
 

@@ -35,14 +35,14 @@ use super::oneshot::Oneshot;
 use super::pending::{self, Answer, Outcome, Pending, WriteResult};
 use super::responder::Responder;
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::replica::StateMachine;
 use crate::threads::spawn;
 use crate::tree::{
     AdvanceIndex, Check, Command, Expect, Operation, OperationRef, Transaction, newest_and_count,
 };
-use crate::types::Index;
 
 /// Maximum number of tries, if other members change the directory at the same time.
 const TRIES_MAX: usize = 100;

@@ -14,8 +14,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
 use super::write_batch::Writer;
 use super::{Durability, StandaloneEngine, SyncTimes};
-use crate::entry::EntryId;
 use crate::error::{Error, explain};
+use crate::model::entry::EntryId;
 use crate::replica::{BackgroundJob, Input};
 
 /// Time from a write to its sync with [`Durability::Process`].

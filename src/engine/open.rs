@@ -15,12 +15,12 @@ use super::standalone::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
 use super::{Durability, Settings, StandaloneEngine};
-use crate::entry::{EntryId, Membership};
 use crate::error::Error;
+use crate::model::entry::{EntryId, Membership};
+use crate::model::ids::{ClusterId, Index, LogIndex, MemberId};
 use crate::raft::InitialState;
 use crate::replica::{self, Recovered, Replica};
 use crate::tree::Command;
-use crate::types::{ClusterId, Index, LogIndex, MemberId};
 use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, Wal, WalError, WalSettings};
 
 /// Id of the member that starts a cluster alone.

@@ -8,7 +8,7 @@ use super::callbacks::Callbacks;
 use super::clock::Clock;
 use super::oneshot::Oneshot;
 use crate::error::Error;
-use crate::event::Change;
+use crate::model::event::Change;
 
 /// Changes that a write made.
 #[derive(Clone, Debug)]

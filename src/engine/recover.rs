@@ -18,14 +18,14 @@ use super::backup::BackupFacts;
 use super::clock::Clock;
 use super::open::{random, random_cluster, recover};
 use super::restored_index::restored_index;
-use crate::codec;
-use crate::dedup::AppliedProposals;
-use crate::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::error::Error;
+use crate::model::codec;
+use crate::model::dedup::AppliedProposals;
+use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
+use crate::model::ids::{MemberId, Timestamp};
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
 use crate::tree::Tree;
-use crate::types::{MemberId, Timestamp};
 use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, WalError};
 
 /// A member's directory, locked and read, but not changed.

@@ -83,7 +83,7 @@ impl Settings {
 
     /// Maximum size of an encoded write that fits into a log record.
     pub(crate) fn record_bytes_max(&self) -> usize {
-        (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::codec::ENCODED_BYTES_MAX / 2)
+        (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::model::codec::ENCODED_BYTES_MAX / 2)
     }
 
     /// Maximum size of the writes in progress at a member. It is more than `queue_bytes` admits, so that submitted

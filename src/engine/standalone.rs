@@ -20,12 +20,12 @@ use super::write_batch::{QueuedWrite, Writer};
 use super::write_queue::{Closed, WriteQueue};
 use super::{QUEUED_WRITE_BYTES, Settings};
 use crate::error::Error;
+use crate::model::ids::Timestamp;
+#[cfg(feature = "http")]
+use crate::model::ids::{LogIndex, Term};
 use crate::replica::StateMachine;
 use crate::threads::spawn;
 use crate::tree::{Command, Tree};
-use crate::types::Timestamp;
-#[cfg(feature = "http")]
-use crate::types::{LogIndex, Term};
 use crate::wal::Identity;
 use crate::watch::{CatchUp, Watch, WatchRequest};
 pub(super) use status::PublishedStatus;

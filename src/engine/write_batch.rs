@@ -21,13 +21,13 @@ use super::oneshot::Oneshot;
 use super::pending::{Answer, WriteResult};
 use super::responder::Responder;
 use super::{Durability, StandaloneEngine, SyncTimes};
-use crate::codec;
-use crate::entry::EntryId;
 use crate::error::Error;
+use crate::model::codec;
+use crate::model::entry::EntryId;
+use crate::model::ids::Timestamp;
 use crate::raft::{ProposalError, Role};
 use crate::replica::{self, ApplyObserver, ClockReading, Input, Output, Outputs, Proposal, Replica};
 use crate::tree::{Command, Effect, TreeError};
-use crate::types::Timestamp;
 use crate::watch::CatchUp;
 
 /// Pause before expiry is tried again after the log had no space for it.

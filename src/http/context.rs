@@ -20,9 +20,9 @@ use super::request_body::{self, BodyError};
 use super::stats::Stats;
 #[cfg(feature = "tls")]
 use super::tls::Tls;
+use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::store::{Status, Store};
 use crate::tree::Command;
-use crate::types::{ClusterId, Index, MemberId, Timestamp};
 use crate::wal::Identity;
 
 /// Maximum number of backups that are sent at the same time. Each takes a thread, and the memory of the nodes

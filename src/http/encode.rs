@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
 use super::{json, key_encoding};
-use crate::event::{Action, Change};
+use crate::model::event::{Action, Change};
+use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 
 /// Cache of the last change in JSON. All watches of a key send one shared copy.
 #[derive(Default)]

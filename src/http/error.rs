@@ -9,8 +9,8 @@ use super::own_thread::NoThread;
 use super::request_body::BodyError;
 use super::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::error::Error;
+use crate::model::ids::Index;
 use crate::tree::{Condition, Mismatch, TreeError, Value};
-use crate::types::Index;
 
 /// Error in the JSON of `/v2/keys`, and its status.
 #[derive(Debug)]

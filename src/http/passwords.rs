@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use super::client_stream::ConnectionState;
 use super::own_thread::run_on_own_thread;
 use super::turns::Turns;
-use crate::types::Index;
+use crate::model::ids::Index;
 
 /// Maximum number of passwords that are hashed at the same time.
 const HASHING_MAX: usize = 2;

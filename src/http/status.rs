@@ -13,8 +13,8 @@ use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use super::route::Report;
 use super::stats::ClusterStats;
 use crate::error::Error;
+use crate::model::ids::Timestamp;
 use crate::store::Store;
-use crate::types::Timestamp;
 
 /// Response to `/version`: the version of etcd whose API this server has.
 const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;

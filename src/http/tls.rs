@@ -21,11 +21,11 @@ use tokio_rustls::server::TlsStream;
 use super::certificate_user::CertificateUser;
 use super::connection::{ServerContext, wait_for_stop};
 use super::own_thread::run_on_own_thread;
+use crate::model::ids::Timestamp;
 use crate::tls::pem::{certificates, mismatched, private_key, shown, unusable};
 use crate::tls::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use crate::tls::validity::Validity;
 use crate::tls::{provider, subject, verifier};
-use crate::types::Timestamp;
 
 /// Delay until invalid files are reported. Until then, they may be about to be replaced.
 const REPORT_DELAY: Duration = Duration::from_secs(3);

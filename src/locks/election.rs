@@ -9,8 +9,8 @@ use super::TTL_DEFAULT;
 use super::lock::{Lock, LockBuilder};
 use super::queue;
 use crate::error::Error;
+use crate::model::ids::Index;
 use crate::store::{IntoValue, Store, Waiter, WeakStore, block_for, block_on};
-use crate::types::Index;
 use crate::watch::Watch;
 
 /// Election of a leader among the processes that campaign, from [`Store::election`]. The leader is the holder

@@ -12,8 +12,8 @@ use super::leases::Member;
 use super::ledger::{Kind, Status, Target};
 use super::renewer::{Listener, Ticket};
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
+use crate::model::event::Change;
+use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Waiter};
 use crate::watch::Watch;
 

@@ -12,9 +12,9 @@ use super::ledger::{Kind, Target};
 use super::queue::{self, Mode};
 use super::{Loss, TTL_DEFAULT};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Transaction, View, Waiter};
-use crate::types::Index;
 use crate::watch::Watch;
 
 /// Options of a lock or semaphore, from [`Store::lock`] and [`Store::semaphore`]. Call

@@ -42,9 +42,9 @@ pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
 
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Waiter};
-use crate::types::Index;
 
 /// TTL of locks and elections, unless the caller sets one.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);

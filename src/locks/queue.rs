@@ -13,10 +13,10 @@
 use std::fmt;
 
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::View;
-use crate::types::Index;
 
 /// Way in which a contender holds a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

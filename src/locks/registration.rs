@@ -6,7 +6,7 @@ use super::Loss;
 use super::lease::Lease;
 use super::ledger::Kind;
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Waiter};
 
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From

@@ -22,7 +22,7 @@ use super::secret::Secret;
 use super::session;
 use super::settings::{LocalIdentity, Settings};
 use super::stats::{PeerStats, Rejection, Stats};
-use crate::types::MemberId;
+use crate::model::ids::MemberId;
 
 /// Maximum number of events in the owner's channel. The memory of messages has a limit of its own.
 const EVENTS_MAX: usize = 1024;

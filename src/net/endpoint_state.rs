@@ -17,8 +17,8 @@ use super::rate_limiter::RateLimiter;
 use super::secret::Secret;
 use super::settings::{LocalIdentity, Settings};
 use super::stats::Counters;
+use crate::model::ids::MemberId;
 use crate::threads::spawn;
-use crate::types::MemberId;
 
 /// Shared state of an endpoint.
 pub(super) struct EndpointState {

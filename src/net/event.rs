@@ -7,7 +7,7 @@ use crossbeam_channel::Sender;
 use super::frame::Span;
 use super::memory_budget::MemoryPermit;
 use super::queue::Priority;
-use crate::types::{BootId, MemberId};
+use crate::model::ids::{BootId, MemberId};
 
 /// Number of a session, which is one connection to a peer after its handshake. Later sessions of an endpoint
 /// have greater numbers.

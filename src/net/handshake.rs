@@ -21,7 +21,7 @@
 
 use super::error::Refusal;
 use super::secret::PROOF_BYTES;
-use crate::types::{BootId, ClusterId, MemberId};
+use crate::model::ids::{BootId, ClusterId, MemberId};
 
 /// First bytes of each message.
 const MAGIC: [u8; 8] = *b"SPINPEER";

@@ -13,7 +13,7 @@ use super::handshake::{
 use super::peer::SessionOrder;
 use super::secret::{FrameMac, Secret, Side, Transcript};
 use super::settings::LocalIdentity;
-use crate::types::{BootId, ClusterId, MemberId};
+use crate::model::ids::{BootId, ClusterId, MemberId};
 
 /// Size of the buffer for bytes that are not read before a refusal. The first message of TLS fits.
 const UNREAD_BYTES: usize = 4 << 10;

@@ -15,7 +15,7 @@ use super::frame::{Decoder, Encoder, Kind};
 use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
 use super::secret::{FrameMac, Secret};
 use super::settings::Settings;
-use crate::types::ClusterId;
+use crate::model::ids::ClusterId;
 
 /// Maximum size of a request and of a response: 1 MiB.
 pub const JOIN_BYTES_MAX: usize = 1 << 20;

@@ -28,7 +28,7 @@ use super::handshake::Purpose;
 use super::handshake_io::HandshakeResult;
 use super::queue::{PIECE_BYTES, Priority, Queue, messages_in};
 use super::settings::Settings;
-use crate::types::{BootId, MemberId};
+use crate::model::ids::{BootId, MemberId};
 
 /// Maximum size of a message that the sender writes by itself. Between two of them, it checks for more urgent
 /// messages.

@@ -6,8 +6,8 @@ use super::connection::PeerTls;
 use super::error::NetError;
 use super::resolve::Resolver;
 use super::secret::Secret;
-use crate::codec::ENCODED_BYTES_MAX;
-use crate::types::{BootId, ClusterId, MemberId};
+use crate::model::codec::ENCODED_BYTES_MAX;
+use crate::model::ids::{BootId, ClusterId, MemberId};
 
 /// Identity that this member shows in a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

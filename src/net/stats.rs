@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::error::Refusal;
 use super::event::SessionId;
-use crate::types::MemberId;
+use crate::model::ids::MemberId;
 
 /// Counters since the start of an endpoint, and its current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::handshake::{
     Challenge, Hello, InvalidHandshake, Proof, Purpose, VERSION_MAX, VERSION_MIN, Verdict,
 };
 use super::secret::{FrameMac, Secret, Side, Transcript};
-use crate::types::{BootId, ClusterId, MemberId};
+use crate::model::ids::{BootId, ClusterId, MemberId};
 
 const ALL_KINDS: &[Kind] =
     &[Kind::Urgent, Kind::Data, Kind::Bulk, Kind::Ping, Kind::JoinRequest, Kind::JoinAnswer];

@@ -21,8 +21,8 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 pub(crate) use children::{Children, Named};
 
-use crate::key::{self, Key};
-use crate::types::{Index, Timestamp};
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::{self, Key};
 
 /// File or directory at one index. It never changes, and cloning it copies no value.
 ///

@@ -65,8 +65,8 @@
 use std::collections::BTreeMap;
 
 use super::{COUNTER_MAX, Output, Raft, StopReason, is_initial_member};
-use crate::entry::{EntryId, HardState, LogPosition, Membership};
-use crate::types::{MemberId, Term};
+use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
+use crate::model::ids::{MemberId, Term};
 
 /// First term of a cluster.
 const FIRST_TERM: Term = Term::new(1);
@@ -283,7 +283,7 @@ impl Raft {
 mod tests {
     use super::InitialMemberReply::{NoPosition, Position, Unreachable};
     use super::*;
-    use crate::types::LogIndex;
+    use crate::model::ids::LogIndex;
 
     const NOTHING: LogPosition =
         LogPosition { term: Term::new(0), last: EntryId { term: Term::new(0), index: LogIndex::new(0) } };

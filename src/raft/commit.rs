@@ -5,8 +5,8 @@
 
 use super::quorum::quorum_value;
 use super::{Output, Raft, State, StopReason};
-use crate::entry::{Entry, EntryId, Membership};
-use crate::types::{LogIndex, MemberId, Timestamp};
+use crate::model::entry::{Entry, EntryId, Membership};
+use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
 impl Raft {
     /// Advances the leader's commit index to the last entry that is durable on a quorum.

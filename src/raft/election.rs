@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::quorum::{VoteResult, tally};
 use super::random::Random;
 use super::{Lease, LogRoom, Message, Output, Raft, Settings, State};
-use crate::entry::{EntryId, HardState};
-use crate::types::{BootId, MemberId, Term, Timestamp};
+use crate::model::entry::{EntryId, HardState};
+use crate::model::ids::{BootId, MemberId, Term, Timestamp};
 
 /// Number of election timeouts after which a member with a full log campaigns. Other voters campaign before
 /// that.

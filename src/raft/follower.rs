@@ -1,9 +1,9 @@
 //! A follower appends the leader's entries and answers.
 
 use super::{AppendOutcome, COUNTER_MAX, Message, Output, Raft, State};
-use crate::entry::{Entry, EntryId, LogAppend, Payload};
+use crate::model::entry::{Entry, EntryId, LogAppend, Payload};
+use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::raft::interface::StopReason;
-use crate::types::{LogIndex, MemberId, Term, Timestamp};
 
 /// Heartbeat round and lease in an answer to the leader.
 #[derive(Clone, Copy, Default)]

@@ -10,8 +10,8 @@
 //!   until that log append is durable, and is dropped if that never happens. Later messages may overtake it.
 //!   Any message may be dropped, for example if too many wait for a slow connection.
 //! - [`Output::Apply`] and [`Output::ApplyStored`]: the owner applies entries in order. It passes commands
-//!   through [`AppliedProposals::admit`](crate::dedup::AppliedProposals::admit), and memberships to
-//!   [`AppliedProposals::follow`](crate::dedup::AppliedProposals::follow). The result need not be durable.
+//!   through [`AppliedProposals::admit`](crate::model::dedup::AppliedProposals::admit), and memberships to
+//!   [`AppliedProposals::follow`](crate::model::dedup::AppliedProposals::follow). The result need not be durable.
 //!   After a restart, entries are applied again, starting from the last snapshot.
 //! - [`Input::Receive`]: the owner passes a message on if it is for this member and cluster, and comes from
 //!   the member that it names. Messages of one connection stay in order. Those of an older connection, or of
@@ -36,8 +36,8 @@ use super::COUNTER_MAX;
 use super::bootstrap::InitialMemberReply;
 use super::message::{Envelope, LeaderError, LeaderResponse, Request};
 use super::terms::Terms;
-use crate::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload};
-use crate::types::{LogIndex, MemberId, Term, Timestamp};
+use crate::model::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload};
+use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
 /// Input of the core.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -54,7 +54,7 @@ pub enum Input {
     Disconnected(MemberId),
     /// Append these commands of callers, in this order.
     ///
-    /// Each gets the next number of this boot (see [`ProposalId`](crate::entry::ProposalId)) and is applied
+    /// Each gets the next number of this boot (see [`ProposalId`](crate::model::entry::ProposalId)) and is applied
     /// once, even if the leader changes. The owner answers the caller when it applies an entry with that
     /// number. If the leader is the only member, proposals get no numbers, and their entries are applied in
     /// the order of the proposals.

@@ -23,8 +23,8 @@
 //! and committed entries on a quorum of disks.
 
 use super::{AppendOutcome, Message, Output, Raft, State};
-use crate::entry::{EntryId, HardState, LogAppend};
-use crate::types::{LogIndex, Timestamp};
+use crate::model::entry::{EntryId, HardState, LogAppend};
+use crate::model::ids::{LogIndex, Timestamp};
 
 /// State of a member before a step, to check the changes of the step.
 #[derive(Clone, Copy)]

@@ -9,8 +9,8 @@ use super::quorum::is_quorum;
 use super::reads::Rounds;
 use super::transfer::Transfer;
 use super::{Output, Raft, State};
-use crate::entry::{Entry, EntryId, LogAppend, Payload, ProposalId};
-use crate::types::{LogIndex, MemberId, Timestamp};
+use crate::model::entry::{Entry, EntryId, LogAppend, Payload, ProposalId};
+use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
 /// State of a leader in one term. It is dropped when the leader steps down, so no count carries over to
 /// another term.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, State};
-use crate::types::{MemberId, Term, Timestamp};
+use crate::model::ids::{MemberId, Term, Timestamp};
 
 /// Requests that this member has forwarded to the leader, by token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -11,8 +11,8 @@
 use std::collections::VecDeque;
 
 use super::terms::Terms;
-use crate::entry::{Entry, EntryId, Payload};
-use crate::types::{LogIndex, Term, Timestamp};
+use crate::model::entry::{Entry, EntryId, Payload};
+use crate::model::ids::{LogIndex, Term, Timestamp};
 
 /// Approximate size of an entry without its command, in memory and in messages.
 const ENTRY_BYTES: u64 = 64;

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::commit::{added_member_id, joined_at};
 use super::progress::Progress;
 use super::{LeaderError, LeaderResponse, Message, Output, Raft, State, StopReason};
-use crate::entry::{EntryId, MemberAddresses, Membership, Payload};
-use crate::types::{LogIndex, MemberId, Timestamp};
+use crate::model::entry::{EntryId, MemberAddresses, Membership, Payload};
+use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
 /// Change of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::entry::Membership;
-use crate::types::LogIndex;
+use crate::model::entry::Membership;
+use crate::model::ids::LogIndex;
 
 /// Newest committed membership and all later ones, in order, with their log positions. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -78,7 +78,7 @@ impl MembershipHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::MemberId;
+    use crate::model::ids::MemberId;
 
     fn membership(voter: u64) -> Membership {
         Membership::alone(MemberId::new(voter))

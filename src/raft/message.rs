@@ -17,8 +17,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::membership::Change;
-use crate::entry::{Entry, EntryId};
-use crate::types::{BootId, LogIndex, MemberId, Term, Timestamp};
+use crate::model::entry::{Entry, EntryId};
+use crate::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 
 /// Message with sender, receiver and term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -157,7 +157,7 @@ pub enum Message {
         /// First byte of the part.
         offset: u64,
         /// Content of the part.
-        #[serde(with = "crate::codec::bytes")]
+        #[serde(with = "crate::model::codec::bytes")]
         bytes: Arc<[u8]>,
         /// Whether this is the last part.
         is_last: bool,
@@ -204,7 +204,7 @@ impl Message {
 
 /// Command in a forwarded proposal, encoded by the member that proposes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Command(#[serde(with = "crate::codec::bytes")] pub Arc<[u8]>);
+pub struct Command(#[serde(with = "crate::model::codec::bytes")] pub Arc<[u8]>);
 
 /// Result of a [`Message::Append`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -29,7 +29,7 @@
 //! | What does a leader send, and what does it count? | `leader`, `replication`, `progress` |
 //! | When does a follower append or truncate entries? | `follower`: [`Raft::handle_append`] |
 //! | How is a linearizable read confirmed, by a quorum or a lease? | `reads` |
-//! | How do proposals reach the leader, and are applied once? | `proposals`, and `crate::dedup` |
+//! | How do proposals reach the leader, and are applied once? | `proposals`, and `crate::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history` |
 //! | How does another member take over the leadership? | `transfer` |
 //! | When is a snapshot sent? | `snapshots` |
@@ -104,8 +104,8 @@ use reads::Reads;
 pub use settings::{BadSetting, Lease, Settings};
 use snapshots::Receiving;
 
-use crate::entry::{EntryId, HardState, LogAppend, Membership};
-use crate::types::{BootId, LogIndex, MemberId, Term, Timestamp};
+use crate::model::entry::{EntryId, HardState, LogAppend, Membership};
+use crate::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 
 /// Maximum plausible value of a counter that starts at 0. A greater one in a message or in the log is an
 /// error.

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::LogIndex;
+use crate::model::ids::LogIndex;
 
 /// Log appends that are not durable yet, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 
 use super::log::Log;
 use super::settings::Settings;
-use crate::entry::EntryId;
-use crate::types::{LogIndex, Timestamp};
+use crate::model::entry::EntryId;
+use crate::model::ids::{LogIndex, Timestamp};
 
 /// Replication state of one member, and the messages in flight to it.
 ///

@@ -20,8 +20,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::{COUNTER_MAX, Command, DeadlineClock, Message, Output, Proposal, ProposalError, Raft, State};
-use crate::entry::{Entry, Payload, ProposalId};
-use crate::types::{BootId, MemberId, Timestamp};
+use crate::model::entry::{Entry, Payload, ProposalId};
+use crate::model::ids::{BootId, MemberId, Timestamp};
 
 /// Approximate size of a proposal in memory, without its command.
 const PROPOSAL_BYTES: u64 = 64;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::entry::Membership;
-use crate::types::MemberId;
+use crate::model::entry::Membership;
+use crate::model::ids::MemberId;
 
 /// Result of an election so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

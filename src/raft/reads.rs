@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 
 use super::quorum::{is_quorum, quorum_value};
 use super::{Message, Output, ProposalError, Raft, State};
-use crate::types::{BootId, LogIndex, MemberId, Timestamp};
+use crate::model::ids::{BootId, LogIndex, MemberId, Timestamp};
 
 /// End of the lease that a leader grants itself.
 const FOREVER: Timestamp = Timestamp::new(u64::MAX);

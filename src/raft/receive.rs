@@ -2,8 +2,8 @@
 
 use super::message::{Envelope, Message};
 use super::{COUNTER_MAX, Output, Raft, follower};
-use crate::entry::EntryId;
-use crate::types::{LogIndex, MemberId, Term, Timestamp};
+use crate::model::entry::EntryId;
+use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
 impl Raft {
     /// Handles a message, if it counts in this term.

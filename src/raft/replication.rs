@@ -12,8 +12,8 @@ use super::leader::Leader;
 use super::log::{Log, weight};
 use super::progress::{Mode, Progress};
 use super::{AppendOutcome, Message, MessageSender, Output, Raft, Settings, State};
-use crate::entry::{Entry, EntryId};
-use crate::types::{LogIndex, MemberId, Timestamp};
+use crate::model::entry::{Entry, EntryId};
+use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
 /// Values that all append messages of one step have in common.
 #[derive(Clone, Copy)]

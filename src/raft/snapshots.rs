@@ -17,8 +17,8 @@ use std::sync::Arc;
 use super::follower::HeartbeatReply;
 use super::progress::Mode;
 use super::{Message, Output, Raft, State};
-use crate::entry::{EntryId, LogAppend, Membership};
-use crate::types::{LogIndex, MemberId, Timestamp};
+use crate::model::entry::{EntryId, LogAppend, Membership};
+use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
 /// Snapshot that this member is receiving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::entry::EntryId;
-use crate::types::{LogIndex, Term, Timestamp};
+use crate::model::entry::EntryId;
+use crate::model::ids::{LogIndex, Term, Timestamp};
 
 /// Entries of one term, which are consecutive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

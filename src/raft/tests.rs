@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::entry::{Entry, MemberAddresses, Payload};
-use crate::types::Term;
+use crate::model::entry::{Entry, MemberAddresses, Payload};
+use crate::model::ids::Term;
 
 const ME: MemberId = MemberId::new(1);
 

@@ -11,8 +11,8 @@ use super::leader::Leader;
 use super::progress::Progress;
 use super::quorum::is_quorum;
 use super::{LeaderError, LogRoom, Message, Output, Raft, State};
-use crate::entry::EntryId;
-use crate::types::MemberId;
+use crate::model::entry::EntryId;
+use crate::model::ids::MemberId;
 
 /// Number of election timeouts between two transfers that a leader with a full log tries. It accepts
 /// proposals in between.

@@ -17,11 +17,11 @@ use std::sync::Arc;
 use super::log_room::LogSpace;
 use super::step::answer;
 use super::{Answer, Outputs, Replica};
-use crate::codec;
-use crate::entry::{Entry, Payload};
+use crate::model::codec;
+use crate::model::entry::{Entry, Payload};
+use crate::model::ids::Timestamp;
 use crate::raft::{self, Envelope, Message, ProposalError, Role};
 use crate::tree;
-use crate::types::Timestamp;
 use crate::wal::Reserve;
 
 /// Maximum size of an entry in a record without its payload: id, time, proposal id, kind and length.

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use crossbeam_utils::sync::ShardedLockWriteGuard;
 
 use super::state_machine::StateMachine;
-use crate::codec::{self, DecodeError};
-use crate::event::Action;
+use crate::model::codec::{self, DecodeError};
+use crate::model::event::Action;
+use crate::model::ids::{Index, Timestamp};
 use crate::tree::{Command, Effect, Tree, TreeError};
-use crate::types::{Index, Timestamp};
 use crate::watch::CatchUp;
 
 /// Number of commands that run before readers get the lock.

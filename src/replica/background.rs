@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
-use crate::entry::EntryId;
+use crate::model::entry::EntryId;
+use crate::model::ids::{ClusterId, LogIndex};
 use crate::raft::Envelope;
-use crate::types::{ClusterId, LogIndex};
 use crate::wal::{self, Disk, SnapshotHeader, SnapshotKind, SnapshotReceiver, SpareJob, Syncer, WalError};
 
 /// Job that makes all log appends durable, and then sends the messages that wait for that.

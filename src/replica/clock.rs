@@ -18,8 +18,8 @@
 
 use std::time::Duration;
 
+use crate::model::ids::{Term, Timestamp};
 use crate::raft::DeadlineClock;
-use crate::types::{Term, Timestamp};
 
 /// Reading of the machine's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

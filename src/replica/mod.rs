@@ -72,12 +72,12 @@ pub use open::{OpenError, StartMode};
 pub(crate) use open::{Recovered, recover};
 pub use state_machine::StateMachine;
 
-use crate::dedup::AppliedProposals;
-use crate::entry::{Entry, EntryId, LogAppend};
-use crate::event::Change;
+use crate::model::dedup::AppliedProposals;
+use crate::model::entry::{Entry, EntryId, LogAppend};
+use crate::model::event::Change;
+use crate::model::ids::{BootId, MemberId, Timestamp};
 use crate::raft::{self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason};
 use crate::tree::TreeError;
-use crate::types::{BootId, MemberId, Timestamp};
 use crate::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalError, WalSettings};
 use crate::watch::HistoryLimits;
 use snapshot_content::SnapshotContent;

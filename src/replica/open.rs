@@ -12,12 +12,12 @@ use super::snapshots::Snapshots;
 use super::state_machine::{AppliedState, StateMachine};
 use super::waiting_callers::WaitingCallers;
 use super::{Replica, Settings};
-use crate::codec::{self, DecodeError};
-use crate::dedup::AppliedProposals;
-use crate::entry::{Entry, EntryId, HardState, Membership};
+use crate::model::codec::{self, DecodeError};
+use crate::model::dedup::AppliedProposals;
+use crate::model::entry::{Entry, EntryId, HardState, Membership};
+use crate::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::raft::{InitialState, Raft};
 use crate::tree::{Command, Effect, Tree};
-use crate::types::{Index, LogIndex, MemberId, Timestamp};
 use crate::wal::{self, Disk, Identity, Recovery, ReplayError, SnapshotHeader, SnapshotKind, Wal, WalError};
 use crate::watch::{History, HistoryLimits};
 
@@ -28,7 +28,7 @@ pub enum StartMode {
     /// is new.
     Found(Membership),
     /// The same, but an empty disk may be a lost one. The member takes no part until its bootstrap check
-    /// ends: see [`LogPosition`](crate::entry::LogPosition).
+    /// ends: see [`LogPosition`](crate::model::entry::LogPosition).
     Bootstrap(Membership),
     /// Join an existing cluster, which has added this member.
     Join,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::entry::EntryId;
+use crate::model::entry::EntryId;
 use crate::raft::Envelope;
 
 /// Appends and messages by the number of the append.

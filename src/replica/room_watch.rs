@@ -4,8 +4,8 @@
 use super::log_room::LogSpace;
 use super::wire::RoomReport;
 use super::{Outputs, Replica};
+use crate::model::ids::{MemberId, Timestamp};
 use crate::raft::{self, LogRoom, Role};
-use crate::types::{MemberId, Timestamp};
 use crate::wal::Reserve;
 
 /// Size of a record with a small value. A log without room for it counts as full.

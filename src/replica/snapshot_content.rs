@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, DecodeError, Slice};
-use crate::dedup::AppliedProposals;
-use crate::event::{Action, Change};
-use crate::key::Key;
+use crate::model::codec::{self, DecodeError, Slice};
+use crate::model::dedup::AppliedProposals;
+use crate::model::event::{Action, Change};
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{ImageError, Loader, NodeImages, Tree};
-use crate::types::{Index, Timestamp};
 use crate::wal::{SnapshotHeader, SnapshotReader, WalError};
 
 const CHANGES: u8 = 1;

@@ -10,10 +10,10 @@ use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, Sav
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
 use super::{Answer, Output, Outputs, Replica};
-use crate::codec;
-use crate::entry::EntryId;
+use crate::model::codec;
+use crate::model::entry::EntryId;
+use crate::model::ids::{LogIndex, MemberId, Term};
 use crate::raft::{self, Envelope, Message};
-use crate::types::{LogIndex, MemberId, Term};
 use crate::wal::{self, Reserve, SnapshotHeader, SnapshotKind, SnapshotReceiver, Wal, WalError};
 use crate::watch::History;
 

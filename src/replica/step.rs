@@ -6,9 +6,9 @@ use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::state_machine::Outcomes;
 use super::{Answer, Input, Output, Outputs, Proposal, Replica};
-use crate::entry::{Entry, LogAppend, Payload};
+use crate::model::entry::{Entry, LogAppend, Payload};
+use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::raft::{self, Envelope, Message};
-use crate::types::{LogIndex, MemberId, Term, Timestamp};
 use crate::wal::{Identity, WalError};
 
 /// Maximum size of the entries that are read from the log at once to be applied.

@@ -54,7 +54,7 @@ mod tests {
     use crossbeam_channel::bounded;
 
     use super::*;
-    use crate::types::Timestamp;
+    use crate::model::ids::Timestamp;
 
     /// Longer than a busy machine needs.
     const TIMEOUT: Duration = Duration::from_secs(20);

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::dedup::AppliedProposals;
-use crate::entry::{Entry, ProposalId};
-use crate::types::{BootId, MemberId, Term};
+use crate::model::dedup::AppliedProposals;
+use crate::model::entry::{Entry, ProposalId};
+use crate::model::ids::{BootId, MemberId, Term};
 
 /// Proposals of this boot that the core has accepted, and that are not applied here yet.
 #[derive(Debug)]

@@ -11,9 +11,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::clock::ClockReading;
-use crate::codec::{self, DecodeError};
+use crate::model::codec::{self, DecodeError};
+use crate::model::ids::Timestamp;
 use crate::raft::{Envelope, Message};
-use crate::types::Timestamp;
 
 /// First version of the protocol with [`Extras`] and with
 /// [`Command::AdvanceIndex`](crate::tree::Command::AdvanceIndex).

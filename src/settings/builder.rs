@@ -19,7 +19,7 @@ use super::reader::Reader;
 use super::ser;
 use super::source::Layers;
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::store::{Store, Waiter};
 
 /// Settings that are not started yet, from [`Store::settings`].

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::de::DEPTH_MAX;
 use super::directory;
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::Value;
-use crate::types::Index;
 
 /// Content of a directory by name.
 pub(super) type Children = BTreeMap<String, Content>;

@@ -19,7 +19,7 @@ use super::scalar::Scalar;
 use super::source::{Layer, Layers, Source};
 use super::{directory, names, secret};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::node::Node;
 
 /// Maximum depth of directories, so that no content of the store can overflow the stack.

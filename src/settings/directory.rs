@@ -1,9 +1,9 @@
 //! Directories that are not in the store, such as a recorded one.
 
-use crate::key::Key;
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{AdvanceIndex, Command, Put, PutMode, Tree, Value};
-use crate::types::{Index, Timestamp};
 
 /// Returns the directory `dir` with these files (`Some`) and directories (`None`), in this order. Their indexes
 /// end with `index`, if it is great enough. An entry that contradicts a previous one is omitted.

@@ -15,7 +15,7 @@ use super::json;
 use super::plan::{Place, Plan, replaced_by_variable};
 use super::ser::TEXT;
 use crate::error::Error;
-use crate::key::{self, Key};
+use crate::model::key::{self, Key};
 
 /// Maximum number of keys that one edit writes only because their default would differ. Each costs a reading of the
 /// settings.

@@ -5,10 +5,10 @@ use std::ffi::OsString;
 
 use super::directory;
 use super::source::is_variable_for;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::Value;
-use crate::types::Index;
 
 /// Separator of the prefix and the levels. A single `_` is part of a name.
 const SEPARATOR: &str = "__";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::engine::{GuardedDirectory, Refusal};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, Waiter, WeakStore};
 

@@ -25,7 +25,7 @@ use super::read_error::{Place, ReadError};
 use super::refusal::{Needed, Refusal};
 use super::scalar;
 use super::source::is_variable_for;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::node::Node;
 
 /// Maximum number of failed passes in a row that get no further than an earlier one. A choice that can be revised

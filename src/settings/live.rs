@@ -22,11 +22,11 @@ use super::reader::{Origin, Problem, Reader, Snapshot, Version};
 use super::record::{self, OwnKey, StoredRecord};
 use crate::engine::Pending;
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, View, WeakStore, block_for, block_on};
-use crate::types::Index;
 use crate::watch::Subscription;
 
 /// Settings that follow a directory of the store, from [`Store::settings`]. Clones share the value.

@@ -9,10 +9,10 @@ use super::Problem;
 use super::live::Live;
 use super::record::{self, Record};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::{Index, MemberId};
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, Waiter};
-use crate::types::{Index, MemberId};
 
 /// State of settings on one member, from [`Live::members`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

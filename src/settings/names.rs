@@ -52,7 +52,7 @@ fn byte(digits: [u8; 2]) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::Key;
+    use crate::model::key::Key;
 
     #[test]
     fn names_are_decoded() {

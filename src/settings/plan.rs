@@ -11,7 +11,7 @@ use super::environment::Environment;
 use super::source::sort_items;
 use super::{json, names};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::key::Key;
 
 /// Rules for one attempt to store an edit.
 pub(super) struct Plan<'a> {

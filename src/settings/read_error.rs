@@ -7,7 +7,7 @@ use serde::de::{Error as _, Expected, Unexpected};
 use super::hints::address;
 use super::probe::Probe;
 use super::refusal::{Needed, Refusal};
-use crate::key::Key;
+use crate::model::key::Key;
 
 /// Reason for a missing key.
 pub(super) const MISSING: &str = "the key is missing, and has no default";

@@ -17,10 +17,10 @@ use super::record::Record;
 use super::source::Layers;
 use crate::engine::Refusal;
 use crate::error::Error;
-use crate::key::{self, Key};
+use crate::model::ids::Index;
+use crate::model::key::{self, Key};
 use crate::node::Node;
 use crate::store::Store;
-use crate::types::Index;
 
 /// Reason why the newest edit of settings is not in force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

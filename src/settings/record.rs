@@ -20,15 +20,15 @@ use serde::{Deserialize, Serialize};
 
 use super::secret::REDACTED;
 use super::{Problem, directory, names};
-use crate::codec;
 use crate::engine::Pending;
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
+use crate::model::codec;
+use crate::model::event::Change;
+use crate::model::ids::{Index, MemberId};
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::Store;
 use crate::tree::Value;
-use crate::types::{Index, MemberId};
 
 /// Directory of all records. HTTP clients cannot reach it.
 const RECORDS: &str = "/_spinney/settings";

@@ -9,7 +9,7 @@ use super::content::{self, Children, Content, Leaf};
 use super::secret::REDACTED;
 use super::{duration, names, scalar, secret};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::key::Key;
 
 /// [`Leaf::kind`] of text.
 pub(super) const TEXT: &str = "text";

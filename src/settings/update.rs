@@ -15,8 +15,8 @@ use super::ser;
 use super::write::{Changes, Depends};
 use crate::engine::{Deadline, Refusal};
 use crate::error::Error;
+use crate::model::ids::Index;
 use crate::store::{Store, Transaction, View, Waiter};
-use crate::types::Index;
 
 /// Maximum number of tries without an effect on other writers. If they were faster each time, those of this member
 /// have to wait for the update.

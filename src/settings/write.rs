@@ -11,11 +11,11 @@ use super::secret::{REDACTED, REDACTED_ERROR};
 use super::{de, ser};
 use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
-use crate::key::Key;
 use crate::locks::is_leased;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Transaction, View};
-use crate::types::Index;
 
 impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` by `value`, and writes only the differences. So an

@@ -7,7 +7,7 @@ use super::{Store, View};
 use crate::engine;
 pub use crate::engine::RESTORE_INDEX_JUMP;
 use crate::error::Error;
-use crate::types::{ClusterId, Index, Timestamp};
+use crate::model::ids::{ClusterId, Index, Timestamp};
 
 /// Content of a backup or a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]

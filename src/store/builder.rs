@@ -14,8 +14,8 @@ use crate::engine::{Durability, Engine, Settings, StandaloneEngine};
 use crate::error::Error;
 #[cfg(feature = "cluster")]
 use crate::locks::Leases;
+use crate::model::ids::Index;
 use crate::tree::Command;
-use crate::types::Index;
 use crate::wal::{Disk, FileDisk};
 
 /// Settings of a new handle, from [`Store::builder`]. Call [`Builder::open`] to open the store.

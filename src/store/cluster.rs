@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use super::{Status, Store};
 use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic};
-use crate::entry::MemberAddresses;
 use crate::error::Error;
+use crate::model::entry::MemberAddresses;
+use crate::model::ids::{ClusterId, LogIndex, MemberId, Term};
 #[cfg(feature = "tls")]
 use crate::net::PeerTls;
 use crate::net::RejectedConnections;
 use crate::raft::{Role, StopReason};
-use crate::types::{ClusterId, LogIndex, MemberId, Term};
 
 impl Store {
     /// Returns the cluster that this store is a member of. `None` if it has no cluster.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Builder;
-use crate::hidden::Hidden;
+use crate::model::redact::Hidden;
 #[cfg(feature = "tls")]
 use crate::net::PeerTls;
 

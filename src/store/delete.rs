@@ -6,10 +6,10 @@ use super::value::{IntoValue, value};
 use super::{Store, parse};
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::tree::{Condition, Delete as DeleteCommand, Operation};
-use crate::types::Index;
 
 /// Delete with options, from [`Store::remove`]. Run it with [`send`](Delete::send) or
 /// [`submit`](Delete::submit).

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use super::{Store, Waiter, parse};
 use crate::error::Error;
-use crate::event::{Change, Effect};
-use crate::key::Key;
+use crate::model::event::{Change, Effect};
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::undo;
-use crate::types::Index;
 use crate::watch::Filter;
 use revert::Revert;
 

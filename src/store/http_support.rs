@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::Store;
 use crate::engine::{Outcome, Pending, SyncTimes};
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
+use crate::model::event::Change;
+use crate::model::ids::{Index, LogIndex, Term, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{Command, Condition, TreeError};
-use crate::types::{Index, LogIndex, Term, Timestamp};
 use crate::wal::Identity;
 use crate::watch::{Past, Watch, WatchRequest};
 

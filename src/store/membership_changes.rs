@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use super::Cluster;
 use crate::engine::ClusterStatus;
-use crate::entry::{MemberAddresses, Membership};
 use crate::error::Error;
+use crate::model::entry::{MemberAddresses, Membership};
+use crate::model::ids::MemberId;
 use crate::raft::{Change, LeaderError, LeaderResponse, Request, StopReason};
-use crate::types::MemberId;
 
 /// Maximum time that a fail-fast request waits for a condition that may change.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(1);

@@ -49,12 +49,12 @@ pub use weak::WeakStore;
 
 use crate::engine::{Engine, StandaloneEngine};
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::{self, Key};
 use crate::locks::Leases;
+use crate::model::event::Change;
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::{self, Key};
 use crate::node::Node;
 use crate::tree::Condition;
-use crate::types::{Index, Timestamp};
 
 /// Handle of a store: a tree of keys with watches, TTLs and a log.
 ///

@@ -7,10 +7,10 @@ use super::Store;
 use super::value::{IntoValue, value};
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::tree::{Command, Condition, CreateInOrder, Operation, Put as PutCommand, PutMode, Value};
-use crate::types::Index;
 
 /// Write of one node with options, from [`Store::put`]. Run it with [`send`](Put::send) or
 /// [`submit`](Put::submit).

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::{BackupInfo, Store};
 use crate::engine;
-use crate::entry::MemberAddresses;
 use crate::error::Error;
-use crate::types::{ClusterId, Index, MemberId};
+use crate::model::entry::MemberAddresses;
+use crate::model::ids::{ClusterId, Index, MemberId};
 use crate::wal::Disk;
 
 /// Data directory of a member whose cluster is lost, from [`Store::recover_cluster`]. The directory is locked

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::engine::Engine;
-use crate::types::{ClusterId, Index, LogIndex, MemberId};
+use crate::model::ids::{ClusterId, Index, LogIndex, MemberId};
 use crate::wal::Identity;
 use crate::watch::WatchStats;
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use super::value::{IntoValue, value};
 use super::{Delete, Put, Store, View, Waiter, parse};
-use crate::codec;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::event::Change;
+use crate::model::codec;
+use crate::model::event::Change;
+use crate::model::ids::Index;
 use crate::node::Node;
 use crate::tree::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Expect, Operation, Transaction as TransactionCommand,
     find, newest_and_count,
 };
-use crate::types::Index;
 
 /// Several operations under conditions, from [`Store::txn`]. They are applied together, at consecutive
 /// indexes, or not at all.

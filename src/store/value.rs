@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use crate::model::ids::Index;
 use crate::settings;
 use crate::tree::Value;
-use crate::types::Index;
 
 /// Type that can be written as the value of a file. Text and bytes are written unchanged, and numbers,
 /// booleans, addresses, durations and indexes as text, as [`Node::deserialize`](crate::Node::deserialize) reads

@@ -2,8 +2,8 @@
 
 use super::canonical;
 use crate::error::Error;
+use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 
 /// All keys at one index, from [`Store::view`](super::Store::view). Later writes do not change a view, and
 /// cloning it is cheap.

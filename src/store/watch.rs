@@ -2,7 +2,7 @@
 
 use super::{Store, parse};
 use crate::error::Error;
-use crate::types::Index;
+use crate::model::ids::Index;
 use crate::watch::{Watch, WatchRequest};
 
 /// Maximum number of events in the buffer of a watch.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::engine::Clock;
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Faults of all members in tests, by the number in [`ClockFaults`]. A member has many copies of its clock.
 static FAULTS: Mutex<BTreeMap<u64, Faults>> = Mutex::new(BTreeMap::new());

@@ -33,7 +33,7 @@ use super::pem::{certificates, mismatched, private_key, shown, unusable};
 use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use super::validity::Validity;
 use super::{provider, verifier};
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Label of the keying material that identifies a connection.
 const BINDING_LABEL: &[u8] = b"EXPORTER-spinney-peers";

@@ -16,7 +16,7 @@ use super::certificate::Certificate;
 use super::pem::shown;
 use super::subject::common_name_in;
 use super::verifier::timestamp;
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Maximum time before the end of a certificate at which its file should have been replaced.
 const RENEWAL_TIME: Duration = Duration::from_secs(21 * 24 * 3600);

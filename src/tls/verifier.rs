@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::provider;
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Creates a verifier of server certificates, for a client that trusts `authorities`.
 #[cfg(any(feature = "client", feature = "cluster"))]

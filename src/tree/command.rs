@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::Key;
-use crate::types::Index;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 
 /// Maximum index that [`AdvanceIndex`] sets: the largest one that every JSON parser reads exactly.
 pub const ADVANCED_INDEX_MAX: Index = Index::new(1 << 53);
@@ -194,7 +194,7 @@ impl Transaction {
 
 /// Value of a file.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Value(#[serde(with = "crate::codec::bytes")] pub Box<[u8]>);
+pub struct Value(#[serde(with = "crate::model::codec::bytes")] pub Box<[u8]>);
 
 impl Value {
     /// Creates a value from bytes.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Delete, Effect, Tree, TreeError};
-use crate::event::{Action, Change};
+use crate::model::event::{Action, Change};
 use crate::node::Node;
 
 impl Tree {

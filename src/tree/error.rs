@@ -1,9 +1,9 @@
 //! Errors of the tree.
 
 use super::Value;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::Index;
 
 /// Reason why the tree refused a command. It is part of the replicated result, so it contains only data that
 /// all members compute alike.

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 
 use super::{CreateInOrder, OperationRef, Put, PutMode};
-use crate::key;
+use crate::model::key;
 use crate::node::{NODE_BYTES, Node};
 
 /// Length that a node's key has beyond that of its directory, if it is created in order.

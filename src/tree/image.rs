@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Tree;
 use super::nodes::Nodes;
-use crate::codec::{self, DecodeError, Slice};
-use crate::key::{Key, SHARED_BYTES_MIN};
+use crate::model::codec::{self, DecodeError, Slice};
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::{Key, SHARED_BYTES_MIN};
 use crate::node::{Children, Content, Node};
-use crate::types::{Index, Timestamp};
 
 /// Minimum size of a chunk, except for the last one. The node that reaches it ends the chunk.
 const CHUNK_BYTES: usize = 64 << 10;

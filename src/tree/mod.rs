@@ -49,10 +49,10 @@ pub use error::{Mismatch, TreeError};
 pub(crate) use growth::{growth, growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
 
-pub use crate::event::Effect;
-use crate::key::Key;
+pub use crate::model::event::Effect;
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 use nodes::{Edit, LookupError, Nodes};
 use path_index::PathIndex;
 pub(crate) use preview::preview;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::key::{self, Key};
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::{self, Key};
 use crate::node::{Children, Content, Node};
-use crate::types::{Index, Timestamp};
 
 /// Root of the tree, and the edits that the tree has not processed yet, oldest first.
 ///

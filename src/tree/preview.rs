@@ -6,8 +6,8 @@ use super::nodes::Nodes;
 use super::path_index::PathIndex;
 use super::timers::Timers;
 use super::{Transaction, Tree, TreeError};
+use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 
 /// Returns the root that `transaction` would leave in the view of `root` at `index` and `time`.
 ///

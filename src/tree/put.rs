@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Condition, CreateInOrder, Effect, Mismatch, Put, PutMode, Tree, TreeError, Value};
-use crate::event::{Action, Change};
-use crate::key::Key;
+use crate::model::event::{Action, Change};
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 
 /// Node to be created.
 struct NewNode {

@@ -4,9 +4,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::codec;
-use crate::event::Change;
-use crate::key::KEY_PARTS_MAX;
+use crate::model::codec;
+use crate::model::event::Change;
+use crate::model::key::KEY_PARTS_MAX;
 
 fn put(path: &str, ttl_ms: Option<u64>, dir: bool) -> Put {
     let key = Key::parse(path).unwrap();

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 
 use super::wheel::{TimerId, Wheel};
-use crate::key::Key;
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
+use crate::model::key::Key;
 
 /// One timer for each node with a deadline. Derived from the nodes, not stored.
 pub(super) struct Timers {

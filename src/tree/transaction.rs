@@ -1,8 +1,8 @@
 //! Transactions: several operations that are applied completely or not at all.
 
 use super::{Check, Effect, Expect, Mismatch, Operation, Transaction, Tree, TreeError, Value};
+use crate::model::ids::Index;
 use crate::node::Node;
-use crate::types::Index;
 
 impl Tree {
     /// Runs the operations in order if all checks hold. Each takes the next index. If one fails, the old root

@@ -1,10 +1,10 @@
 //! Earlier states of the tree, from its changes.
 
 use super::nodes::{Nodes, find};
-use crate::event::Effect;
-use crate::key::{self, Key};
+use crate::model::event::Effect;
+use crate::model::ids::Index;
+use crate::model::key::{self, Key};
 use crate::node::Node;
-use crate::types::Index;
 
 /// Undoes `changes` in the tree below `root`. They come newest first, and `root` contains them all.
 ///

@@ -30,7 +30,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Number of deadline bits that select the slot in a level.
 const SLOT_BITS: u32 = 8;

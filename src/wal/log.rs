@@ -16,8 +16,8 @@ use super::segment_pool::{SegmentAllocator, SegmentPool, SpareJob};
 use super::space::Reserve;
 use super::state::LogState;
 use super::sync::{Durable, Syncer, Unsynced, sync_all};
-use crate::entry::{EntryId, HardState, LogAppend};
-use crate::types::{LogIndex, Term};
+use crate::model::entry::{EntryId, HardState, LogAppend};
+use crate::model::ids::{LogIndex, Term};
 
 /// Reason in the error after a file of the log was removed.
 pub(super) const REMOVED: &str = "it was removed while the store was open";

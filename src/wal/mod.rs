@@ -13,7 +13,7 @@
 //!   record     │ tag │ length │ crc │ watermark │ payload │ zeros │                  see `record`
 //!   snapshot   │ header │ chunk │ chunk │ … │ end │                                 see `snapshot`
 //! ```
-//! All integers are little-endian. The payload of a record is one [`LogAppend`](crate::entry::LogAppend),
+//! All integers are little-endian. The payload of a record is one [`LogAppend`](crate::model::entry::LogAppend),
 //! which one sync makes durable. Every segment starts with an *opening record*. It repeats the state that
 //! would be lost with the earlier segments: hard state, snapshot mark, last entry, and the end of the
 //! previous segment.

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::record;
 use super::state::LogState;
-use crate::entry::{EntryId, HardState};
-use crate::types::LogIndex;
+use crate::model::entry::{EntryId, HardState};
+use crate::model::ids::LogIndex;
 
 /// Maximum size of an opening record in bytes.
 pub(super) const OPENING_BYTES_MAX: usize = record::size_of(72);

@@ -4,9 +4,9 @@ use super::error::WalError;
 use super::log::Wal;
 use super::segment::{Header, RECORDS_START, name_of};
 use super::segment_content::Segment;
-use crate::codec;
-use crate::entry::Entry;
-use crate::types::LogIndex;
+use crate::model::codec;
+use crate::model::entry::Entry;
+use crate::model::ids::LogIndex;
 
 impl Wal {
     /// Returns the entries from `first` to `last`, up to about `bytes` bytes. If the log has the first entry,

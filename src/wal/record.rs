@@ -1,4 +1,4 @@
-//! Records: each frames one [`LogAppend`](crate::entry::LogAppend) with a tag and a checksum.
+//! Records: each frames one [`LogAppend`](crate::model::entry::LogAppend) with a tag and a checksum.
 //!
 //! ```text
 //!   │ tag u32 │ length u32 │ crc32 u32 │ synced offset u32 │ synced sequence u64 │ payload │ zeros │
@@ -16,7 +16,7 @@ use std::ops::Range;
 use serde::Serialize;
 
 use super::segment::{Position, field};
-use crate::codec;
+use crate::model::codec;
 
 /// Size of the header before the payload.
 pub(super) const HEADER_BYTES: usize = 24;

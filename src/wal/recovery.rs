@@ -13,8 +13,8 @@ use super::scan::{Found, Segments, scan};
 use super::segment::{EmptySegment, Header, Identity, Position, RECORDS_START, name_of};
 use super::segment_content::{Segment, SegmentMemory};
 use super::segment_pool::{SegmentAllocator, write_zeros};
-use crate::entry::{Entry, EntryId, HardState};
-use crate::types::{LogIndex, Term};
+use crate::model::entry::{Entry, EntryId, HardState};
+use crate::model::ids::{LogIndex, Term};
 
 /// Result of reading a log from start to end. Nothing is written before [`Recovery::into_wal`].
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use super::scan::Found;
 use super::segment::{Identity, name_of};
 use super::segment_pool::SegmentAllocator;
 use super::state::LogState;
-use crate::entry::{EntryId, HardState};
+use crate::model::entry::{EntryId, HardState};
 
 impl Recovery {
     /// Replaces this log by a log of `identity` with this hard state. The new log follows `snapshot`, which

@@ -11,8 +11,8 @@ use super::record::Record;
 use super::segment::{Header, HeaderCopy, Identity, Position, RECORDS_START, name_of, sequence_of};
 use super::segment_content::{Segment, SegmentMemory};
 use super::state::LogState;
-use crate::entry::LogAppend;
-use crate::types::LogIndex;
+use crate::model::entry::LogAppend;
+use crate::model::ids::LogIndex;
 
 /// Error text for a segment without a valid opening record.
 const OPENING_CHECKSUM: &str = "wrong checksum of the opening record";

@@ -16,7 +16,7 @@ use std::io;
 
 use super::disk::{Files, Region};
 use super::error::WalError;
-use crate::types::{ClusterId, MemberId};
+use crate::model::ids::{ClusterId, MemberId};
 
 /// First bytes of every segment.
 const MAGIC: [u8; 8] = *b"SPINNEY\0";

@@ -9,9 +9,9 @@ use super::opening::Opening;
 use super::record::{Record, RecordFormat};
 use super::segment::{Header, Position, RECORDS_START, name_of};
 use super::segment_pool::ZEROS;
-use crate::codec;
-use crate::entry::LogAppend;
-use crate::types::LogIndex;
+use crate::model::codec;
+use crate::model::entry::LogAppend;
+use crate::model::ids::LogIndex;
 
 /// Size of one read. It fits the processor's cache.
 const READ_BYTES: usize = 64 << 10;
@@ -160,7 +160,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::types::{ClusterId, MemberId};
+    use crate::model::ids::{ClusterId, MemberId};
     use crate::wal::segment::Identity;
     use crate::wal::{Disk, SimulatedDisk};
 

@@ -21,9 +21,9 @@ use super::UNFINISHED_SUFFIX;
 use super::disk::{Disk, Files, Source};
 use super::error::WalError;
 use super::segment::{Identity, field, number_of};
-use crate::codec;
-use crate::entry::{EntryId, Membership};
-use crate::types::{ClusterId, LogIndex, MemberId};
+use crate::model::codec;
+use crate::model::entry::{EntryId, Membership};
+use crate::model::ids::{ClusterId, LogIndex, MemberId};
 
 /// First bytes of every snapshot.
 const MAGIC: [u8; 8] = *b"SPINSNAP";
@@ -93,7 +93,7 @@ struct EncodedHeader {
     member: MemberId,
     last: EntryId,
     config: Membership,
-    #[serde(with = "crate::codec::bytes")]
+    #[serde(with = "crate::model::codec::bytes")]
     meta: Vec<u8>,
 }
 

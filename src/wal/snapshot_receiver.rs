@@ -13,7 +13,7 @@ use super::disk::{Disk, Files, Sink};
 use super::error::WalError;
 use super::snapshot::{SnapshotReader, name_of};
 use super::{RECEIVED_SUFFIX, UNFINISHED_SUFFIX};
-use crate::types::LogIndex;
+use crate::model::ids::LogIndex;
 
 /// Snapshot of which the first `offset` bytes were received.
 pub struct SnapshotReceiver {

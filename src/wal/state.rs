@@ -3,8 +3,8 @@
 //! The same code applies an append before it is written and after it is read, so the two results cannot
 //! differ.
 
-use crate::entry::{EntryId, HardState, LogAppend};
-use crate::types::{LogIndex, Term};
+use crate::model::entry::{EntryId, HardState, LogAppend};
+use crate::model::ids::{LogIndex, Term};
 
 /// Term of an entry that a snapshot covers and whose segment was released. No leader has this term.
 const UNKNOWN: Term = Term::new(0);
@@ -152,8 +152,8 @@ impl LogState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::{Entry, Payload};
-    use crate::types::Timestamp;
+    use crate::model::entry::{Entry, Payload};
+    use crate::model::ids::Timestamp;
 
     fn id(term: u64, index: u64) -> EntryId {
         EntryId { term: Term::new(term), index: LogIndex::new(index) }

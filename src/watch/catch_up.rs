@@ -8,10 +8,10 @@ use crossbeam_channel::{Receiver, Select, TryRecvError};
 
 use super::hub::{CatchUpEvent, Hub, SlowWatcher, State};
 use super::watcher::{Progress, WatcherId};
-use crate::event::{Event, Resync};
-use crate::key::Key;
+use crate::model::event::{Event, Resync};
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::Index;
 
 /// Reads the node at a key, with everything below it, and the tree's index.
 pub(crate) type Content<'a> = &'a dyn Fn(&Key) -> (Index, Option<Node>);

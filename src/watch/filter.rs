@@ -1,7 +1,7 @@
 //! Filters: they decide which changes a watcher gets.
 
-use crate::event::Change;
-use crate::key::{self, Key};
+use crate::model::event::Change;
+use crate::model::key::{self, Key};
 
 /// Key and options of a watch.
 ///

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use crate::event::{Change, Effect};
+use crate::model::event::{Change, Effect};
+use crate::model::ids::Index;
 use crate::node::Node;
-use crate::types::Index;
 
 /// Limits of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

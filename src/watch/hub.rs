@@ -12,10 +12,10 @@ use super::stream::{Registration, Watch};
 use super::waker::WakerHandle;
 use super::watcher::{Progress, Watcher, WatcherId};
 use super::watcher_index::WatcherIndex;
-use crate::event::{Change, Effect, Event};
-use crate::key::Key;
+use crate::model::event::{Change, Effect, Event};
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::Index;
 
 /// Default capacity of a watch's channel in events.
 pub(crate) const WATCH_CAPACITY_DEFAULT: usize = 128;

@@ -14,8 +14,8 @@ use super::hub::Hub;
 use super::subscription::Subscription;
 use super::waker::WatchWaker;
 use super::watcher::WatcherId;
-use crate::event::Event;
-use crate::key::Key;
+use crate::model::event::Event;
+use crate::model::key::Key;
 use crate::system::Process;
 
 /// Stream of the changes of a key, in the order of their indexes, each once.

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use crossbeam_channel::{Receiver, Sender, bounded, select_biased};
 
 use super::stream::Watch;
-use crate::event::Event;
+use crate::model::event::Event;
 use crate::system::Process;
 use crate::threads::spawn;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::filter::Filter;
 use super::history::HistoryLimits;
-use crate::event::{Action, Change};
-use crate::key::Key;
+use crate::model::event::{Action, Change};
+use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 
 pub(super) fn key(path: &str) -> Key {
     Key::parse(path).expect("tests use valid keys")

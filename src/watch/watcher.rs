@@ -8,8 +8,8 @@ use crossbeam_channel::{Sender, TrySendError};
 use super::filter::Filter;
 use super::history::History;
 use super::waker::WakerHandle;
-use crate::event::{Change, Event};
-use crate::types::Index;
+use crate::model::event::{Change, Event};
+use crate::model::ids::Index;
 
 /// Maximum number of changes that are read from the history while the hub is locked. This is a whole history
 /// of the default size. A longer one is read in parts, so that writers do not wait long.

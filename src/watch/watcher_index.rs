@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use super::filter::{Filter, is_hidden, removes_directory};
 use super::watcher::{Watcher, WatcherId};
-use crate::event::Change;
-use crate::key::{self, Key};
+use crate::model::event::Change;
+use crate::model::key::{self, Key};
 use crate::node::Node;
 
 /// All watchers of a hub.

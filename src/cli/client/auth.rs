@@ -7,7 +7,7 @@ use super::deadline::Deadline;
 use super::error::ClientError;
 use super::members::or_none;
 use super::request::{Reply, Request};
-use crate::hidden::HIDDEN;
+use crate::model::redact::HIDDEN;
 
 /// Request body for a change of a user.
 #[derive(Default, Serialize)]

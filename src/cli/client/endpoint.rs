@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 
 use super::go_quote::{clean_path, escape_path, unescape};
 use super::transport::Credentials;
-use crate::hidden::{Hidden, without_password};
+use crate::model::redact::{Hidden, without_password};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::deadline::Deadline;
 use super::error::ClientError;
 use super::go_quote::{escape_query, form};
 use super::request::{Reply, Request};
-use crate::key::KEY_PARTS_MAX;
+use crate::model::key::KEY_PARTS_MAX;
 
 /// Response of the keys API. `-o json` prints it.
 #[derive(Debug, Deserialize, Serialize)]

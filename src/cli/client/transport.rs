@@ -26,8 +26,8 @@ use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
-use crate::hidden::{Hidden, without_password};
 use crate::http::{connect, http_handshake};
+use crate::model::redact::{Hidden, without_password};
 use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.

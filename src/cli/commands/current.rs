@@ -4,8 +4,8 @@ use super::document::name;
 use crate::cli::client;
 use crate::http::key_encoding;
 use crate::locks::{is_contender, is_renewed};
+use crate::model::ids::Timestamp;
 use crate::node;
-use crate::types::Timestamp;
 
 /// A key with all keys below it.
 #[derive(Debug)]

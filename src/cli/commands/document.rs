@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::fmt;
 
 use crate::cli::terminal;
-use crate::key::KEY_PARTS_MAX;
+use crate::model::key::KEY_PARTS_MAX;
 
 /// Children of a directory, by name.
 pub(super) type Children = BTreeMap<String, Document>;

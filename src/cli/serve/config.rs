@@ -7,8 +7,8 @@ use super::peers::Peers;
 use crate::cli::args::{Durability as DurabilityFlag, Serve, ServerTls, non_empty};
 use crate::engine::Durability;
 use crate::error::Error;
-use crate::hidden::without_password;
 use crate::http::{Cors, HostWhitelist};
+use crate::model::redact::without_password;
 use crate::store::Store;
 
 /// Settings of a server, from its flags. They are complete and checked before the server opens files or

@@ -6,14 +6,14 @@ use super::log;
 use super::peers::Membership;
 use crate::cli::commands::recover::describe;
 use crate::cli::failure::{Failure, explain};
-use crate::codec;
 use crate::engine::Clock;
 use crate::engine::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
-use crate::entry::LogPosition;
 use crate::error::Error;
+use crate::model::codec;
+use crate::model::entry::LogPosition;
+use crate::model::ids::ClusterId;
 use crate::net::{self, Secret};
 use crate::store::{ClusterRecovery, LostMember, Store};
-use crate::types::ClusterId;
 
 const FLAG: &str = "--force-new-cluster";
 

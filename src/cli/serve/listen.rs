@@ -9,8 +9,8 @@ use socket2::{Domain, Socket, Type};
 use super::config::Tls;
 use super::log;
 use crate::cli::client::with_brackets;
-use crate::hidden::without_password;
 use crate::http;
+use crate::model::redact::without_password;
 
 /// URL of a listener or of a member: scheme, host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use super::config::Tls;
 use super::listen::Url;
 use super::{log, own_address};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
-use crate::hidden::without_password;
+use crate::model::ids::MemberId;
+use crate::model::redact::without_password;
 use crate::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo};
-use crate::types::MemberId;
 
 /// Peer URLs of this member, and its settings as a member of a cluster.
 pub(super) struct Peers {

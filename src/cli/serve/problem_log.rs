@@ -8,9 +8,9 @@ use super::descriptors::Descriptors;
 use super::log;
 use super::store_limits::with_flags;
 use crate::http::Tls;
+use crate::model::ids::Timestamp;
 use crate::problems::is_same;
 use crate::store::Store;
-use crate::types::Timestamp;
 
 /// Time after the start of a cluster's member without reports, since others may still be starting.
 const START_TIME: Duration = Duration::from_secs(10);

@@ -19,13 +19,13 @@ use super::super::clock::Clock;
 use super::driver::{Driver, DriverEvent};
 use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse};
 use super::threads::EventQueue;
-use crate::codec;
-use crate::entry::Membership;
 use crate::error::Error;
+use crate::model::codec;
+use crate::model::entry::Membership;
+use crate::model::ids::MemberId;
 use crate::net::{self, NetError, Secret};
 use crate::raft::{InitialMemberReply, is_initial_member};
 use crate::replica::Input;
-use crate::types::MemberId;
 use crate::wal::Identity;
 
 /// Maximum time for a member's response.
@@ -264,7 +264,7 @@ mod tests {
     use std::io;
 
     use super::*;
-    use crate::types::ClusterId;
+    use crate::model::ids::ClusterId;
 
     #[test]
     fn errors_of_this_machine_do_not_make_a_member_unreachable() {

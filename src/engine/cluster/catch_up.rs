@@ -11,11 +11,11 @@ use std::time::Duration;
 use super::ClusterEngine;
 use super::driver::Driver;
 use super::status::ClusterStatus;
-use crate::entry::EntryId;
 use crate::error::Error;
+use crate::model::entry::EntryId;
+use crate::model::ids::LogIndex;
 use crate::raft::is_initial_member;
 use crate::replica::{Answer, Input};
-use crate::types::LogIndex;
 
 /// Token of the catch-up's linearizable read. The tokens of callers count from 1.
 pub(super) const CATCH_UP: u64 = u64::MAX;

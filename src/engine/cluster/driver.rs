@@ -26,15 +26,15 @@ use super::replication_stats::StatsRecorder;
 use super::settings::TICK;
 use super::status::SharedStatus;
 use super::threads::{WakeSignal, Workers};
-use crate::codec;
-use crate::entry::EntryId;
 use crate::error::{Error, explain};
+use crate::model::codec;
+use crate::model::entry::EntryId;
+use crate::model::ids::{LogIndex, MemberId};
 use crate::net::{self, Endpoint, SessionId};
 use crate::raft::{Envelope, InitialMemberReply, LeaderError, Message, ProposalError, Request, Role};
 use crate::replica::wire::{Extras, RoomReport, VERSION_WITH_EXTRAS, VERSION_WITH_ROOM_REPORT};
 use crate::replica::{Answer, Input, JobResult, Output, Replica};
 use crate::tree::Command;
-use crate::types::{LogIndex, MemberId};
 use crate::wal::WalError;
 
 /// Maximum number of events handled before the log is synced.

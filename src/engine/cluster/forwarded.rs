@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::super::admission::{Admission, Reservation};
-use crate::codec;
+use crate::model::codec;
+use crate::model::ids::LogIndex;
 use crate::raft::{Message, Raft, Role};
 use crate::tree::Command;
-use crate::types::LogIndex;
 
 /// Growth of the tree by forwarded writes that the leader has not applied yet.
 pub(super) struct ForwardedWrites {

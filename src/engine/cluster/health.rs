@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::super::SyncTimes;
+use crate::model::ids::Timestamp;
 use crate::replica::ClockReading;
-use crate::types::Timestamp;
 
 /// Minimum duration of a sync that is reported while it runs. Elections take less time.
 const STALL_MIN: Duration = Duration::from_secs(1);

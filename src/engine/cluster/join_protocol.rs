@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{LogPosition, MemberAddresses};
-use crate::types::{ClusterId, Index, MemberId};
+use crate::model::entry::{LogPosition, MemberAddresses};
+use crate::model::ids::{ClusterId, Index, MemberId};
 
 /// Version of this protocol.
 pub const VERSION: u16 = 4;
@@ -96,9 +96,9 @@ impl JoinMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
-    use crate::entry::EntryId;
-    use crate::types::{LogIndex, Term};
+    use crate::model::codec;
+    use crate::model::entry::EntryId;
+    use crate::model::ids::{LogIndex, Term};
 
     #[test]
     fn golden_bytes() {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use super::super::clock::Clock;
 use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use super::open::without_scheme;
-use crate::codec;
-use crate::entry::MemberAddresses;
 use crate::error::Error;
+use crate::model::codec;
+use crate::model::entry::MemberAddresses;
 use crate::net::{self, NetError, Refusal, Secret};
 use crate::wal::Identity;
 

@@ -1,9 +1,9 @@
 //! Encodes the messages of the Raft core, and gives each its priority.
 
+use crate::model::ids::MemberId;
 use crate::net::{Endpoint, Priority};
 use crate::raft::{Envelope, Message};
 use crate::replica::wire::{self, Extras};
-use crate::types::MemberId;
 
 /// Sends a message, with `extras` if the peer understands them. Returns its size in bytes. The network may
 /// lose a message, so an error is ignored.

@@ -76,19 +76,19 @@ use super::latch::NextLatch;
 use super::pending::{self, Answer, Outcome, Pending};
 use super::responder::Responder;
 use super::{BackupFacts, LogStats, Settings, TREE_FULL};
-use crate::codec;
-#[cfg(feature = "http")]
-use crate::entry::EntryId;
 use crate::error::Error;
+use crate::model::codec;
+#[cfg(feature = "http")]
+use crate::model::entry::EntryId;
+use crate::model::ids::Timestamp;
+#[cfg(feature = "http")]
+use crate::model::ids::{LogIndex, Term};
 #[cfg(feature = "tls")]
 use crate::net::PeerTls;
 use crate::net::{Endpoint, RejectedConnections, wire};
 use crate::raft::{LeaderError, LeaderResponse, Request};
 use crate::replica::{Captured, StateMachine};
 use crate::tree::{Command, Tree};
-use crate::types::Timestamp;
-#[cfg(feature = "http")]
-use crate::types::{LogIndex, Term};
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};
 use driver::DriverEvent;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::driver::Driver;
 use super::health::LAG_ENTRIES_MAX;
 use super::status::PeerStatus;
-use crate::entry::MemberAddresses;
+use crate::model::entry::MemberAddresses;
+use crate::model::ids::{LogIndex, MemberId, Term};
 use crate::raft::Role;
-use crate::types::{LogIndex, MemberId, Term};
 
 /// Problem of a member that other members refuse, because they have seen a newer process of it.
 const LATER_BOOT: &str = "other members refuse this process, because they have seen a newer one of this member: stop \

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::model::ids::{LogIndex, MemberId};
 use crate::raft::{AppendOutcome, Message};
-use crate::types::{LogIndex, MemberId};
 
 /// Period over which rates are measured.
 const WINDOW: Duration = Duration::from_secs(1);
@@ -194,8 +194,8 @@ impl Samples {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::{Entry, EntryId, Payload};
-    use crate::types::{Term, Timestamp};
+    use crate::model::entry::{Entry, EntryId, Payload};
+    use crate::model::ids::{Term, Timestamp};
 
     const OTHER: MemberId = MemberId::new(2);
 

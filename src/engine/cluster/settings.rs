@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use super::super::clock::ClockFaults;
 use super::open::without_scheme;
 use crate::error::Error;
-use crate::hidden::Hidden;
+use crate::model::redact::Hidden;
 use crate::net::{NetError, PeerTls, Secret};
 use crate::raft;
 

@@ -10,11 +10,11 @@ use super::super::SyncTimes;
 use super::super::clock::Clock;
 use super::join::{Refused, is_full};
 use super::replication_stats::Traffic;
-use crate::entry::{EntryId, Membership};
+use crate::model::entry::{EntryId, Membership};
+use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::net::{Refusal, RefusedConnection};
 use crate::raft::{Role, StopReason};
 use crate::replica::Replica;
-use crate::types::{LogIndex, MemberId, Term, Timestamp};
 
 /// Minimum time without a new status that is reported. On a busy machine, ticks may be late.
 const STALL_MIN: Duration = Duration::from_secs(2);

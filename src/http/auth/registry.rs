@@ -16,13 +16,13 @@ use serde::de::DeserializeOwned;
 use super::failure::Failure;
 use super::record::{ROOT, Role, User};
 use crate::error::Error;
-use crate::event::Change;
 use crate::http::key_encoding;
-use crate::key::{AUTH_ENABLED, Key};
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::{AUTH_ENABLED, Key};
 use crate::node::Node;
 use crate::store::Store;
 use crate::tree::{Command, Condition, Delete, Put, PutMode, Value};
-use crate::types::Index;
 
 /// The users and roles of a store.
 pub(super) struct Registry<'a>(pub(super) &'a Store);

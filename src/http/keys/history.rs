@@ -19,8 +19,8 @@ use crate::http::error::ApiError;
 use crate::http::form::Parameters;
 use crate::http::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::{auth, encode, key_encoding};
-use crate::key::Key;
-use crate::types::Index;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 
 /// Handles a request for the history of the key at `path`.
 pub(in crate::http) async fn read(context: &ApiContext, parts: &Parts, path: &[u8]) -> ApiResponse {

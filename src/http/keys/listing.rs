@@ -7,8 +7,8 @@ use std::vec;
 use crate::http::encode::{begin_node, end_node, field};
 use crate::http::key_encoding;
 use crate::http::pieces::{Encoder, Output, Pieces};
+use crate::model::ids::Timestamp;
 use crate::node::Node;
-use crate::types::Timestamp;
 
 /// Number of children that one step looks at, or copies from a directory.
 const CHILDREN_BATCH: usize = 64;

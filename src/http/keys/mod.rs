@@ -27,10 +27,10 @@ use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT
 use super::stats::RequestKind;
 use super::waiting::Waits;
 use super::{auth, encode, memory};
-use crate::event::Action;
+use crate::model::event::Action;
+use crate::model::ids::Index;
 use crate::store::ReadResult;
 use crate::tree::{Command, Condition, PutMode};
-use crate::types::Index;
 pub(super) use request::parse_key;
 use request::{KeysRequest, RequestParameters, WatchParams};
 use watch::WatchStart;

@@ -7,9 +7,9 @@ use crate::error::Error;
 use crate::http::error::ApiError;
 use crate::http::form::Parameters;
 use crate::http::key_encoding;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::tree::{Command, Condition, CreateInOrder, Delete, Put, PutMode, Value};
-use crate::types::Index;
 
 /// Maximum TTL: etcd counts in nanoseconds. A longer one means that the key never expires.
 const TTL_SECONDS_MAX: u64 = i64::MAX as u64 / 1_000_000_000;

@@ -10,15 +10,15 @@ use axum::body::Bytes;
 use http_body::{Body, Frame};
 
 use super::request::WatchParams;
-use crate::event::{Change, Event};
 use crate::http::context::WatchPermit;
 use crate::http::encode::{self, EncodedEventCache, LineEnd};
 use crate::http::error::ApiError;
 use crate::http::key_encoding;
 use crate::http::pieces::{PIECE_BYTES, Pieces};
 use crate::http::waiting::connection_aborted;
+use crate::model::event::{Change, Event};
+use crate::model::ids::Index;
 use crate::store::Store;
-use crate::types::Index;
 use crate::watch::{Watch, WatchRequest};
 
 /// Maximum number of changes that are read from the history at a time, while the hub is locked.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::error::Error;
 use crate::http::context::ApiContext;
 use crate::http::response::ApiResponse;
+use crate::model::ids::MemberId;
 #[cfg(feature = "cluster")]
 use crate::net::{RejectedConnections, Rejection};
 use crate::store::Store;
-use crate::types::MemberId;
 
 /// A member of the cluster.
 #[derive(Clone, Debug)]

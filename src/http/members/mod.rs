@@ -15,8 +15,8 @@ use super::json;
 use super::peer_urls::peer_urls;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::error::Error;
+use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
-use crate::types::MemberId;
 use data::{MemberChange, change_members};
 pub(super) use data::{MemberEntry, Membership, rejected_connections};
 

@@ -16,8 +16,8 @@ use crate::error::Error;
 use crate::http::auth;
 use crate::http::context::ApiContext;
 use crate::http::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
-use crate::types::MemberId;
 
 /// Body of a request.
 #[derive(Default, Deserialize)]

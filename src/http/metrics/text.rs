@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 
 use crate::engine::SyncTimes;
 #[cfg(feature = "tls")]
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Returns a label with its value in quotes.
 pub(in crate::http) fn label(name: &str, value: &str) -> String {

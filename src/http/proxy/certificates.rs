@@ -2,10 +2,10 @@
 
 use crate::http::own_thread::run_on_own_thread;
 use crate::http::tls::Tls;
+use crate::model::ids::Timestamp;
 use crate::tls::client::TlsClient;
 use crate::tls::member_tls::MemberTls;
 use crate::tls::renewal::REPORT_INTERVAL;
-use crate::types::Timestamp;
 
 /// All certificates that a proxy uses.
 #[derive(Clone)]

@@ -3,8 +3,8 @@
 //! As in etcd, latencies are in milliseconds and cover the time since the server started. Here a latency ends
 //! when the entries are durable on the follower. In etcd it ends when they are handed to a connection.
 
+use crate::model::ids::MemberId;
 use crate::store::Store;
-use crate::types::MemberId;
 
 /// Statistics of the messages between this member and its peers. Empty for a store without a cluster.
 #[derive(Default)]

@@ -31,9 +31,9 @@ use super::error::ApiError;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use super::{encode, key_encoding};
 use crate::error::Error;
-use crate::event::Change;
+use crate::model::event::Change;
+use crate::model::ids::Index;
 use crate::store::{Put, Store, Transaction};
-use crate::types::Index;
 use request::{Action, Item, Options};
 
 /// Handles a request for a transaction.

@@ -10,12 +10,12 @@ use super::time::Timer;
 use super::write::{Failure, Put, Write};
 use super::{CallId, Kind, Now, Output, Status, Target, Time};
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
 use crate::locks::Loss;
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{Check, Expect, Transaction};
-use crate::types::Index;
 
 /// Maximum number of keys that a put renews, so that all have its deadline. In a larger lease that would cost too
 /// much: the new key gets the rest of the TTL, and the next renewal makes the deadlines equal.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::Time;
 use crate::error::Error;
-use crate::event::Change;
-use crate::key::Key;
 use crate::locks::Loss;
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::Transaction;
-use crate::types::Index;
 
 /// Number of a lease. The driver counts them up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -36,10 +36,10 @@ pub use time::Time;
 
 use super::Loss;
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::Transaction;
-use crate::types::Index;
 use account::Account;
 use directories::Directories;
 use operations::OVERHEAD_BYTES;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Target;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{
     Check, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,

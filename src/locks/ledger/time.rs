@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::Timestamp;
+use crate::model::ids::Timestamp;
 
 /// Reading of both clocks of a machine.
 #[derive(Clone, Copy, Debug, Default)]

@@ -2,9 +2,9 @@
 
 use super::{CallId, Target, Time};
 use crate::error::Error;
-use crate::key::Key;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::Index;
 
 /// Key that a lease is to write.
 #[derive(Debug)]

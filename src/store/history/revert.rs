@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::engine::OWN_DIRECTORY;
-use crate::key::Key;
 use crate::locks::is_leased;
+use crate::model::ids::Timestamp;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::Transaction;
-use crate::types::Timestamp;
 
 /// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.
 const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);

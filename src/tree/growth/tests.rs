@@ -5,10 +5,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::key::{KEY_PARTS_MAX, Key};
+use crate::model::ids::Timestamp;
+use crate::model::key::{KEY_PARTS_MAX, Key};
 use crate::tree::nodes::Edit;
 use crate::tree::{Command, Condition, Delete, Operation, Transaction, Tree, Value};
-use crate::types::Timestamp;
 
 fn key() -> impl Strategy<Value = Key> {
     vec(select(&["/a", "/bb"][..]), 0..5)

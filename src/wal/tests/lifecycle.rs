@@ -324,7 +324,7 @@ fn log_types_are_send() {
 fn the_largest_payload_fits_and_a_larger_one_is_refused() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    let overhead = crate::codec::encode(&append_of(1, 10_000)).len() - 10_000;
+    let overhead = crate::model::codec::encode(&append_of(1, 10_000)).len() - 10_000;
     let limit = wal.payload_bytes_max();
     for index in 1..=3 {
         wal.append(&append_of(index, limit - overhead)).unwrap();

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::entry::{Entry, EntryId, HardState, LogAppend, LogPosition, Payload};
-use crate::types::{ClusterId, LogIndex, MemberId, Term, Timestamp};
+use crate::model::entry::{Entry, EntryId, HardState, LogAppend, LogPosition, Payload};
+use crate::model::ids::{ClusterId, LogIndex, MemberId, Term, Timestamp};
 
 const IDENTITY: Identity = Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(0xa) };
 

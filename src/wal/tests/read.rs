@@ -1,7 +1,7 @@
 //! Tests of reading entries from an open log.
 
 use super::*;
-use crate::codec;
+use crate::model::codec;
 
 /// Returns a log of several segments. Its records have 0 to 9 entries, and some overwrite earlier ones.
 fn log_with_truncations() -> (Wal, Model) {

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 
 use super::*;
-use crate::entry::Membership;
+use crate::model::entry::Membership;
 
 fn header() -> SnapshotHeader {
     SnapshotHeader {

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::event::Change;
+use crate::model::event::Change;
 use crate::test_sizes::quick_and_long;
 use crate::watch::filter::Filter;
 use crate::watch::testing::{directory, refresh, remove, remove_directory};

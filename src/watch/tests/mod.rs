@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use super::testing::{file, filter, key, limits, set};
 use super::{CatchUp, History, Hub, Watch, WatchRequest};
-use crate::event::Event;
-use crate::key::Key;
+use crate::model::event::Event;
+use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::types::Index;
 
 /// Timeout that only a failure can reach, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);

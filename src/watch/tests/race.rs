@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
-use crate::event::Change;
+use crate::model::event::Change;
 use crate::test_sizes::quick_and_long;
 use crate::watch::filter::Filter;
 

@@ -1,7 +1,7 @@
 //! Slow subscribers, and watches that start in the past.
 
 use super::*;
-use crate::event::Resync;
+use crate::model::event::Resync;
 use crate::test_sizes::quick_and_long;
 use crate::watch::testing::{directory, remove_directory};
 

@@ -11,7 +11,7 @@ use crate::cli::commands::document::{Children, Document, FormatError, add, name}
 use crate::cli::commands::export::list;
 use crate::cli::output::count;
 use crate::cli::terminal;
-use crate::key::Key;
+use crate::model::key::Key;
 use crate::settings::{is_variable_for, variable_key};
 
 /// Start of the comment with the prefix, by which `import` recognises a file of `export`.

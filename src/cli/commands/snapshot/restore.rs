@@ -17,9 +17,9 @@ use crate::cli::terminal;
 use crate::error::Error;
 use crate::http::key_encoding;
 use crate::locks::is_leased;
+use crate::model::ids::Timestamp;
 use crate::node::{Children as Nodes, Node};
 use crate::store::{BackupInfo, Store};
-use crate::types::Timestamp;
 use crate::wal::WalError;
 
 pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result<(), Failure> {

@@ -1,9 +1,9 @@
 //! This member's own entry in the membership: it publishes its addresses, and asks for a vote.
 
 use super::{NO_TOKEN, REQUEST_TICKS_MAX};
-use crate::codec;
 use crate::engine::cluster::driver::Driver;
-use crate::entry::MemberAddresses;
+use crate::model::codec;
+use crate::model::entry::MemberAddresses;
 use crate::raft::{Change, Request};
 use crate::replica::Input;
 use crate::tree::Command;

@@ -25,19 +25,19 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounde
 use super::outsider::{Phase, Reaction, Standing};
 use super::place::shares_address;
 use super::stopped;
-use crate::codec;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER, outsider};
 use crate::engine::cluster::open::without_scheme;
 use crate::engine::cluster::status::SharedStatus;
 use crate::engine::restored_index::restored_index;
-use crate::entry::{LogPosition, MemberAddresses, Membership};
+use crate::model::codec;
+use crate::model::entry::{LogPosition, MemberAddresses, Membership};
+use crate::model::ids::{ClusterId, Index, MemberId};
 use crate::net::{self, Secret};
 use crate::raft::{InitialMemberReply, StopReason};
 use crate::replica::Input;
 use crate::threads::spawn;
-use crate::types::{ClusterId, Index, MemberId};
 use crate::wal::Identity;
 
 /// Interval between rounds of questions. Two clusters that reach each other again both serve for about this long.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::open::without_scheme;
-use crate::entry::MemberAddresses;
+use crate::model::entry::MemberAddresses;
 
 impl Driver {
     /// Sets the peers of the network, and forgets former members. Members of the applied membership stay peers until a

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use crate::entry::{MemberAddresses, Membership};
+use crate::model::entry::{MemberAddresses, Membership};
+use crate::model::ids::MemberId;
 use crate::raft::Change;
-use crate::types::MemberId;
 
 /// Maximum number of members, learners included. Each member has a connection to each other one that runs, and each
 /// change writes the whole list to the log.

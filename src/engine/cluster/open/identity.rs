@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::listen::configured_addresses;
 use crate::engine::ClusterSettings;
 use crate::engine::open::{FIRST_MEMBER, random_cluster};
-use crate::entry::{EntryId, HardState, MemberAddresses, Membership};
 use crate::error::Error;
+use crate::model::entry::{EntryId, HardState, MemberAddresses, Membership};
+use crate::model::ids::{ClusterId, MemberId, Term};
 use crate::raft::is_initial_member;
 use crate::replica::{Replica, StartMode};
-use crate::types::{ClusterId, MemberId, Term};
 use crate::wal::{Disk, Identity, Recovery};
 
 /// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.

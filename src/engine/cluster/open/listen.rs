@@ -7,8 +7,8 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use crate::engine::ClusterSettings;
-use crate::entry::MemberAddresses;
 use crate::error::Error;
+use crate::model::entry::MemberAddresses;
 
 /// Maximum number of further attempts to listen at an address that is in use.
 const BIND_RETRIES_MAX: u32 = 50;

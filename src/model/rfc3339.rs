@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::Timestamp;
+use super::ids::Timestamp;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 

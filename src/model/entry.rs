@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, DecodeError};
-use crate::types::{BootId, LogIndex, MemberId, Term, Timestamp};
+use super::codec::{self, DecodeError};
+use super::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 
 /// Term and position of an entry. Two entries with the same id are the same entry.
 ///
@@ -37,7 +37,7 @@ pub struct Entry {
 /// Id of a proposal. Each member counts its proposals from 1 after every start of its process, without gaps.
 ///
 /// A member that does not learn the outcome of a proposal proposes it again under the same id. The members
-/// apply it once: see [`AppliedProposals`](crate::dedup::AppliedProposals).
+/// apply it once: see [`AppliedProposals`](super::dedup::AppliedProposals).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposalId {
     /// Member whose caller made the proposal.
@@ -56,7 +56,7 @@ pub enum Payload {
     /// Membership that takes effect with this entry. Boxed, because it is rare and large.
     Membership(Box<Membership>),
     /// Encoded command of the tree. Neither Raft nor the log decodes it.
-    Command(#[serde(with = "crate::codec::bytes")] Arc<[u8]>),
+    Command(#[serde(with = "super::codec::bytes")] Arc<[u8]>),
 }
 
 /// Members of the cluster and their votes.

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{Membership, ProposalId};
-use crate::types::{BootId, MemberId};
+use super::entry::{Membership, ProposalId};
+use super::ids::{BootId, MemberId};
 
 /// Number of the last applied proposal of each member.
 ///
@@ -104,7 +104,7 @@ impl AppliedProposals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::MemberAddresses;
+    use crate::model::entry::MemberAddresses;
 
     fn proposal_id(member: u64, boot: u64, sequence: u64) -> Option<ProposalId> {
         Some(ProposalId { member: MemberId::new(member), boot: BootId::new(boot), sequence })

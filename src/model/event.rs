@@ -6,9 +6,9 @@ use std::sync::Arc;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::key::Key;
+use super::ids::{Index, Timestamp};
+use super::key::Key;
 use crate::node::Node;
-use crate::types::{Index, Timestamp};
 
 /// Type of a change. `Display` gives etcd's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -467,9 +467,15 @@ mod tests {
 
     #[test]
     fn only_canonical_bytes_decode() {
-        assert_eq!(crate::codec::decode::<Key>(&crate::codec::encode(&"/a/b")).unwrap(), "/a/b");
+        assert_eq!(
+            crate::model::codec::decode::<Key>(&crate::model::codec::encode(&"/a/b")).unwrap(),
+            "/a/b"
+        );
         for text in ["", "a", "/a/", "//", "/a/..", "/a\0"] {
-            assert!(crate::codec::decode::<Key>(&crate::codec::encode(&text)).is_err(), "{text:?}");
+            assert!(
+                crate::model::codec::decode::<Key>(&crate::model::codec::encode(&text)).is_err(),
+                "{text:?}"
+            );
         }
     }
 }

@@ -1,0 +1,11 @@
+//! Data that all layers share: keys, ids, changes, log entries and their encoding. No I/O.
+
+pub(crate) mod codec;
+pub(crate) mod dedup;
+pub(crate) mod entry;
+pub(crate) mod event;
+pub(crate) mod ids;
+pub(crate) mod key;
+#[cfg(any(feature = "client", feature = "cluster"))]
+pub(crate) mod redact;
+mod rfc3339;
