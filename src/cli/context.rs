@@ -8,7 +8,7 @@ use super::args::{Global, non_empty};
 use super::client::{ClientError, Cluster, Credentials, Deadline, Endpoint, TlsFiles, Transport};
 use super::failure::{Failure, exit};
 use super::output::Format;
-use crate::model::redact::Hidden;
+use crate::model::redact::Redacted;
 
 /// Default of `--endpoints`.
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -131,11 +131,11 @@ impl CommandContext {
         match self.global.username.as_deref().filter(|username| !username.is_empty()) {
             Some(username) if self.prompts_on_terminal && !username.contains(':') => {
                 let password = ask_password_on_terminal("Password: ").map_err(Failure::plain)?;
-                Ok(Some(Credentials { user: username.to_owned(), password: Hidden(password) }))
+                Ok(Some(Credentials { user: username.to_owned(), password: Redacted(password) }))
             }
             Some(username) => {
                 let (user, password) = user_and_password(username, "Password: ").map_err(Failure::plain)?;
-                Ok(Some(Credentials { user, password: Hidden(password) }))
+                Ok(Some(Credentials { user, password: Redacted(password) }))
             }
             None => Ok(endpoints.iter().find_map(Endpoint::user).cloned()),
         }

@@ -4,13 +4,13 @@ use std::fmt;
 use std::ops::Deref;
 
 /// Text that replaces a secret.
-pub(crate) const HIDDEN: &str = "***";
+pub(crate) const REDACTED: &str = "***";
 
 /// Secret value. It can be used like its content, but is printed as `***`.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Hidden<T>(pub(crate) T);
+pub(crate) struct Redacted<T>(pub(crate) T);
 
-impl<T> Deref for Hidden<T> {
+impl<T> Deref for Redacted<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -18,9 +18,9 @@ impl<T> Deref for Hidden<T> {
     }
 }
 
-impl<T> fmt::Debug for Hidden<T> {
+impl<T> fmt::Debug for Redacted<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HIDDEN)
+        f.write_str(REDACTED)
     }
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn without_password(text: &str) -> String {
     let Some((before, host)) = text.rsplit_once('@') else { return text.to_owned() };
     let (scheme, user) = before.split_at(before.find("://").map_or(0, |colon| colon + "://".len()));
     match user.split_once(':') {
-        Some((user, _)) => format!("{scheme}{user}:{HIDDEN}@{host}"),
+        Some((user, _)) => format!("{scheme}{user}:{REDACTED}@{host}"),
         None => text.to_owned(),
     }
 }
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn secrets_are_not_printed() {
-        assert_eq!(format!("{:?} {:#?}", Hidden("abc"), Some(Hidden(b"abc"))), "*** Some(\n    ***,\n)");
+        assert_eq!(format!("{:?} {:#?}", Redacted("abc"), Some(Redacted(b"abc"))), "*** Some(\n    ***,\n)");
     }
 
     #[cfg(feature = "client")]

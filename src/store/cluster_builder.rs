@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Builder;
-use crate::model::redact::Hidden;
+use crate::model::redact::Redacted;
 #[cfg(feature = "tls")]
 use crate::net::PeerTls;
 
@@ -169,7 +169,7 @@ impl Builder {
     /// rejected. It authenticates members, but does not encrypt their traffic: see `peer_tls`, with the
     /// feature `tls`. Default: none.
     pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
-        self.cluster.secret = Some(Hidden(secret.as_ref().to_vec()));
+        self.cluster.secret = Some(Redacted(secret.as_ref().to_vec()));
         self
     }
 
@@ -177,7 +177,7 @@ impl Builder {
     /// one after the other, while the cluster is in use: restart each with the new one as `secret` and the
     /// old one as `previous_secret`, then each with the new one alone. Default: none.
     pub fn previous_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
-        self.cluster.previous_secrets.push(Hidden(secret.as_ref().to_vec()));
+        self.cluster.previous_secrets.push(Redacted(secret.as_ref().to_vec()));
         self
     }
 

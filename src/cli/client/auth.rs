@@ -7,7 +7,7 @@ use super::deadline::Deadline;
 use super::error::ClientError;
 use super::members::or_none;
 use super::request::{Reply, Request};
-use crate::model::redact::HIDDEN;
+use crate::model::redact::REDACTED;
 
 /// Request body for a change of a user.
 #[derive(Default, Serialize)]
@@ -178,7 +178,7 @@ impl Cluster {
     }
 
     fn change_user(&self, change: &UserChange<'_>, deadline: Deadline) -> Result<Reply, ClientError> {
-        let password = if change.password.is_empty() { "" } else { HIDDEN };
+        let password = if change.password.is_empty() { "" } else { REDACTED };
         let shown = json(&UserChange { password, ..*change });
         let request = Request::new("PUT", format!("/v2/auth/users/{}", change.user));
         let request = request.json(json(change)).shown_as(shown);

@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 
 use super::go_quote::{clean_path, escape_path, unescape};
 use super::transport::Credentials;
-use crate::model::redact::{Hidden, without_password};
+use crate::model::redact::{Redacted, without_password};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ pub(crate) fn with_brackets(text: &str) -> String {
 /// Parses the user and the password before the `@` of a URL.
 fn credentials(text: &str) -> Credentials {
     let (user, password) = text.split_once(':').unwrap_or((text, ""));
-    Credentials { user: unescape(user), password: Hidden(unescape(password)) }
+    Credentials { user: unescape(user), password: Redacted(unescape(password)) }
 }
 
 /// Returns whether `text` is a valid scheme.

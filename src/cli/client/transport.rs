@@ -27,7 +27,7 @@ use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
 use crate::http::{connect, http_handshake};
-use crate::model::redact::{Hidden, without_password};
+use crate::model::redact::{Redacted, without_password};
 use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.
@@ -47,7 +47,7 @@ const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } el
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub(crate) user: String,
-    pub(crate) password: Hidden<String>,
+    pub(crate) password: Redacted<String>,
 }
 
 impl Credentials {

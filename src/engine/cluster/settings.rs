@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use super::super::clock::ClockFaults;
 use super::open::without_scheme;
 use crate::error::Error;
-use crate::model::redact::Hidden;
+use crate::model::redact::Redacted;
 use crate::net::{NetError, PeerTls, Secret};
 use crate::raft;
 
@@ -40,9 +40,9 @@ pub(crate) struct ClusterSettings {
     pub(crate) join: Vec<String>,
     /// Part of the cluster id. It distinguishes clusters with the same initial members.
     pub(crate) token: String,
-    pub(crate) secret: Option<Hidden<Vec<u8>>>,
+    pub(crate) secret: Option<Redacted<Vec<u8>>>,
     /// Secrets that are accepted besides `secret`, while the members change to it.
-    pub(crate) previous_secrets: Vec<Hidden<Vec<u8>>>,
+    pub(crate) previous_secrets: Vec<Redacted<Vec<u8>>>,
     /// TLS for the connections between members.
     pub(crate) tls: Option<PeerTls>,
     pub(crate) allow_insecure: bool,
@@ -196,8 +196,8 @@ mod tests {
     #[test]
     fn the_secret_is_not_printed() {
         let settings = ClusterSettings {
-            secret: Some(Hidden(vec![77; 16])),
-            previous_secrets: vec![Hidden(vec![78; 16])],
+            secret: Some(Redacted(vec![77; 16])),
+            previous_secrets: vec![Redacted(vec![78; 16])],
             ..ClusterSettings::default()
         };
         let printed = format!("{settings:?} {settings:#?} {:?}", settings.net_secret().unwrap());
