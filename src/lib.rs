@@ -97,6 +97,7 @@ mod model;
 #[cfg(feature = "cluster")]
 mod net;
 mod node;
+mod os;
 #[cfg(feature = "cli")]
 mod parsers;
 #[cfg(any(feature = "cli", feature = "tracing"))]
@@ -107,12 +108,10 @@ mod settings;
 mod store;
 #[cfg(feature = "stream")]
 mod stream;
-mod system;
 #[cfg(test)]
 mod test_sizes;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod threads;
 #[cfg(any(feature = "client", feature = "tls"))]
 mod tls;
 mod tree;

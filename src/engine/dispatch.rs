@@ -20,8 +20,8 @@ use crate::model::ids::{Index, Timestamp};
 #[cfg(feature = "http")]
 use crate::model::ids::{LogIndex, Term};
 use crate::node::Node;
+use crate::os::calls::Process;
 use crate::replica::StateMachine;
-use crate::system::Process;
 use crate::tree::{self, Command, Transaction, Tree};
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};

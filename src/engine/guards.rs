@@ -38,8 +38,8 @@ use crate::error::Error;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
+use crate::os::threads::spawn;
 use crate::replica::StateMachine;
-use crate::threads::spawn;
 use crate::tree::{
     AdvanceIndex, Check, Command, Expect, Operation, OperationRef, Transaction, newest_and_count,
 };

@@ -23,8 +23,8 @@ use crate::error::Error;
 use crate::model::ids::Timestamp;
 #[cfg(feature = "http")]
 use crate::model::ids::{LogIndex, Term};
+use crate::os::threads::spawn;
 use crate::replica::StateMachine;
-use crate::threads::spawn;
 use crate::tree::{Command, Tree};
 use crate::wal::Identity;
 use crate::watch::{CatchUp, Watch, WatchRequest};

@@ -23,8 +23,8 @@ use super::listener::{self, BoundListener, Listener, Protocol};
 use super::memory::Pool;
 use super::router::ApiRouter;
 use super::workers::{Worker, WorkerPool};
+use crate::os::threads::spawn;
 use crate::store::Store;
-use crate::threads::spawn;
 
 /// Server of etcd's v2 API for a [`Store`]. [`start`](Server::start) runs it on threads of its own, and
 /// [`run`](Server::run) on the caller's runtime. [`router`](Server::router) returns the API for an existing

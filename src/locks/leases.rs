@@ -13,9 +13,9 @@ use crate::engine::{Moment, Pending};
 use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::key::Key;
+use crate::os::calls::Process;
+use crate::os::threads::spawn;
 use crate::store::{Store, Unpark};
-use crate::system::Process;
-use crate::threads::spawn;
 use crate::tree::{Command, Transaction};
 
 /// Election timeout of a cluster with default settings. A store without a cluster has the same minimum TTL,

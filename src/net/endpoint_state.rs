@@ -18,7 +18,7 @@ use super::secret::Secret;
 use super::settings::{LocalIdentity, Settings};
 use super::stats::Counters;
 use crate::model::ids::MemberId;
-use crate::threads::spawn;
+use crate::os::threads::spawn;
 
 /// Shared state of an endpoint.
 pub(super) struct EndpointState {

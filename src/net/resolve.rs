@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::error::NetError;
-use crate::threads::spawn;
+use crate::os::threads::spawn;
 
 /// Age of a result from which on a new lookup starts. The member may have moved.
 const FRESH: Duration = Duration::from_secs(1);

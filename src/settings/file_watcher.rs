@@ -17,7 +17,7 @@ use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
 
 use crate::error::Error;
-use crate::threads::spawn;
+use crate::os::threads::spawn;
 
 /// Time without events after which the file is read. Its text counts if the writer stays away for as long again.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::engine::Clock;
-use crate::threads::spawn;
+use crate::os::threads::spawn;
 
 const THREAD_NAME: &str = "spinney-testing";
 

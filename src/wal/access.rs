@@ -5,9 +5,9 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::system::Folder;
+use crate::os::calls::Folder;
 #[cfg(unix)]
-use crate::system::{Access, inherit_owner};
+use crate::os::calls::{Access, inherit_owner};
 
 /// Permission bits of the group and of other users.
 #[cfg(unix)]

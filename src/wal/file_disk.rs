@@ -10,7 +10,7 @@ use super::disk::{Disk, Region, Sink, Source, SyncRegion};
 use super::error::WalError;
 use super::log::REMOVED;
 use super::{access, segment, snapshot};
-use crate::system::{Access, Folder, MappedFile, Process, is_unlinked};
+use crate::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
 
 /// Name of the file whose lock marks the directory as in use.
 const LOCK: &str = "lock";

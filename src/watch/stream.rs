@@ -16,7 +16,7 @@ use super::waker::WatchWaker;
 use super::watcher::WatcherId;
 use crate::model::event::Event;
 use crate::model::key::Key;
-use crate::system::Process;
+use crate::os::calls::Process;
 
 /// Stream of the changes of a key, in the order of their indexes, each once.
 ///

@@ -8,8 +8,8 @@ use crossbeam_channel::{Receiver, Sender, bounded, select_biased};
 
 use super::stream::Watch;
 use crate::model::event::Event;
-use crate::system::Process;
-use crate::threads::spawn;
+use crate::os::calls::Process;
+use crate::os::threads::spawn;
 
 /// Subscription that [`Watch::on_event`] has started. Dropping it ends the watch.
 ///

@@ -16,7 +16,7 @@ use crate::cli::client::{Answer, Watcher};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::{Failure, exit};
 use crate::cli::signals::{self, Signal};
-use crate::threads::spawn;
+use crate::os::threads::spawn;
 
 /// Time between SIGTERM and SIGKILL for the running programs.
 const END_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 
-use crate::threads::spawn;
+use crate::os::threads::spawn;
 
 /// Interval between two requests for more time.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(10);

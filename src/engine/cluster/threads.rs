@@ -14,8 +14,8 @@ use super::driver::{Driver, DriverEvent};
 use super::message_codec;
 use super::settings::TICK;
 use crate::net::Endpoint;
+use crate::os::threads::spawn;
 use crate::replica::{BackgroundJob, StateMachine, SyncJob};
-use crate::threads::spawn;
 
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;

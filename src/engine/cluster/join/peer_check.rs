@@ -35,9 +35,9 @@ use crate::model::codec;
 use crate::model::entry::{LogPosition, MemberAddresses, Membership};
 use crate::model::ids::{ClusterId, Index, MemberId};
 use crate::net::{self, Secret};
+use crate::os::threads::spawn;
 use crate::raft::{InitialMemberReply, StopReason};
 use crate::replica::Input;
-use crate::threads::spawn;
 use crate::wal::Identity;
 
 /// Interval between rounds of questions. Two clusters that reach each other again both serve for about this long.

@@ -302,7 +302,7 @@ mod linux {
     /// Asks for nothing else. After a query of its timestamps, the next write to the file has to store an exact
     /// one, which makes a sync slower by half.
     #[cfg(target_env = "gnu")]
-    pub(super) fn links(file: &File) -> Option<u32> {
+    pub(crate) fn links(file: &File) -> Option<u32> {
         let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
         let (path, mask) = (c"".as_ptr(), libc::STATX_NLINK);
         // SAFETY: The path is a C string, and the structure outlives the call that fills it. It contains only
@@ -316,7 +316,7 @@ mod linux {
 
     /// Whether the file system always writes to the existing blocks of a file. True for ext2, ext3, ext4 and
     /// tmpfs.
-    pub(super) fn writes_in_place(file: &File) -> bool {
+    pub(crate) fn writes_in_place(file: &File) -> bool {
         const EXT: u32 = 0xef53;
         const TMPFS: u32 = 0x0102_1994;
         // The type of the field differs between architectures.
@@ -359,7 +359,7 @@ mod linux {
     const IS_SHARED: u32 = 0x2000;
 
     /// See [`MappedFile::owns_blocks`](super::MappedFile::owns_blocks).
-    pub(super) fn owns_blocks(file: &File) -> io::Result<bool> {
+    pub(crate) fn owns_blocks(file: &File) -> io::Result<bool> {
         let metadata = file.metadata()?;
         let has_blocks = metadata.blocks() * 512 >= metadata.len();
         let mut from = 0;
