@@ -84,9 +84,9 @@
 
 #[cfg(feature = "client")]
 pub mod cli;
+mod deprecated;
 mod engine;
 mod error;
-mod former_names;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(all(feature = "client", not(feature = "http")))]
@@ -101,7 +101,7 @@ mod os;
 #[cfg(feature = "cli")]
 mod parsers;
 #[cfg(any(feature = "cli", feature = "tracing"))]
-mod problems;
+mod problem;
 mod raft;
 mod replica;
 mod settings;
@@ -119,15 +119,15 @@ mod wal;
 mod watch;
 
 pub use crossbeam_channel::{RecvError, RecvTimeoutError, TryRecvError};
-pub use engine::{Durability, Outcome, Pending};
-pub use error::Error;
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs use them")]
-pub use former_names::TurnedAway;
+pub use deprecated::TurnedAway;
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs use them")]
-pub use former_names::{Denied, Survivor};
+pub use deprecated::{Denied, Survivor};
+pub use engine::{Durability, Outcome, Pending};
+pub use error::Error;
 pub use locks::{Election, Leader, Leaders, Lease, Lock, LockBuilder, Loss, Registration};
 pub use model::event::{Action, Change, Event, Resync};
 pub use model::ids::{ClusterId, Index, LogIndex, MemberId, Term, Timestamp};

@@ -54,7 +54,7 @@ pub(super) struct Writer {
     pub(super) saved: Option<Result<(), String>>,
     /// Problems that were reported to `tracing`.
     #[cfg(feature = "tracing")]
-    reported: crate::problems::ReportedProblems,
+    reported: crate::problem::ReportedProblems,
 }
 
 /// One write on its way to the replica.
@@ -187,7 +187,7 @@ impl Writer {
             syncs: SyncTimes::default(),
             saved: None,
             #[cfg(feature = "tracing")]
-            reported: crate::problems::ReportedProblems::default(),
+            reported: crate::problem::ReportedProblems::default(),
         }
     }
 

@@ -9,7 +9,7 @@ use super::log;
 use super::store_limits::with_flags;
 use crate::http::Tls;
 use crate::model::ids::Timestamp;
-use crate::problems::is_same;
+use crate::problem::is_same;
 use crate::store::Store;
 
 /// Time after the start of a cluster's member without reports, since others may still be starting.

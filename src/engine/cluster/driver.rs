@@ -95,7 +95,7 @@ pub(super) struct Driver {
     pub(super) published: Option<PublishedState>,
     /// Problems that were reported to `tracing`.
     #[cfg(feature = "tracing")]
-    pub(super) reported: crate::problems::ReportedProblems,
+    pub(super) reported: crate::problem::ReportedProblems,
     /// Newest log index that a leader has sent, and size of a snapshot in transfer: see
     /// [`catch_up`](super::catch_up).
     pub(super) received: (LogIndex, u64),

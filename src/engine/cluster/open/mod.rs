@@ -297,7 +297,7 @@ fn start(
         has_transferred_leadership: false,
         published: None,
         #[cfg(feature = "tracing")]
-        reported: crate::problems::ReportedProblems::default(),
+        reported: crate::problem::ReportedProblems::default(),
         received: Default::default(),
     });
     driver.set_peers();
