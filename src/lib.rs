@@ -109,6 +109,7 @@ mod store;
 #[cfg(feature = "stream")]
 mod stream;
 #[cfg(test)]
+#[path = "../tests/support/sizes.rs"]
 mod test_sizes;
 #[cfg(feature = "testing")]
 pub mod testing;

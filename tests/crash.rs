@@ -1,7 +1,7 @@
 //! kill -9, in mid-write, a hundred times: real processes on real files. Everything that was acknowledged is there
 //! when the directory is opened again, and nothing is there that could not be.
 
-#[path = "../src/test_sizes.rs"]
+#[path = "support/sizes.rs"]
 mod test_sizes;
 
 use std::collections::BTreeMap;

@@ -19,9 +19,8 @@ pub(crate) mod run;
 pub(crate) mod scripts;
 pub(crate) mod slow_disk;
 
-#[path = "../../src/test_sizes.rs"]
 #[allow(unused_macros, reason = "not every test program has tests in two sizes")]
-mod test_sizes;
+mod sizes;
 
 use std::ops::Range;
 use std::path::Path;
@@ -33,7 +32,7 @@ use tempfile::TempDir;
 
 use run::Run as _;
 #[allow(unused_imports, reason = "as above")]
-pub(crate) use test_sizes::quick_and_long;
+pub(crate) use sizes::quick_and_long;
 
 /// Minimum size of a segment.
 pub(crate) const SEGMENT: u32 = 64 << 10;

@@ -5,7 +5,7 @@
 
 mod combiner;
 mod renewer;
-#[path = "../../src/test_sizes.rs"]
+#[path = "../support/sizes.rs"]
 mod test_sizes;
 mod write_queue;
 
