@@ -48,7 +48,6 @@ mod access;
 mod active_segment;
 mod disk;
 mod error;
-mod file_disk;
 mod log;
 mod opening;
 mod read;
@@ -59,8 +58,6 @@ mod scan;
 mod segment;
 mod segment_content;
 mod segment_pool;
-mod simulated_disk;
-mod simulated_file;
 mod snapshot;
 mod snapshot_receiver;
 mod space;
@@ -70,14 +67,14 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
+pub use disk::file::FileDisk;
+pub use disk::simulated::SimulatedDisk;
 pub use disk::{Disk, Region, Sink, Source, SyncRegion};
 pub use error::WalError;
-pub use file_disk::FileDisk;
 pub use log::{Wal, WalSettings};
 pub use recovery::{Recovery, ReplayError};
 pub use segment::Identity;
 pub use segment_pool::SpareJob;
-pub use simulated_disk::SimulatedDisk;
 pub use snapshot::{
     SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter, open_snapshot, remove_snapshot,
     remove_snapshots_before, save_snapshot, snapshot_path, snapshots,

@@ -5,9 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::disk::file::is_unfinished;
 use super::disk::{Disk, Files};
 use super::error::WalError;
-use super::file_disk::is_unfinished;
 use super::log::{Parts, Sealed, Wal, WalSettings};
 use super::scan::{Found, Segments, scan};
 use super::segment::{EmptySegment, Header, Identity, Position, RECORDS_START, name_of};

@@ -6,11 +6,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::disk::{Disk, Region, Sink, Source, SyncRegion};
-use super::error::WalError;
-use super::log::REMOVED;
-use super::{access, segment, snapshot};
+use super::{Disk, Region, Sink, Source, SyncRegion};
 use crate::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
+use crate::wal::error::WalError;
+use crate::wal::log::REMOVED;
+use crate::wal::{access, segment, snapshot};
 
 /// Name of the file whose lock marks the directory as in use.
 const LOCK: &str = "lock";
@@ -265,9 +265,9 @@ fn is_tool_file(name: &str) -> bool {
 }
 
 /// Whether this is the temporary name of a segment or snapshot that is not complete.
-pub(super) fn is_unfinished(name: &str) -> bool {
-    name.strip_suffix(super::UNFINISHED_SUFFIX)
-        .map(|name| name.strip_suffix(super::RECEIVED_SUFFIX).unwrap_or(name))
+pub(crate) fn is_unfinished(name: &str) -> bool {
+    name.strip_suffix(crate::wal::UNFINISHED_SUFFIX)
+        .map(|name| name.strip_suffix(crate::wal::RECEIVED_SUFFIX).unwrap_or(name))
         .is_some_and(|name| segment::sequence_of(name).is_some() || snapshot::index_of(name).is_some())
 }
 

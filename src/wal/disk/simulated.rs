@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::UNFINISHED_SUFFIX;
-use super::disk::{Disk, Region, Sink, Source, SyncRegion};
 use super::simulated_file::{FileState, Random};
+use super::{Disk, Region, Sink, Source, SyncRegion};
+use crate::wal::UNFINISHED_SUFFIX;
 
 /// Size of the page that a copy-on-write disk moves when it is changed.
 const PAGE_BYTES: usize = 4096;

@@ -3,6 +3,10 @@
 //! [`FileDisk`]: super::FileDisk
 //! [`SimulatedDisk`]: super::SimulatedDisk
 
+pub(super) mod file;
+pub(super) mod simulated;
+mod simulated_file;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom, Write};

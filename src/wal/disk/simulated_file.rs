@@ -1,8 +1,8 @@
-//! File of a [`SimulatedDisk`](super::SimulatedDisk), with what a loss of power may leave of it.
+//! File of a [`SimulatedDisk`](crate::wal::SimulatedDisk), with what a loss of power may leave of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::segment::mix;
+use crate::wal::segment::mix;
 
 /// Size of a sector: a disk writes it atomically, unless the power fails.
 const SECTOR_BYTES: usize = 512;
