@@ -13,7 +13,7 @@ use super::ClusterEngine;
 use super::admission::{Admission, Reservation, Ticket};
 use super::clock::{ClockFaults, Moment};
 use super::guards::{self, GuardedDirectory, Guards};
-use super::pending::{Answer, Outcome, Pending};
+use super::result::pending::{Answer, Outcome, Pending};
 use super::{BackupFacts, LogStats, Settings, StandaloneEngine};
 use crate::error::Error;
 use crate::model::ids::{Index, Timestamp};

@@ -29,11 +29,11 @@ use parking_lot::{Mutex, ReentrantMutex, RwLock};
 
 use super::Engine;
 use super::admission::{Reservation, Ticket};
-use super::callbacks::Callbacks;
 use super::dispatch::{Deadline, Preview};
-use super::oneshot::Oneshot;
-use super::pending::{self, Answer, Outcome, Pending, WriteResult};
-use super::responder::Responder;
+use super::result::callbacks::Callbacks;
+use super::result::oneshot::Oneshot;
+use super::result::pending::{self, Answer, Outcome, Pending, WriteResult};
+use super::result::responder::Responder;
 use crate::error::Error;
 use crate::model::ids::Index;
 use crate::model::key::Key;

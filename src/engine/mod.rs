@@ -36,21 +36,16 @@
 
 mod admission;
 mod backup;
-mod callbacks;
 mod clock;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod dispatch;
-mod future;
 mod guards;
-mod latch;
 mod log_maintenance;
-mod oneshot;
 mod open;
-mod pending;
 mod recover;
-mod responder;
 mod restored_index;
+mod result;
 mod settings;
 mod standalone;
 mod sync_primitives;
@@ -71,10 +66,10 @@ pub use cluster::{Flow, Follower, Latency, Traffic};
 pub(crate) use dispatch::{Deadline, Engine};
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
 pub(crate) use log_maintenance::LogStats;
-pub(crate) use pending::sealed::FromWriteResult;
-pub use pending::{Outcome, Pending};
 pub(crate) use recover::RecoverableDirectory;
 pub use restored_index::RESTORE_INDEX_JUMP;
+pub(crate) use result::pending::sealed::FromWriteResult;
+pub use result::pending::{Outcome, Pending};
 pub use settings::Durability;
 pub(crate) use settings::Settings;
 pub(crate) use standalone::StandaloneEngine;

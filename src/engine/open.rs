@@ -10,7 +10,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::admission::Admission;
 use super::clock::Clock;
-use super::latch::NextLatch;
+use super::result::latch::NextLatch;
 use super::standalone::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;

@@ -12,10 +12,10 @@ use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
 
 use super::admission::{Admission, Ticket};
-use super::callbacks::Callbacks;
 use super::clock::Clock;
-use super::latch::NextLatch;
-use super::pending::{self, Answer, Outcome, Pending};
+use super::result::callbacks::Callbacks;
+use super::result::latch::NextLatch;
+use super::result::pending::{self, Answer, Outcome, Pending};
 use super::write_batch::{QueuedWrite, Writer};
 use super::write_queue::{Closed, WriteQueue};
 use super::{QUEUED_WRITE_BYTES, Settings};

@@ -15,11 +15,11 @@ use parking_lot::MutexGuard;
 
 use super::admission::Ticket;
 use super::clock::Clock;
-use super::latch::Opener;
 use super::log_maintenance::DiskThreads;
-use super::oneshot::Oneshot;
-use super::pending::{Answer, WriteResult};
-use super::responder::Responder;
+use super::result::latch::Opener;
+use super::result::oneshot::Oneshot;
+use super::result::pending::{Answer, WriteResult};
+use super::result::responder::Responder;
 use super::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
 use crate::model::codec;

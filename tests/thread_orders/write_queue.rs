@@ -2,9 +2,9 @@
 //! once, in order, and gets its result. The files are the crate's own. Only their locks are those of shuttle,
 //! which decides the order in which the threads run, and detects deadlocks.
 
-#[path = "../../src/engine/latch.rs"]
+#[path = "../../src/engine/result/latch.rs"]
 mod latch;
-#[path = "../../src/engine/oneshot.rs"]
+#[path = "../../src/engine/result/oneshot.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod oneshot;
 #[path = "../../src/engine/write_queue.rs"]

@@ -69,12 +69,12 @@ use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::Mutex;
 
 use super::admission::{Admission, Ticket};
-use super::callbacks::Callbacks;
 use super::clock::{Clock, Moment, TIMEOUT_MAX};
 use super::dispatch::Help;
-use super::latch::NextLatch;
-use super::pending::{self, Answer, Outcome, Pending};
-use super::responder::Responder;
+use super::result::callbacks::Callbacks;
+use super::result::latch::NextLatch;
+use super::result::pending::{self, Answer, Outcome, Pending};
+use super::result::responder::Responder;
 use super::{BackupFacts, LogStats, Settings, TREE_FULL};
 use crate::error::Error;
 use crate::model::codec;

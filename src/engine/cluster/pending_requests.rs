@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::super::clock::TIMEOUT_MAX;
-use super::super::pending::{Answer, WriteResult};
-use super::super::responder::{Responder, ResultIfDropped};
+use crate::engine::result::pending::{Answer, WriteResult};
+use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::error::Error;
 use crate::model::entry::MemberAddresses;
 use crate::net::JoinRequest;

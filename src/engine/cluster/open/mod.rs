@@ -12,7 +12,6 @@ use crossbeam_channel::{bounded, unbounded};
 use parking_lot::Mutex;
 
 use super::super::admission::Admission;
-use super::super::callbacks::Callbacks;
 use super::super::clock::Clock;
 use super::super::open::{FIRST_MEMBER, random};
 use super::super::{Settings, SyncTimes};
@@ -28,6 +27,7 @@ use super::replication_stats::StatsRecorder;
 use super::settings::ClusterSettings;
 use super::status::{ClusterStatus, PeerStatus, SharedStatus};
 use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
+use crate::engine::result::callbacks::Callbacks;
 use crate::error::Error;
 use crate::model::entry::{LogPosition, MemberAddresses, Membership};
 use crate::model::ids::MemberId;

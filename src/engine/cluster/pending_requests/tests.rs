@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::engine::Clock;
-use crate::engine::oneshot::Oneshot;
+use crate::engine::result::oneshot::Oneshot;
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::callbacks::Callbacks;
-use super::clock::Clock;
 use super::oneshot::Oneshot;
+use crate::engine::clock::Clock;
 use crate::error::Error;
 use crate::model::event::Change;
 
@@ -21,7 +21,7 @@ pub enum WriteResult {
 
 impl WriteResult {
     /// Creates the result of a write with these changes.
-    pub(super) fn new(mut changes: impl ExactSizeIterator<Item = Arc<Change>>) -> Self {
+    pub(crate) fn new(mut changes: impl ExactSizeIterator<Item = Arc<Change>>) -> Self {
         match (changes.len(), changes.next()) {
             (1, Some(change)) => Self::One(change),
             (_, first) => Self::Many(first.into_iter().chain(changes).collect()),
@@ -52,7 +52,7 @@ const YIELDS: usize = 4;
 /// ```
 #[must_use = "only the result tells whether the write failed"]
 pub struct Pending<T> {
-    pub(super) result: Arc<Oneshot<Answer>>,
+    pub(crate) result: Arc<Oneshot<Answer>>,
     /// Thread for the callback; `None` if the store refused the write.
     callbacks: Option<Arc<Callbacks>>,
     outcome: PhantomData<fn() -> T>,
@@ -96,7 +96,7 @@ pub(crate) mod sealed {
 }
 
 impl<T: Outcome> Pending<T> {
-    pub(super) fn new(result: Arc<Oneshot<Answer>>, callbacks: Option<Arc<Callbacks>>) -> Self {
+    pub(crate) fn new(result: Arc<Oneshot<Answer>>, callbacks: Option<Arc<Callbacks>>) -> Self {
         Self { result, callbacks, outcome: PhantomData }
     }
 
@@ -117,7 +117,7 @@ impl<T: Outcome> Pending<T> {
     /// Waits for a result that does not depend on a sync. With many callers, a few yields take as long as the
     /// result does, and cost less than parking and waking the thread.
     #[cfg(feature = "cluster")]
-    pub(super) fn wait_soon(self) -> Result<T, Error> {
+    pub(crate) fn wait_soon(self) -> Result<T, Error> {
         for _ in 0..YIELDS {
             if self.is_done() {
                 break;
@@ -173,7 +173,7 @@ impl<T: Outcome> Pending<T> {
 }
 
 /// Waits for the result, without a timeout.
-pub(super) fn wait(result: &Oneshot<Answer>) -> Answer {
+pub(crate) fn wait(result: &Oneshot<Answer>) -> Answer {
     result.wait(|| None).expect("without a timeout, only a result ends the wait")
 }
 

@@ -16,31 +16,31 @@ use super::sync_primitives::{Mutex, OnceLock};
 
 /// Latch of the writes that gather for the next batch.
 #[derive(Default)]
-pub(super) struct NextLatch(Mutex<Latch>);
+pub(crate) struct NextLatch(Mutex<Latch>);
 
 /// Gate that opens once, for all threads that wait.
 #[derive(Clone, Default)]
-pub(super) struct Latch(Arc<OnceLock<()>>);
+pub(crate) struct Latch(Arc<OnceLock<()>>);
 
 /// Opens a latch when it is dropped.
-pub(super) struct Opener(Latch);
+pub(crate) struct Opener(Latch);
 
 impl NextLatch {
     /// Returns the latch for a caller, and the opener for its write.
-    pub(super) fn join(&self) -> (Latch, Opener) {
+    pub(crate) fn join(&self) -> (Latch, Opener) {
         let latch = self.0.lock().clone();
         (latch.clone(), Opener(latch))
     }
 
     /// Gives later callers a new latch, because a batch was taken.
-    pub(super) fn renew(&self) {
+    pub(crate) fn renew(&self) {
         *self.0.lock() = Latch::default();
     }
 }
 
 impl Latch {
     /// Blocks this thread until the latch is open.
-    pub(super) fn wait(&self) {
+    pub(crate) fn wait(&self) {
         self.0.wait();
     }
 }
