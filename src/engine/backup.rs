@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::clock::Clock;
-use super::open::{self, FIRST_MEMBER, random, random_cluster};
 use super::restored_index::restored_index;
+use super::standalone::open::{self, FIRST_MEMBER, random, random_cluster};
 use super::{Settings, StandaloneEngine};
 use crate::error::Error;
 use crate::model::codec;

@@ -41,8 +41,6 @@ mod clock;
 mod cluster;
 mod dispatch;
 mod guards;
-mod log_maintenance;
-mod open;
 mod recover;
 mod restored_index;
 mod result;
@@ -50,8 +48,6 @@ mod settings;
 mod standalone;
 mod sync_primitives;
 mod sync_times;
-mod write_batch;
-mod write_queue;
 
 pub(crate) use backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
 #[cfg(feature = "testing")]
@@ -65,7 +61,6 @@ pub(crate) use cluster::{ClusterEngine, ClusterSettings, ClusterStatus, PeerStat
 pub use cluster::{Flow, Follower, Latency, Traffic};
 pub(crate) use dispatch::{Deadline, Engine};
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
-pub(crate) use log_maintenance::LogStats;
 pub(crate) use recover::RecoverableDirectory;
 pub use restored_index::RESTORE_INDEX_JUMP;
 pub(crate) use result::pending::sealed::FromWriteResult;
@@ -73,6 +68,7 @@ pub use result::pending::{Outcome, Pending};
 pub use settings::Durability;
 pub(crate) use settings::Settings;
 pub(crate) use standalone::StandaloneEngine;
+pub(crate) use standalone::disk_threads::LogStats;
 pub(crate) use sync_times::SyncTimes;
 
 /// Approximate memory of a queued write besides its payload. More than the size of its entry in the log, so a

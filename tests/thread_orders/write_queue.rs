@@ -7,7 +7,7 @@ mod latch;
 #[path = "../../src/engine/result/oneshot.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod oneshot;
-#[path = "../../src/engine/write_queue.rs"]
+#[path = "../../src/engine/standalone/write_queue.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod subject;
 

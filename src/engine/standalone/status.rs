@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::StandaloneEngine;
-use crate::engine::write_batch::Writer;
+use super::write_batch::Writer;
 use crate::engine::{LogStats, TREE_FULL};
 use crate::error::explain;
 use crate::raft::Role;

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use super::super::admission::Admission;
 use super::super::clock::Clock;
-use super::super::open::{FIRST_MEMBER, random};
 use super::super::{Settings, SyncTimes};
 use super::ClusterEngine;
 use super::bootstrap_probe::{BootstrapProbe, RESPONSE_TIMEOUT};
@@ -28,6 +27,7 @@ use super::settings::ClusterSettings;
 use super::status::{ClusterStatus, PeerStatus, SharedStatus};
 use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
 use crate::engine::result::callbacks::Callbacks;
+use crate::engine::standalone::open::{FIRST_MEMBER, random};
 use crate::error::Error;
 use crate::model::entry::{LogPosition, MemberAddresses, Membership};
 use crate::model::ids::MemberId;

@@ -1,6 +1,10 @@
 //! The engine of a store without a cluster: its state, its threads, and the calls of the store.
 
+pub(super) mod disk_threads;
+pub(super) mod open;
 mod status;
+mod write_batch;
+mod write_queue;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,8 +20,7 @@ use super::clock::Clock;
 use super::result::callbacks::Callbacks;
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Answer, Outcome, Pending};
-use super::write_batch::{QueuedWrite, Writer};
-use super::write_queue::{Closed, WriteQueue};
+use super::sync_primitives;
 use super::{QUEUED_WRITE_BYTES, Settings};
 use crate::error::Error;
 use crate::model::ids::Timestamp;
@@ -29,6 +32,8 @@ use crate::tree::{Command, Tree};
 use crate::wal::Identity;
 use crate::watch::{CatchUp, Watch, WatchRequest};
 pub(super) use status::PublishedStatus;
+use write_batch::{QueuedWrite, Writer};
+use write_queue::{Closed, WriteQueue};
 
 /// Maximum size of a batch of queued writes. A larger one would delay the result of its first write.
 const BATCH_BYTES_MAX: usize = 1 << 20;

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
-use super::admission::Ticket;
-use super::clock::Clock;
-use super::log_maintenance::DiskThreads;
-use super::result::latch::Opener;
-use super::result::oneshot::Oneshot;
-use super::result::pending::{Answer, WriteResult};
-use super::result::responder::Responder;
-use super::{Durability, StandaloneEngine, SyncTimes};
+use super::disk_threads::DiskThreads;
+use crate::engine::admission::Ticket;
+use crate::engine::clock::Clock;
+use crate::engine::result::latch::Opener;
+use crate::engine::result::oneshot::Oneshot;
+use crate::engine::result::pending::{Answer, WriteResult};
+use crate::engine::result::responder::Responder;
+use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::entry::EntryId;
@@ -37,8 +37,8 @@ const EXPIRY_PAUSE: Duration = Duration::from_millis(500);
 const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
 
 /// State behind the writer lock.
-pub(super) struct Writer {
-    pub(super) replica: Replica,
+pub(crate) struct Writer {
+    pub(crate) replica: Replica,
     /// Time that the replica gets. Read again after each sync.
     now: ClockReading,
     /// Writes of the next batch.
@@ -58,7 +58,7 @@ pub(super) struct Writer {
 }
 
 /// One write on its way to the replica.
-pub(super) struct QueuedWrite {
+pub(crate) struct QueuedWrite {
     command: Command,
     /// The encoded command, as the log stores it.
     pub(super) payload: Arc<[u8]>,

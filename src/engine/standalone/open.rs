@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::admission::Admission;
-use super::clock::Clock;
-use super::result::latch::NextLatch;
-use super::standalone::PublishedStatus;
+use super::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
-use super::{Durability, Settings, StandaloneEngine};
+use crate::engine::admission::Admission;
+use crate::engine::clock::Clock;
+use crate::engine::result::latch::NextLatch;
+use crate::engine::{Durability, Settings, StandaloneEngine};
 use crate::error::Error;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{ClusterId, Index, LogIndex, MemberId};
@@ -24,7 +24,7 @@ use crate::tree::Command;
 use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, Wal, WalError, WalSettings};
 
 /// Id of the member that starts a cluster alone.
-pub(super) const FIRST_MEMBER: MemberId = MemberId::new(1);
+pub(crate) const FIRST_MEMBER: MemberId = MemberId::new(1);
 
 impl StandaloneEngine {
     /// Opens an empty store without a directory.
@@ -196,7 +196,7 @@ fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
 /// Loads the snapshot that the log marks, and applies the entries after it.
 ///
 /// Each entry is applied, because in a cluster of one each entry in the log is committed.
-pub(super) fn recover(
+pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
     settings: &Settings,
@@ -206,7 +206,7 @@ pub(super) fn recover(
 
 /// Like [`recover`], but without entries that may not be committed. These are the last entries of a cluster's
 /// member, after the commit index that it knows. Returns their number, too.
-pub(super) fn recover_committed(
+pub(crate) fn recover_committed(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
     settings: &Settings,
@@ -275,10 +275,10 @@ fn damaged(path: PathBuf, what: &'static str) -> Error {
 }
 
 /// Unpredictable number, from the random keys of the standard library's hasher.
-pub(super) fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(0u8)
 }
 
-pub(super) fn random_cluster() -> ClusterId {
+pub(crate) fn random_cluster() -> ClusterId {
     ClusterId::new(u128::from(random()) << 64 | u128::from(random()))
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
 use super::write_batch::Writer;
-use super::{Durability, StandaloneEngine, SyncTimes};
+use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::{Error, explain};
 use crate::model::entry::EntryId;
 use crate::replica::{BackgroundJob, Input};
@@ -25,7 +25,7 @@ const SYNC_DELAY: Duration = Duration::from_millis(100);
 const JOB_THREADS: usize = 2;
 
 /// Channels to the threads. The threads end when these are dropped.
-pub(super) struct DiskThreads {
+pub(crate) struct DiskThreads {
     jobs: Sender<BackgroundJob>,
     /// Has a capacity of one: the signal that something is written and not synced.
     unsynced: Sender<()>,
@@ -50,12 +50,12 @@ pub(crate) struct LogStats {
 
 impl DiskThreads {
     /// Runs a job on one of the threads.
-    pub(super) fn run(&self, job: BackgroundJob) {
+    pub(crate) fn run(&self, job: BackgroundJob) {
         let _ = self.jobs.send(job);
     }
 
     /// Has the log synced after a delay.
-    pub(super) fn request_sync(&self) {
+    pub(crate) fn request_sync(&self) {
         let _ = self.unsynced.try_send(());
     }
 }
@@ -66,7 +66,7 @@ impl StandaloneEngine {
     /// # Errors
     ///
     /// When the system cannot start a thread.
-    pub(super) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
+    pub(crate) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
         if !writer.replica.has_log() {
             return Ok(());
         }
@@ -122,14 +122,14 @@ impl StandaloneEngine {
     }
 
     /// Ends the threads, and cancels a snapshot in progress.
-    pub(super) fn stop_disk_threads(&self) {
+    pub(crate) fn stop_disk_threads(&self) {
         let mut writer = self.queue.lock_writer();
         writer.threads = None;
         writer.replica.cancel_snapshot();
     }
 
     /// Closes the log. Later writes fail.
-    pub(super) fn close_log(&self) {
+    pub(crate) fn close_log(&self) {
         let mut writer = self.queue.lock_writer();
         writer.failure.get_or_insert_with(|| Arc::new(Error::Closed));
         // An error here leaves what a crash would leave, and the next start recovers it.
