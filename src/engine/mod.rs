@@ -35,21 +35,18 @@
 //! - After the log has failed, no write succeeds. Reads go on.
 
 mod admission;
-mod backup;
 mod clock;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod dispatch;
 mod guards;
-mod recover;
-mod restored_index;
+mod offline;
 mod result;
 mod settings;
 mod standalone;
 mod sync_primitives;
 mod sync_times;
 
-pub(crate) use backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
 #[cfg(feature = "testing")]
 pub(crate) use clock::ClockFaults;
 pub(crate) use clock::{Clock, Moment};
@@ -61,8 +58,9 @@ pub(crate) use cluster::{ClusterEngine, ClusterSettings, ClusterStatus, PeerStat
 pub use cluster::{Flow, Follower, Latency, Traffic};
 pub(crate) use dispatch::{Deadline, Engine};
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
-pub(crate) use recover::RecoverableDirectory;
-pub use restored_index::RESTORE_INDEX_JUMP;
+pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
+pub(crate) use offline::recover::RecoverableDirectory;
+pub use offline::restored_index::RESTORE_INDEX_JUMP;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
 pub use settings::Durability;

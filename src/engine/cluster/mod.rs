@@ -412,7 +412,7 @@ impl ClusterEngine {
         self.send(HandleRequest::Capture { responder })?;
         let captured = result.wait(|| None).expect(ALWAYS_ANSWERED);
         let (header, content) = captured.ok_or(Error::Closed)?;
-        super::backup::write(header, content, self.now(), writer)
+        super::offline::backup::write(header, content, self.now(), writer)
     }
 
     /// Closes the store: transfers the leadership if this member has it, answers all requests, ends all

@@ -30,7 +30,7 @@ use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER, outsider};
 use crate::engine::cluster::open::without_scheme;
 use crate::engine::cluster::status::SharedStatus;
-use crate::engine::restored_index::restored_index;
+use crate::engine::offline::restored_index::restored_index;
 use crate::model::codec;
 use crate::model::entry::{LogPosition, MemberAddresses, Membership};
 use crate::model::ids::{ClusterId, Index, MemberId};

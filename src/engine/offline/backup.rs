@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::clock::Clock;
 use super::restored_index::restored_index;
-use super::standalone::open::{self, FIRST_MEMBER, random, random_cluster};
-use super::{Settings, StandaloneEngine};
+use crate::engine::clock::Clock;
+use crate::engine::standalone::open::{self, FIRST_MEMBER, random, random_cluster};
+use crate::engine::{Settings, StandaloneEngine};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
@@ -39,7 +39,7 @@ impl StandaloneEngine {
 
 /// Writes captured content as a backup of the time `now`. After a restore, TTLs go on from that time, even if
 /// the newest entry is much older.
-pub(super) fn write(
+pub(crate) fn write(
     mut header: SnapshotHeader,
     mut content: SnapshotContent,
     now: Timestamp,

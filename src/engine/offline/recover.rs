@@ -13,11 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::Settings;
 use super::backup::BackupFacts;
-use super::clock::Clock;
 use super::restored_index::restored_index;
-use super::standalone::open::{random, random_cluster, recover};
+use crate::engine::Settings;
+use crate::engine::clock::Clock;
+use crate::engine::standalone::open::{random, random_cluster, recover};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;

@@ -30,7 +30,7 @@ const INDEXES_PER_MS: u64 = 1_000;
 const CLOCK_INDEX_MAX: u64 = 1 << 52;
 
 /// Returns the index for data that had `index` at the time `saved`, and is restored at `now`.
-pub(super) fn restored_index(index: Index, saved: Timestamp, now: Timestamp) -> Index {
+pub(crate) fn restored_index(index: Index, saved: Timestamp, now: Timestamp) -> Index {
     let (then, now) = (clock_index(saved), clock_index(now));
     if index.get() < then.min(now) {
         // Nothing of the backup is added: a later restore of an older backup has to get a greater index.

@@ -1,0 +1,5 @@
+//! Work on data that no engine has open: backups, and the recovery of a cluster.
+
+pub(super) mod backup;
+pub(super) mod recover;
+pub(super) mod restored_index;
