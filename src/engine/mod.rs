@@ -44,8 +44,8 @@ mod offline;
 mod result;
 mod settings;
 mod standalone;
+mod stats;
 mod sync_primitives;
-mod sync_times;
 
 #[cfg(feature = "testing")]
 pub(crate) use clock::ClockFaults;
@@ -66,8 +66,7 @@ pub use result::pending::{Outcome, Pending};
 pub use settings::Durability;
 pub(crate) use settings::Settings;
 pub(crate) use standalone::StandaloneEngine;
-pub(crate) use standalone::disk_threads::LogStats;
-pub(crate) use sync_times::SyncTimes;
+pub(crate) use stats::{LogStats, SyncTimes};
 
 /// Approximate memory of a queued write besides its payload. More than the size of its entry in the log, so a
 /// batch that is chosen by this weight fits into a record.

@@ -13,9 +13,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
 use super::write_batch::Writer;
-use crate::engine::{Durability, StandaloneEngine, SyncTimes};
+use crate::engine::{Durability, StandaloneEngine};
 use crate::error::{Error, explain};
-use crate::model::entry::EntryId;
 use crate::replica::{BackgroundJob, Input};
 
 /// Time from a write to its sync with [`Durability::Process`].
@@ -31,21 +30,6 @@ pub(crate) struct DiskThreads {
     unsynced: Sender<()>,
     /// Never sent to: disconnecting it ends the delay before a sync.
     _is_open: Sender<Infallible>,
-}
-
-/// State of a store's log.
-#[derive(Clone, Debug)]
-pub(crate) struct LogStats {
-    pub(crate) bytes: u64,
-    pub(crate) applied: EntryId,
-    /// Last entry that the newest snapshot covers.
-    pub(crate) snapshot: EntryId,
-    pub(crate) is_taking_snapshot: bool,
-    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics show it"))]
-    pub(crate) syncs: SyncTimes,
-    /// Durations from the arrival of writes until they are applied.
-    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics show it"))]
-    pub(crate) commits: SyncTimes,
 }
 
 impl DiskThreads {

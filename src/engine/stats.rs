@@ -1,10 +1,27 @@
-//! Histogram of the time that syncs of the log take.
+//! Statistics of a store's log.
 
 use std::time::Duration;
+
+use crate::model::entry::EntryId;
 
 /// Number of buckets. As in etcd's metrics, the first is for syncs of up to a millisecond, and each further
 /// one reaches twice as far. Longer syncs count in `sum` and `count` only.
 pub(crate) const BUCKETS: usize = 14;
+
+/// State of a store's log.
+#[derive(Clone, Debug)]
+pub(crate) struct LogStats {
+    pub(crate) bytes: u64,
+    pub(crate) applied: EntryId,
+    /// Last entry that the newest snapshot covers.
+    pub(crate) snapshot: EntryId,
+    pub(crate) is_taking_snapshot: bool,
+    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics show it"))]
+    pub(crate) syncs: SyncTimes,
+    /// Durations from the arrival of writes until they are applied.
+    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics show it"))]
+    pub(crate) commits: SyncTimes,
+}
 
 /// Histogram of sync times.
 #[derive(Clone, Copy, Debug, Default)]
