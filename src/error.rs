@@ -6,7 +6,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::locks::Loss;
 use crate::model::ids::Index;
 use crate::model::key::{Key, KeyError};
 #[cfg(feature = "cluster")]
@@ -566,3 +565,35 @@ const _: () = {
     const fn thread_safe<T: Send + Sync + 'static>() {}
     thread_safe::<Error>();
 };
+
+/// Reason why a lease, lock or registration has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loss {
+    /// It could not be renewed in time.
+    Expired,
+    /// Its key was deleted or replaced by another client.
+    Deleted {
+        /// Key of the lease or of the lock's holder.
+        key: Key,
+        /// Index at which the key was found missing.
+        index: Index,
+    },
+    /// The store is closed, or this member has stopped.
+    Closed,
+    /// This process has released it.
+    Released,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expired => f.write_str("it was not renewed in time"),
+            Self::Deleted { key, index } => write!(f, "{key} was deleted or replaced by index {index}"),
+            Self::Closed => f.write_str("the store is closed"),
+            Self::Released => f.write_str("it was released"),
+        }
+    }
+}
+
+impl std::error::Error for Loss {}

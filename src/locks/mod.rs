@@ -29,7 +29,6 @@ mod registration;
 mod renewer;
 mod sync_primitives;
 
-use std::fmt;
 use std::time::Duration;
 
 pub use election::{Election, Leader, Leaders};
@@ -42,44 +41,12 @@ pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
 
 use crate::error::Error;
-use crate::model::ids::Index;
+pub use crate::error::Loss;
 use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Waiter};
 
 /// TTL of locks and elections, unless the caller sets one.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
-
-/// Reason why a lease, lock or registration has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Loss {
-    /// It could not be renewed in time.
-    Expired,
-    /// Its key was deleted or replaced by another client.
-    Deleted {
-        /// Key of the lease or of the lock's holder.
-        key: Key,
-        /// Index at which the key was found missing.
-        index: Index,
-    },
-    /// The store is closed, or this member has stopped.
-    Closed,
-    /// This process has released it.
-    Released,
-}
-
-impl fmt::Display for Loss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Expired => f.write_str("it was not renewed in time"),
-            Self::Deleted { key, index } => write!(f, "{key} was deleted or replaced by index {index}"),
-            Self::Closed => f.write_str("the store is closed"),
-            Self::Released => f.write_str("it was released"),
-        }
-    }
-}
-
-impl std::error::Error for Loss {}
 
 impl Store {
     /// Starts a lease: keys that expire together after `ttl`, unless this process renews them. See [`Lease`].
