@@ -111,8 +111,9 @@ impl Raft {
         }
         let is_reached = |member| self.is_reached(leader, member);
         let has_room = |member| member == self.id || self.room_of(member) != LogRoom::Full;
-        let config = self.memberships.current();
-        !is_quorum(config, |member| is_reached(member) && has_room(member)) && is_quorum(config, is_reached)
+        let membership = self.memberships.current();
+        !is_quorum(membership, |member| is_reached(member) && has_room(member))
+            && is_quorum(membership, is_reached)
     }
 
     /// Tells `member` to campaign, if it is the successor and has the whole log.

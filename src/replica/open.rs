@@ -224,9 +224,9 @@ impl Recovered {
         settings: &Settings,
     ) -> Result<Self, WalError> {
         let (header, meta, loaded) = load_marked(disk, recovery, mark)?;
-        let known = InitialState::from_snapshot(mark, meta.time, header.config.clone());
+        let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
         let history = History::restore(settings.history, meta.index, loaded.history);
-        let replicated = AppliedState::new(loaded.applied_proposals, header.config, mark, meta.time);
+        let replicated = AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time);
         Ok(Self { known, tree: loaded.tree, history, replicated, snapshot: mark })
     }
 

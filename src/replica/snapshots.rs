@@ -186,7 +186,7 @@ impl Replica {
             kind,
             identity: self.identity,
             last: self.replicated.applied,
-            config: self.replicated.membership.clone(),
+            membership: self.replicated.membership.clone(),
             meta: codec::encode(&content.meta),
         }
     }
@@ -239,7 +239,7 @@ impl Replica {
             JobOutcome::Done => None,
             JobOutcome::Checked(snapshot, Ok(checked)) => {
                 self.snapshots.is_checking = false;
-                let (membership, time) = (checked.header.config.clone(), checked.meta.time);
+                let (membership, time) = (checked.header.membership.clone(), checked.meta.time);
                 let applied_sequence =
                     checked.loaded.applied_proposals.applied(self.identity.member, self.raft.boot());
                 self.snapshots.checked = Some((snapshot, checked));
@@ -382,7 +382,7 @@ impl Replica {
         (self.snapshots.saved, self.snapshots.error) = (snapshot, None);
         let CheckedSnapshot { header, meta, loaded } = *checked;
         let history = History::restore(self.settings.history, meta.index, loaded.history);
-        let replicated = AppliedState::new(loaded.applied_proposals, header.config, snapshot, meta.time);
+        let replicated = AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time);
         self.replicated.replace(&self.state, replicated, loaded.tree, history);
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
             outputs.push(Output::Answer { token, answer: Answer::Unknown });

@@ -81,7 +81,7 @@ pub struct SnapshotHeader {
     /// Last entry that it covers.
     pub last: EntryId,
     /// Members of the cluster at that entry.
-    pub config: Membership,
+    pub membership: Membership,
     /// Data for the caller, available before the content is read.
     pub meta: Vec<u8>,
 }
@@ -92,7 +92,7 @@ struct EncodedHeader {
     cluster: ClusterId,
     member: MemberId,
     last: EntryId,
-    config: Membership,
+    membership: Membership,
     #[serde(with = "crate::model::codec::bytes")]
     meta: Vec<u8>,
 }
@@ -119,7 +119,7 @@ impl<W: Write> SnapshotWriter<W> {
             cluster: header.identity.cluster,
             member: header.identity.member,
             last: header.last,
-            config: header.config.clone(),
+            membership: header.membership.clone(),
             meta: header.meta.clone(),
         });
         let length = u32::try_from(encoded.len()).ok().filter(|length| *length <= HEADER_BYTES_MAX);
@@ -360,7 +360,7 @@ impl<R: Read> Input<'_, R> {
             kind,
             identity: Identity { cluster: header.cluster, member: header.member },
             last: header.last,
-            config: header.config,
+            membership: header.membership,
             meta: header.meta,
         })
     }

@@ -214,9 +214,9 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(path, true).unwrap());
     let identity = Identity { cluster: ClusterId::new(7), member: MEMBER };
     if let Some(last) = after {
-        let (kind, config, meta) =
+        let (kind, membership, meta) =
             (SnapshotKind::Snapshot, Membership::alone(MEMBER), codec::encode(&(0_u64, 0_u64)));
-        let header = SnapshotHeader { kind, identity, last, config, meta };
+        let header = SnapshotHeader { kind, identity, last, membership, meta };
         save_snapshot(&disk, &header, |_| Ok(())).unwrap();
     }
     let mut wal =

@@ -93,7 +93,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         kind: SnapshotKind::Snapshot,
         identity,
         last,
-        config: Membership::alone(FIRST_MEMBER),
+        membership: Membership::alone(FIRST_MEMBER),
         meta: codec::encode(&meta),
     };
     let files = tree.file_count();

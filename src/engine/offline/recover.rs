@@ -113,7 +113,7 @@ impl RecoverableDirectory {
             kind: SnapshotKind::Snapshot,
             identity,
             last,
-            config: membership,
+            membership,
             meta: codec::encode(&meta),
         };
         let files = tree.file_count();

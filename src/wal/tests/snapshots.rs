@@ -10,7 +10,10 @@ fn header() -> SnapshotHeader {
         kind: SnapshotKind::Snapshot,
         identity: IDENTITY,
         last: id(3, 77),
-        config: Membership { voters: [MemberId::new(1), MemberId::new(2)].into(), ..Membership::default() },
+        membership: Membership {
+            voters: [MemberId::new(1), MemberId::new(2)].into(),
+            ..Membership::default()
+        },
         meta: b"meta".to_vec(),
     }
 }
