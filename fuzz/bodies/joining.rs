@@ -11,8 +11,8 @@ use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
 use spinney::internals::raft::{Change, InitialMemberReply, Request};
-use spinney::internals::replica::{ClockReading, Input, Output, Replica, Settings, StartMode};
-use spinney::internals::wal::{Disk, SimulatedDisk, WalSettings};
+use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
+use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
 use spinney::{ClusterId, Identity, MemberId, Timestamp};
 
 const ME: MemberId = MemberId::new(1);
@@ -121,8 +121,10 @@ impl Member {
 fn open(disk: &SimulatedDisk, founding: StartMode) -> Replica {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let identity = Identity { cluster: ClusterId::new(7), member: ME };
-    let settings =
-        Settings { wal: WalSettings { segment_bytes: 64 << 10, salt_seed: 1 }, ..Settings::default() };
+    let settings = ReplicaConfig {
+        wal: WalConfig { segment_bytes: 64 << 10, salt_seed: 1 },
+        ..ReplicaConfig::default()
+    };
     Replica::open(disk, settings, identity, founding, 1)
         .expect("a disk on which nothing failed can be opened")
 }

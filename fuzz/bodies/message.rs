@@ -10,9 +10,9 @@ use std::time::Duration;
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::raft::Envelope;
-use spinney::internals::replica::{ClockReading, Input, Output, Replica, Settings, StartMode};
+use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
 use spinney::internals::tree::Command;
-use spinney::internals::wal::{Disk, SimulatedDisk, WalSettings};
+use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
 use spinney::{ClusterId, Identity, MemberId, Timestamp};
 
 const ME: MemberId = MemberId::new(1);
@@ -68,8 +68,10 @@ fn open(disk: &SimulatedDisk) -> Replica {
         contacts: voters.map(|member| (member, Default::default())).into(),
         ..Membership::default()
     };
-    let settings =
-        Settings { wal: WalSettings { segment_bytes: 64 << 10, salt_seed: 1 }, ..Settings::default() };
+    let settings = ReplicaConfig {
+        wal: WalConfig { segment_bytes: 64 << 10, salt_seed: 1 },
+        ..ReplicaConfig::default()
+    };
     let replica = Replica::open(disk, settings, identity, StartMode::Found(founders), 1);
     replica.expect("a disk on which nothing failed can be opened")
 }

@@ -12,7 +12,7 @@ use super::serve::config::{tls, urls};
 use super::serve::descriptors::Descriptors;
 use super::serve::listen::{self, Url};
 use super::serve::{cannot_serve, log, runtime, service_manager, until_signal};
-use crate::http::{HostWhitelist, Limits, ProxySettings, parse_url, run_proxy};
+use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
 use crate::model::redact::without_password;
 use crate::tls::member_tls::MemberTls;
 
@@ -41,7 +41,7 @@ pub(super) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure
     Ok(())
 }
 
-fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<ProxySettings, Failure> {
+fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<ProxyConfig, Failure> {
     let Some(named) = context.named_endpoints() else {
         return Err(Failure::plain("--endpoints is missing; set it to client URLs of members"));
     };
@@ -59,7 +59,7 @@ fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<P
         endpoints.push(url);
     }
     let &Proxy { readonly, proxy_refresh_interval, proxy_failure_wait, proxy_dial_timeout, .. } = proxy;
-    Ok(ProxySettings {
+    Ok(ProxyConfig {
         endpoints,
         tls,
         hosts: HostWhitelist::parse(&proxy.host_whitelist)

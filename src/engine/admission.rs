@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{QUEUED_WRITE_BYTES, Settings};
+use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::error::Error;
 use crate::model::codec;
 use crate::node::Node;
@@ -63,11 +63,11 @@ impl Ticket {
 }
 
 impl Admission {
-    pub(super) fn new(state: &Arc<StateMachine>, settings: &Settings) -> Arc<Self> {
+    pub(super) fn new(state: &Arc<StateMachine>, config: &StoreConfig) -> Arc<Self> {
         Arc::new(Self {
             state: Arc::clone(state),
-            tree_bytes_max: settings.tree_bytes,
-            queue_bytes_max: settings.queue_bytes,
+            tree_bytes_max: config.tree_bytes,
+            queue_bytes_max: config.queue_bytes,
             writes: Counter::default(),
             renewals: Counter::default(),
             growth: Counter::default(),

@@ -14,7 +14,7 @@ use super::admission::{Admission, Reservation, Ticket};
 use super::clock::{ClockFaults, Moment};
 use super::guards::{self, GuardedDirectory, Guards};
 use super::result::pending::{Answer, Outcome, Pending};
-use super::{BackupFacts, LogStats, Settings, StandaloneEngine};
+use super::{BackupFacts, LogStats, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::model::ids::{Index, Timestamp};
 #[cfg(feature = "http")]
@@ -361,8 +361,8 @@ impl Engine {
         }
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
-        dispatch!(self, engine => engine.settings())
+    pub(crate) fn config(&self) -> &StoreConfig {
+        dispatch!(self, engine => engine.config())
     }
 
     pub(crate) fn identity(&self) -> Identity {

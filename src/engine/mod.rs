@@ -38,11 +38,11 @@ mod admission;
 mod clock;
 #[cfg(feature = "cluster")]
 mod cluster;
+mod config;
 mod dispatch;
 mod guards;
 mod offline;
 mod result;
-mod settings;
 mod standalone;
 mod stats;
 mod sync_primitives;
@@ -53,9 +53,11 @@ pub(crate) use clock::{Clock, Moment};
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::join_protocol;
 #[cfg(feature = "cluster")]
-pub(crate) use cluster::{ClusterEngine, ClusterSettings, ClusterStatus, PeerStatus};
+pub(crate) use cluster::{ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus};
 #[cfg(feature = "cluster")]
 pub use cluster::{Flow, Follower, Latency, Traffic};
+pub use config::Durability;
+pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::{Deadline, Engine};
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
 pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
@@ -63,8 +65,6 @@ pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
-pub use settings::Durability;
-pub(crate) use settings::Settings;
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
 

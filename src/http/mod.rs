@@ -89,7 +89,7 @@ pub(crate) use outgoing::{connect, http_handshake};
 #[cfg(feature = "client")]
 pub(crate) use peer_urls::peer_urls;
 #[cfg(feature = "cli")]
-pub(crate) use proxy::{EventDecoder, ProxySettings, parse_url, run as run_proxy};
+pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};
 #[cfg(feature = "cli")]
 pub(crate) use startup::Startup;

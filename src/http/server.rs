@@ -67,7 +67,7 @@ impl Server {
     /// stopped.
     pub fn new(store: Store) -> Self {
         Self {
-            name: store.engine().settings().name.clone().unwrap_or_else(|| "default".to_owned()),
+            name: store.engine().config().name.clone().unwrap_or_else(|| "default".to_owned()),
             store,
             client_urls: Vec::new(),
             peer_urls: Vec::new(),

@@ -75,7 +75,7 @@ impl Leases {
         }
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
         let (origin, transaction_bytes) =
-            (store.engine().moment(), store.engine().settings().transaction_bytes);
+            (store.engine().moment(), store.engine().config().transaction_bytes);
         let renewer = Renewer::new(Member { store, process: Process::current(), origin }, transaction_bytes);
         if state.is_closed {
             renewer.close();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::config::NetConfig;
 use super::connection::Connection;
 use super::endpoint_state::{EndpointState, RegisteredSocket};
 use super::error::Refusal;
@@ -16,7 +17,6 @@ use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, Hand
 use super::peer::{ConnectionKind, Peer};
 use super::secret::Secret;
 use super::session;
-use super::settings::Settings;
 
 /// Number of attempts in a row to dial a learner. Together they take about a second.
 pub(super) const LEARNER_ATTEMPTS: u32 = 6;
@@ -32,12 +32,12 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    pub(super) fn new(settings: &Settings, salt: u64) -> Self {
+    pub(super) fn new(config: &NetConfig, salt: u64) -> Self {
         Self {
-            min: settings.reconnect_delay_min,
-            max: settings.reconnect_delay_max,
+            min: config.reconnect_delay_min,
+            max: config.reconnect_delay_max,
             failures: 0,
-            random: settings.seed ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            random: config.seed ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15),
         }
     }
 
@@ -84,7 +84,7 @@ pub(super) fn start(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: Connect
 /// Dials the peer whenever it is not connected and should be. Reads from the connection while it is open.
 fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKind) {
     let salt = peer.member.get() << 2 | kind as u64;
-    let mut backoff = Backoff::new(&shared.settings, salt);
+    let mut backoff = Backoff::new(&shared.config, salt);
     // The member with the smaller id dials first, so that usually only one of the two dials.
     let is_first = kind == ConnectionKind::BulkOut || shared.local.member < peer.member;
     while wait_until_needed(shared, peer, kind, &mut backoff) {
@@ -166,7 +166,7 @@ fn dial(
     let mut message = "it has no address".to_owned();
     let mut refused = Vec::new();
     for address in &addresses {
-        let Settings { resolver, connect_timeout, clock, .. } = &shared.settings;
+        let NetConfig { resolver, connect_timeout, clock, .. } = &shared.config;
         let candidates = match resolver.resolve(address, *connect_timeout, *clock) {
             Ok(candidates) => candidates,
             Err(problem) => {
@@ -204,11 +204,11 @@ fn dial_address(
     (address, candidate): (&str, SocketAddr),
     secret: Option<&Secret>,
 ) -> Result<(HandshakeResult, Arc<Connection>, RegisteredSocket), HandshakeError> {
-    let settings = &shared.settings;
-    let socket = TcpStream::connect_timeout(&candidate, settings.connect_timeout)?;
-    let connection = Arc::new(Connection::dialled(socket, address, settings.tls.as_ref())?);
+    let config = &shared.config;
+    let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)?;
+    let connection = Arc::new(Connection::dialled(socket, address, config.tls.as_ref())?);
     let registered = shared.sockets.register(&connection).ok_or(HandshakeError::TimedOut)?;
-    let mut stream = DeadlineStream::new(&connection, settings.handshake_timeout, settings.clock)?;
+    let mut stream = DeadlineStream::new(&connection, config.handshake_timeout, config.clock)?;
     let target = DialTarget::Member(shared.local, peer.member, kind.purpose());
     let handshake = handshake_io::dial(&mut stream, secret, target, shared.next_number())?;
     Ok((handshake, connection, registered))
@@ -221,9 +221,9 @@ mod tests {
 
     #[test]
     fn delays_double_up_to_the_maximum_and_depend_on_the_seed() {
-        let settings = Settings::new(std::time::Instant::now);
+        let config = NetConfig::new(std::time::Instant::now);
         let delays = |seed: u64| {
-            let mut backoff = Backoff::new(&Settings { seed, ..settings.clone() }, 7);
+            let mut backoff = Backoff::new(&NetConfig { seed, ..config.clone() }, 7);
             let mut delays = vec![backoff.delay(false)];
             for _ in 0..40 {
                 backoff.fail();
@@ -231,13 +231,13 @@ mod tests {
             }
             delays
         };
-        let (min, max) = (settings.reconnect_delay_min, settings.reconnect_delay_max);
+        let (min, max) = (config.reconnect_delay_min, config.reconnect_delay_max);
         for (failures, delay) in delays(1).into_iter().enumerate() {
             let whole = (min * (1 << failures.min(16))).min(max);
             assert!((whole / 2..=whole).contains(&delay), "{failures}: {delay:?}");
         }
         assert_eq!(delays(1), delays(1));
         assert_ne!(delays(1), delays(2));
-        assert_eq!(Backoff::new(&settings, 7).delay(true), Duration::ZERO);
+        assert_eq!(Backoff::new(&config, 7).delay(true), Duration::ZERO);
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
+use super::config::{LocalIdentity, NetConfig};
 use super::connection::{Connection, PeerTls};
 use super::dial;
 use super::endpoint_state::EndpointState;
@@ -20,7 +21,6 @@ use super::peer::{ConnectionKind, Peer, SendOutcome};
 use super::queue::Priority;
 use super::secret::Secret;
 use super::session;
-use super::settings::{LocalIdentity, Settings};
 use super::stats::{PeerStats, Rejection, Stats};
 use crate::model::ids::MemberId;
 
@@ -55,19 +55,19 @@ impl Endpoint {
     /// # Errors
     ///
     /// [`NetError::Insecure`] when the listener can be reached from other machines, and
-    /// [`Settings::may_be_reached`] is false. [`NetError::Setting`] when a setting is invalid.
+    /// [`NetConfig::may_be_reached`] is false. [`NetError::Setting`] when a setting is invalid.
     /// [`NetError::Io`] when the system cannot start a thread or use the listener.
     pub fn start(
         listener: TcpListener,
         local: LocalIdentity,
         secret: Option<Secret>,
-        settings: Settings,
+        config: NetConfig,
         on_events: impl Fn() + Send + Sync + 'static,
     ) -> Result<(Self, Receiver<Event>), NetError> {
-        settings.check()?;
-        let address = check(&listener, settings.may_be_reached(secret.as_ref()))?;
+        config.check()?;
+        let address = check(&listener, config.may_be_reached(secret.as_ref()))?;
         let (events, receiver) = crossbeam_channel::bounded(EVENTS_MAX);
-        let shared = Arc::new(EndpointState::new(local, secret, settings, events, on_events));
+        let shared = Arc::new(EndpointState::new(local, secret, config, events, on_events));
         accept(&shared, listener)?;
         Ok((Self { shared, address, others: Vec::new() }, receiver))
     }
@@ -78,7 +78,7 @@ impl Endpoint {
     ///
     /// Those of [`Endpoint::start`].
     pub fn also_listen(&mut self, listener: TcpListener) -> Result<(), NetError> {
-        let may_be_reached = self.shared.settings.may_be_reached(self.shared.secret.as_ref());
+        let may_be_reached = self.shared.config.may_be_reached(self.shared.secret.as_ref());
         let address = check(&listener, may_be_reached)?;
         accept(&self.shared, listener)?;
         self.others.push(address);
@@ -94,7 +94,7 @@ impl Endpoint {
     /// TLS settings of the connections, if members use TLS.
     #[must_use]
     pub fn tls(&self) -> Option<&PeerTls> {
-        self.shared.settings.tls.as_ref()
+        self.shared.config.tls.as_ref()
     }
 
     /// Scheme of peer URLs: `https` if members use TLS.
@@ -107,7 +107,7 @@ impl Endpoint {
     /// A peer without an address is not dialled, but may connect by itself.
     ///
     /// This replaces the earlier list. Sessions with members that are not listed any more end. Such a member
-    /// may connect again, as any member of the cluster may, up to [`Settings::unlisted_members_max`]: perhaps
+    /// may connect again, as any member of the cluster may, up to [`NetConfig::unlisted_members_max`]: perhaps
     /// the owner does not know yet that it was added. If only the addresses of a peer change, its session
     /// goes on, and the new addresses are used for the next connection.
     pub fn set_peers(&self, peers: &BTreeMap<MemberId, Vec<String>>) {
@@ -120,7 +120,7 @@ impl Endpoint {
         let shared = &self.shared;
         let mut known = shared.peers.lock();
         for (&member, addresses) in peers.iter().filter(|(member, _)| **member != shared.local.member) {
-            let peer = known.entry(member).or_insert_with(|| Arc::new(Peer::new(member, &shared.settings)));
+            let peer = known.entry(member).or_insert_with(|| Arc::new(Peer::new(member, &shared.config)));
             peer.is_listed.store(true, Ordering::Relaxed);
             let mut state = peer.connection(ConnectionKind::Messages).state.lock();
             let attempts_left = state.attempts_left.filter(|_| state.addresses == *addresses);
@@ -222,7 +222,7 @@ impl Endpoint {
     }
 
     /// Closes all connections, ends all threads, and waits for them. If a peer is being dialled, this takes
-    /// up to [`Settings::connect_timeout`]. Events that the owner has not taken stay in the channel.
+    /// up to [`NetConfig::connect_timeout`]. Events that the owner has not taken stay in the channel.
     pub fn stop(&self) {
         let shared = &self.shared;
         if !shared.stop.set() {
@@ -234,7 +234,7 @@ impl Endpoint {
             peer.wake();
         }
         self.others.iter().chain([&self.address]).for_each(|&address| self.wake_acceptor(address));
-        shared.threads.wait(shared.settings.connect_timeout + STOP_TIMEOUT);
+        shared.threads.wait(shared.config.connect_timeout + STOP_TIMEOUT);
     }
 
     fn set_addresses(&self, peer: &Arc<Peer>, addresses: &[String]) {
@@ -261,7 +261,7 @@ impl Endpoint {
         if self.shared.stop.is_set() {
             return Err(SendError::Stopped);
         }
-        if message.len() > self.shared.settings.frame_bytes_max {
+        if message.len() > self.shared.config.frame_bytes_max {
             return Err(SendError::TooLarge);
         }
         let peer = self.shared.peers.lock().get(&to).cloned().ok_or(SendError::Unknown)?;
@@ -280,7 +280,7 @@ impl Endpoint {
             });
         }
         // If the accept queue is full, this fails, and one of the waiting connections wakes the thread.
-        let _ = TcpStream::connect_timeout(&address, self.shared.settings.connect_timeout);
+        let _ = TcpStream::connect_timeout(&address, self.shared.config.connect_timeout);
     }
 }
 
@@ -349,7 +349,7 @@ fn start_handshake(shared: &Arc<EndpointState>, socket: TcpStream, address: Sock
         return count_rejected(shared, address, &HandshakeError::RefusedLocally(Refusal::Busy));
     };
     let name = "spinney-inbound".to_owned();
-    let connection = match Connection::accepted(socket, shared.settings.tls.as_ref()) {
+    let connection = match Connection::accepted(socket, shared.config.tls.as_ref()) {
         Ok(connection) => Arc::new(connection),
         Err(error) => return shared.counters.note_error(format!("cannot use TLS: {error}")),
     };
@@ -369,7 +369,7 @@ impl HandshakePermit {
     fn take(shared: &Arc<EndpointState>) -> Option<Self> {
         let taken = shared.handshakes.fetch_add(1, Ordering::Relaxed);
         let permit = Self(Arc::clone(shared));
-        (taken < shared.settings.handshakes_max).then_some(permit)
+        (taken < shared.config.handshakes_max).then_some(permit)
     }
 }
 
@@ -388,16 +388,14 @@ fn handle_connection(
 ) {
     let Some(_registered) = shared.sockets.register(&connection) else { return };
     let mut peer = None;
-    let handshake =
-        DeadlineStream::new(&connection, shared.settings.handshake_timeout, shared.settings.clock).and_then(
-            |mut stream| {
-                let (secret, number) = (shared.secret.as_ref(), shared.next_number());
-                handshake_io::accept(&mut stream, secret, shared.local, number, |handshake| {
-                    peer = admit(shared, handshake)?;
-                    Ok(())
-                })
-            },
-        );
+    let handshake = DeadlineStream::new(&connection, shared.config.handshake_timeout, shared.config.clock)
+        .and_then(|mut stream| {
+            let (secret, number) = (shared.secret.as_ref(), shared.next_number());
+            handshake_io::accept(&mut stream, secret, shared.local, number, |handshake| {
+                peer = admit(shared, handshake)?;
+                Ok(())
+            })
+        });
     match (handshake, peer) {
         (Ok(handshake), Some((peer, kind))) => {
             drop(permit);
@@ -445,10 +443,10 @@ fn peer_or_unlisted_member(shared: &EndpointState, member: MemberId) -> Result<A
         return Ok(Arc::clone(peer));
     }
     forget_unlisted(&mut known);
-    if known.values().filter(|peer| is_unlisted(peer)).count() >= shared.settings.unlisted_members_max {
+    if known.values().filter(|peer| is_unlisted(peer)).count() >= shared.config.unlisted_members_max {
         return Err(Refusal::Busy);
     }
-    let peer = Arc::new(Peer::new(member, &shared.settings));
+    let peer = Arc::new(Peer::new(member, &shared.config));
     known.insert(member, Arc::clone(&peer));
     Ok(peer)
 }

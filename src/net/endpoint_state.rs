@@ -9,13 +9,13 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, select};
 use parking_lot::{Condvar, Mutex};
 
+use super::config::{LocalIdentity, NetConfig};
 use super::connection::Connection;
 use super::event::Event;
 use super::memory_budget::MemoryBudget;
 use super::peer::Peer;
 use super::rate_limiter::RateLimiter;
 use super::secret::Secret;
-use super::settings::{LocalIdentity, Settings};
 use super::stats::Counters;
 use crate::model::ids::MemberId;
 use crate::os::threads::spawn;
@@ -24,7 +24,7 @@ use crate::os::threads::spawn;
 pub(super) struct EndpointState {
     pub(super) local: LocalIdentity,
     pub(super) secret: Option<Secret>,
-    pub(super) settings: Settings,
+    pub(super) config: NetConfig,
     /// Listed peers, and other members that have connected. The lock is never held while a thread waits.
     pub(super) peers: Mutex<BTreeMap<MemberId, Arc<Peer>>>,
     /// Id of the learner that was dialled again last.
@@ -49,7 +49,7 @@ impl EndpointState {
     pub(super) fn new(
         local: LocalIdentity,
         secret: Option<Secret>,
-        settings: Settings,
+        config: NetConfig,
         events: Sender<Event>,
         on_events: impl Fn() + Send + Sync + 'static,
     ) -> Self {
@@ -59,8 +59,8 @@ impl EndpointState {
             peers: Mutex::default(),
             redialled: AtomicU64::new(0),
             counters: Counters::default(),
-            budget: MemoryBudget::new(settings.incoming_bytes_max),
-            bulk_limiter: Mutex::new(RateLimiter::new(settings.bulk_bytes_per_second)),
+            budget: MemoryBudget::new(config.incoming_bytes_max),
+            bulk_limiter: Mutex::new(RateLimiter::new(config.bulk_bytes_per_second)),
             stop: Stop::new(),
             sockets: Arc::default(),
             threads: Arc::default(),
@@ -69,7 +69,7 @@ impl EndpointState {
             events,
             on_events: Box::new(on_events),
             last_number: AtomicU64::new(0),
-            settings,
+            config,
         }
     }
 

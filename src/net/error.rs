@@ -105,7 +105,7 @@ pub enum SendError {
     /// Backpressure: the queue for this peer is full. The newest message is dropped, because the peer cannot
     /// use the later part of a sequence without the earlier one.
     Full,
-    /// The message is larger than [`Settings::frame_bytes_max`](super::Settings::frame_bytes_max).
+    /// The message is larger than [`NetConfig::frame_bytes_max`](super::NetConfig::frame_bytes_max).
     TooLarge,
     /// The endpoint was stopped.
     Stopped,

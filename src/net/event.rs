@@ -72,7 +72,7 @@ pub enum Event {
 
 /// Messages that were read together, in order.
 ///
-/// They count towards [`Settings::incoming_bytes_max`](super::Settings::incoming_bytes_max) until this is
+/// They count towards [`NetConfig::incoming_bytes_max`](super::NetConfig::incoming_bytes_max) until this is
 /// dropped.
 pub struct Frames {
     pub(super) bytes: Vec<u8>,

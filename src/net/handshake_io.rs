@@ -4,6 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
+use super::config::LocalIdentity;
 use super::connection::{Connection, TLS_HANDSHAKE, tls_failure};
 use super::error::{NetError, Refusal, RefusedConnection};
 use super::handshake::{
@@ -12,7 +13,6 @@ use super::handshake::{
 };
 use super::peer::SessionOrder;
 use super::secret::{FrameMac, Secret, Side, Transcript};
-use super::settings::LocalIdentity;
 use crate::model::ids::{BootId, ClusterId, MemberId};
 
 /// Size of the buffer for bytes that are not read before a refusal. The first message of TLS fits.

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 
 use crossbeam_channel::select;
 
+use super::config::NetConfig;
 use super::connection::Connection;
 use super::endpoint_state::EndpointState;
 use super::error::{NetError, Refusal};
@@ -14,7 +15,6 @@ use super::event::{Event, JoinRequest};
 use super::frame::{Decoder, Encoder, Kind};
 use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
 use super::secret::{FrameMac, Secret};
-use super::settings::Settings;
 use crate::model::ids::ClusterId;
 
 /// Maximum size of a request and of a response: 1 MiB.
@@ -30,7 +30,7 @@ const READ_BYTES: usize = 4 << 10;
 /// the request.
 ///
 /// This blocks for the connect and handshake timeouts of each address, and once for
-/// [`Settings::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this call
+/// [`NetConfig::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this call
 /// fails, and a later one with the same [`Resolver`](super::Resolver) gets the result.
 ///
 /// # Errors
@@ -43,12 +43,12 @@ pub fn join(
     address: &str,
     request: &[u8],
     secret: Option<&Secret>,
-    settings: &Settings,
+    config: &NetConfig,
 ) -> Result<Vec<u8>, NetError> {
     if request.len() > JOIN_BYTES_MAX {
         return Err(NetError::TooLarge { bytes: request.len(), limit: JOIN_BYTES_MAX });
     }
-    ask(address, &|_| request, secret, settings).map(|(_, response)| response)
+    ask(address, &|_| request, secret, config).map(|(_, response)| response)
 }
 
 /// Does the same as [`join`], with the request that `request_for` chooses for the member's cluster. Returns that
@@ -61,17 +61,17 @@ pub fn ask<'a>(
     address: &str,
     request_for: &dyn Fn(ClusterId) -> &'a [u8],
     secret: Option<&Secret>,
-    settings: &Settings,
+    config: &NetConfig,
 ) -> Result<(ClusterId, Vec<u8>), NetError> {
-    settings.check()?;
+    config.check()?;
     let mut failed = None;
-    for candidate in settings.resolver.resolve(address, settings.connect_timeout, settings.clock)? {
+    for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
         let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
         let response = Secret::dial_with_each(secret, is_refused, |secret| {
-            let socket = TcpStream::connect_timeout(&candidate, settings.connect_timeout)
-                .and_then(|socket| Connection::dialled(socket, address, settings.tls.as_ref()))
+            let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
+                .and_then(|socket| Connection::dialled(socket, address, config.tls.as_ref()))
                 .map_err(|source| NetError::Io { action: "connect to the member", source })?;
-            ask_on(&socket, request_for, secret, settings)
+            ask_on(&socket, request_for, secret, config)
         });
         let error = match response {
             // The member may have received the request.
@@ -114,12 +114,12 @@ fn ask_on<'a>(
     connection: &Connection,
     request_for: &dyn Fn(ClusterId) -> &'a [u8],
     secret: Option<&Secret>,
-    settings: &Settings,
+    config: &NetConfig,
 ) -> Result<(ClusterId, Vec<u8>), NetError> {
-    let mut stream = DeadlineStream::new(connection, settings.handshake_timeout, settings.clock)?;
+    let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
     let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
     let cluster = handshake.cluster;
-    let response = exchange(&mut stream, handshake, request_for(cluster), settings);
+    let response = exchange(&mut stream, handshake, request_for(cluster), config);
     response.map(|response| (cluster, response)).map_err(|failure| match failure {
         HandshakeError::Io(_) | HandshakeError::Invalid(_) => NetError::Unanswered,
         other => other.into(),
@@ -130,12 +130,12 @@ fn exchange(
     stream: &mut DeadlineStream<'_>,
     handshake: HandshakeResult,
     request: &[u8],
-    settings: &Settings,
+    config: &NetConfig,
 ) -> Result<Vec<u8>, HandshakeError> {
     let mut bytes = Vec::new();
     Encoder::new(handshake.outgoing).encode(Kind::JoinRequest, request, &mut bytes);
     stream.write(&bytes)?;
-    stream.extend(settings.join_timeout)?;
+    stream.extend(config.join_timeout)?;
     read_one(stream, Decoder::new(handshake.incoming, &[Kind::JoinAnswer], JOIN_BYTES_MAX))
 }
 
@@ -146,8 +146,8 @@ pub(super) fn serve(
     connection: &Connection,
     handshake: HandshakeResult,
 ) -> Result<(), HandshakeError> {
-    let settings = &shared.settings;
-    let mut stream = DeadlineStream::new(connection, settings.handshake_timeout, settings.clock)?;
+    let config = &shared.config;
+    let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
     let is_authenticated =
         matches!(handshake.incoming, FrameMac::Keyed(_)) || connection.has_peer_certificate();
     let decoder = Decoder::new(handshake.incoming, &[Kind::JoinRequest], JOIN_BYTES_MAX);
@@ -163,7 +163,7 @@ pub(super) fn serve(
             Err(_) => return Ok(()), // The owner has dropped the request.
         },
         recv(shared.stop.closed()) -> _ => return Ok(()),
-        default(settings.join_timeout) => return Err(HandshakeError::TimedOut),
+        default(config.join_timeout) => return Err(HandshakeError::TimedOut),
     };
     let mut bytes = Vec::new();
     Encoder::new(handshake.outgoing).encode(Kind::JoinAnswer, &response, &mut bytes);

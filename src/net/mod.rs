@@ -51,6 +51,7 @@
 //! With TLS (`connection`), the same handshake and frames are sent encrypted. The proofs of the secret then
 //! cover the TLS connection, too, so no third party can be its other end.
 
+mod config;
 mod connection;
 mod dial;
 mod endpoint;
@@ -69,12 +70,12 @@ mod rate_limiter;
 mod resolve;
 mod secret;
 mod session;
-mod settings;
 mod stats;
 
 #[cfg(test)]
 mod tests;
 
+pub use config::{LocalIdentity, NetConfig};
 pub use connection::PeerTls;
 pub use endpoint::{Endpoint, check};
 pub use error::{NetError, Refusal, RefusedConnection, SendError};
@@ -83,7 +84,6 @@ pub use join::{JOIN_BYTES_MAX, ask, is_family_unsupported, join};
 pub use queue::Priority;
 pub use resolve::Resolver;
 pub use secret::Secret;
-pub use settings::{LocalIdentity, Settings};
 pub use stats::{PeerStats, RejectedConnections, Rejection, Stats};
 
 /// Wire format, for tests and fuzz targets.

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::config::NetConfig;
 use super::connection::Connection;
 use super::endpoint_state::EndpointState;
 use super::error::{Refusal, RefusedConnection, SendError};
@@ -27,7 +28,6 @@ use super::frame_writer::FrameWriter;
 use super::handshake::Purpose;
 use super::handshake_io::HandshakeResult;
 use super::queue::{PIECE_BYTES, Priority, Queue, messages_in};
-use super::settings::Settings;
 use crate::model::ids::{BootId, MemberId};
 
 /// Maximum size of a message that the sender writes by itself. Between two of them, it checks for more urgent
@@ -128,10 +128,10 @@ impl ConnectionState {
 }
 
 impl Peer {
-    pub(super) fn new(member: MemberId, settings: &Settings) -> Self {
+    pub(super) fn new(member: MemberId, config: &NetConfig) -> Self {
         let connection = || PeerConnection {
             state: Mutex::new(ConnectionState {
-                queue: Queue::new(settings.outgoing_bytes_max, settings.outgoing_messages_max),
+                queue: Queue::new(config.outgoing_bytes_max, config.outgoing_messages_max),
                 session: None,
                 writer: None,
                 was_written: false,

@@ -32,12 +32,11 @@ pub(super) fn run(
     handshake: HandshakeResult,
     connection: Arc<Connection>,
 ) -> bool {
-    let settings = &shared.settings;
-    let silence = (kind != ConnectionKind::BulkOut).then_some(settings.silence_timeout);
+    let config = &shared.config;
+    let silence = (kind != ConnectionKind::BulkOut).then_some(config.silence_timeout);
     let socket = connection.socket();
-    let timeouts = socket
-        .set_read_timeout(silence)
-        .and_then(|()| socket.set_write_timeout(Some(settings.write_timeout)));
+    let timeouts =
+        socket.set_read_timeout(silence).and_then(|()| socket.set_write_timeout(Some(config.write_timeout)));
     if timeouts.is_err() {
         return false;
     }
@@ -71,7 +70,7 @@ pub(super) fn run(
         ConnectionKind::BulkIn => &[Kind::Bulk, Kind::Ping],
         ConnectionKind::BulkOut => &[],
     };
-    let decoder = Decoder::new(handshake.incoming, allowed, settings.frame_bytes_max);
+    let decoder = Decoder::new(handshake.incoming, allowed, config.frame_bytes_max);
     if let Err(error) = read(shared, peer, &session, decoder) {
         let message = format!("session with member {}: {error}", peer.member);
         match error.kind() {
@@ -91,7 +90,7 @@ pub(super) fn run(
 fn read(shared: &EndpointState, peer: &Peer, session: &Session, mut decoder: Decoder) -> io::Result<()> {
     let mut input = Input { bytes: vec![0; READ_BYTES], filled: 0 };
     let mut spans = Vec::new();
-    let mut partial = PartialMessage { bytes: Vec::new(), bytes_max: shared.settings.frame_bytes_max };
+    let mut partial = PartialMessage { bytes: Vec::new(), bytes_max: shared.config.frame_bytes_max };
     loop {
         let count = match session.connection.read(&mut input.bytes[input.filled..]) {
             Ok(0) => return Ok(()),
@@ -264,7 +263,7 @@ impl WriterThread {
                 state.queue.pop_batch(if is_bulk { 0 } else { WRITE_BYTES }, batch);
                 return Next::Write { writer, is_writable: state.queue.is_writable_again() };
             }
-            let interval = self.shared.settings.ping_interval;
+            let interval = self.shared.config.ping_interval;
             let has_timed_out = connection.write_wake.wait_for(&mut state, interval).timed_out();
             // If a new session has begun, `state.writer` belongs to it.
             if !has_timed_out || !state.queue.is_empty() || !state.is_current(&self.session) {
@@ -275,7 +274,7 @@ impl WriterThread {
                 continue;
             }
             self.idle += interval;
-            if is_bulk && self.idle >= self.shared.settings.bulk_idle_timeout {
+            if is_bulk && self.idle >= self.shared.config.bulk_idle_timeout {
                 return Next::End;
             }
             if let Some(writer) = state.writer.take() {
@@ -304,8 +303,8 @@ impl WriterThread {
 
     /// Waits for the rate limiter, and sends keepalive pings meanwhile.
     fn throttle(&self, writer: &mut FrameWriter, bytes: usize) -> io::Result<()> {
-        let mut wait = self.shared.bulk_limiter.lock().take(bytes, (self.shared.settings.clock)());
-        let slice = self.shared.settings.ping_interval;
+        let mut wait = self.shared.bulk_limiter.lock().take(bytes, (self.shared.config.clock)());
+        let slice = self.shared.config.ping_interval;
         while !wait.is_zero() {
             if self.shared.stop.wait(wait.min(slice)) {
                 return Err(io::ErrorKind::ConnectionAborted.into());

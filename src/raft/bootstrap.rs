@@ -262,7 +262,7 @@ impl Raft {
         self.is_unwritten = true;
         if !position.is_initial() {
             // Before it lost its disk, this member may have granted a lease.
-            self.election.delay_votes(&self.settings);
+            self.election.delay_votes(&self.config);
         }
         self.write_hard_state(outputs);
         if let Some(check) = &mut self.bootstrap_check {

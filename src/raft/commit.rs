@@ -78,7 +78,7 @@ impl Raft {
             return entries;
         }
         let entries = self.log.from(first).take_while(|entry| entry.id.index <= upto).cloned().collect();
-        self.log.evict(upto, self.settings.cache_bytes);
+        self.log.evict(upto, self.config.cache_bytes);
         entries
     }
 

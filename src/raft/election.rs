@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::quorum::{VoteResult, tally};
 use super::random::Random;
-use super::{Lease, LogRoom, Message, Output, Raft, Settings, State};
+use super::{Lease, LogRoom, Message, Output, Raft, RaftConfig, State};
 use crate::model::entry::{EntryId, HardState};
 use crate::model::ids::{BootId, MemberId, Term, Timestamp};
 
@@ -46,7 +46,7 @@ pub(super) struct Election {
 }
 
 impl Election {
-    pub(super) fn new(settings: &Settings, random: &mut Random, term: Term) -> Self {
+    pub(super) fn new(config: &RaftConfig, random: &mut Random, term: Term) -> Self {
         let mut election = Self {
             elapsed: 0,
             timeout: 0,
@@ -59,21 +59,21 @@ impl Election {
         };
         // A member without a term has granted no lease, because it answers a leader only in a durable term.
         if term > Term::default() {
-            election.delay_votes(settings);
+            election.delay_votes(config);
         }
-        election.restart(settings, random);
+        election.restart(config, random);
         election
     }
 
     /// Grants no vote for as long as an unknown lease may last.
-    pub(super) fn delay_votes(&mut self, settings: &Settings) {
-        self.vote_delay = settings.election_ticks_min;
+    pub(super) fn delay_votes(&mut self, config: &RaftConfig) {
+        self.vote_delay = config.election_ticks_min;
     }
 
     /// Restarts the timer with a random timeout, so that members rarely campaign at the same time. The
     /// timeout is shorter while the connection to the leader is broken.
-    pub(super) fn restart(&mut self, settings: &Settings, random: &mut Random) {
-        let Settings { failover_ticks_max, election_ticks_min, election_ticks_max, .. } = *settings;
+    pub(super) fn restart(&mut self, config: &RaftConfig, random: &mut Random) {
+        let RaftConfig { failover_ticks_max, election_ticks_min, election_ticks_max, .. } = *config;
         let (min, max) = match self.is_disconnected {
             true => (failover_ticks_max, election_ticks_min),
             false => (election_ticks_min, election_ticks_max),
@@ -83,29 +83,29 @@ impl Election {
     }
 
     /// Restarts the timer with a very short timeout.
-    fn shorten_timeout(&mut self, settings: &Settings, random: &mut Random) {
+    fn shorten_timeout(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_disconnected = true;
         self.elapsed = 0;
-        self.timeout = random.between(0, settings.failover_ticks_max);
+        self.timeout = random.between(0, config.failover_ticks_max);
     }
 
     /// Restarts the timer so that another candidate can win. This happens only once until the timer ends or a
     /// leader is heard. Otherwise, repeated pre-votes could keep the only electable member from campaigning.
-    fn back_off(&mut self, settings: &Settings, random: &mut Random) {
+    fn back_off(&mut self, config: &RaftConfig, random: &mut Random) {
         if !self.has_backed_off {
             self.has_backed_off = true;
-            self.restart(settings, random);
+            self.restart(config, random);
         }
     }
 
     /// Restarts the timer for an election in progress. It gets the full timeout, because disks may be slow.
-    fn wait_for_votes(&mut self, settings: &Settings, random: &mut Random) {
+    fn wait_for_votes(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_disconnected = false;
-        self.restart(settings, random);
+        self.restart(config, random);
     }
 
     /// Notes a message from the leader.
-    pub(super) fn note_leader(&mut self, settings: &Settings, random: &mut Random) {
+    pub(super) fn note_leader(&mut self, config: &RaftConfig, random: &mut Random) {
         self.ticks_since_leader = 0;
         self.elapsed = 0;
         self.has_backed_off = false;
@@ -113,7 +113,7 @@ impl Election {
         self.timeouts_deferred = 0;
         if self.is_disconnected {
             self.is_disconnected = false;
-            self.restart(settings, random);
+            self.restart(config, random);
         }
     }
 
@@ -145,7 +145,7 @@ impl Raft {
             return self.tick_leader(now, outputs);
         }
         if self.election.tick() {
-            self.election.restart(&self.settings, &mut self.random);
+            self.election.restart(&self.config, &mut self.random);
             if self.is_promotable() {
                 if !self.defers_campaign() {
                     self.start_pre_vote(outputs);
@@ -160,7 +160,7 @@ impl Raft {
     /// the minimum position, and its disk must be quick enough to make its own vote durable.
     fn is_promotable(&self) -> bool {
         let is_whole = !self.is_bootstrapping() && self.log.last() >= self.hard_state.min_log_position.last;
-        let is_quick = self.writes.age() <= self.settings.election_ticks_max;
+        let is_quick = self.writes.age() <= self.config.election_ticks_max;
         !self.is_stopped && self.can_vote() && is_whole && is_quick
     }
 
@@ -199,9 +199,9 @@ impl Raft {
     /// votes for no other candidate.
     pub(super) fn has_active_leader(&self) -> bool {
         let Election { ticks_since_leader, is_disconnected, vote_delay, .. } = self.election;
-        let has_heard = ticks_since_leader < self.settings.election_ticks_min;
+        let has_heard = ticks_since_leader < self.config.election_ticks_min;
         // With leases, a broken connection does not matter, because the lease still holds.
-        let counts = self.settings.lease.is_some() || self.leader.is_some() && !is_disconnected;
+        let counts = self.config.lease.is_some() || self.leader.is_some() && !is_disconnected;
         matches!(self.state, State::Leader(_)) || has_heard && counts || vote_delay > 0
     }
 
@@ -210,16 +210,16 @@ impl Raft {
     /// `sent` is when the leader sent its message, by the leader's clock. The lease counts from there, so the
     /// leader sees it end before this member does.
     pub(super) fn grant_lease(&self, sent: Timestamp) -> Timestamp {
-        let duration = |lease: Lease| Duration::from_millis(lease.duration_ms(&self.settings));
-        self.settings.lease.map_or(Timestamp::default(), |lease| sent.after(duration(lease)))
+        let duration = |lease: Lease| Duration::from_millis(lease.duration_ms(&self.config));
+        self.config.lease.map_or(Timestamp::default(), |lease| sent.after(duration(lease)))
     }
 
     /// Shortens the election timer after the connection to the leader has broken. If the leader runs on,
     /// other members still hear from it and refuse the pre-vote.
     pub(super) fn handle_leader_disconnect(&mut self) {
         let is_waiting = matches!(self.state, State::Follower);
-        if is_waiting && self.settings.lease.is_none() && self.can_vote() {
-            self.election.shorten_timeout(&self.settings, &mut self.random);
+        if is_waiting && self.config.lease.is_none() && self.can_vote() {
+            self.election.shorten_timeout(&self.config, &mut self.random);
         }
     }
 
@@ -258,7 +258,7 @@ impl Raft {
         let granted = term > self.hard_state.term && self.accepts_log(last) && !self.has_active_leader();
         if granted {
             // Two candidates at the same time would only delay each other.
-            self.election.back_off(&self.settings, &mut self.random);
+            self.election.back_off(&self.config, &mut self.random);
         }
         self.message_sender().send(from, Message::PreVoteAnswer { term, granted }, outputs);
     }
@@ -300,7 +300,7 @@ impl Raft {
         self.hard_state.vote = Some(self.id);
         let write = self.persist(Default::default(), outputs);
         self.state = State::Candidate { votes: Votes::new(), write };
-        self.election.wait_for_votes(&self.settings, &mut self.random);
+        self.election.wait_for_votes(&self.config, &mut self.random);
         let (boot, last) = (self.hard_state.boot, self.log.last());
         for peer in self.other_voters() {
             // The request waits until term, vote and log are durable. Otherwise a crash could undo what
@@ -335,7 +335,7 @@ impl Raft {
         // A late duplicate of the request must not reset the leader that it has elected.
         if self.leader.is_none() {
             self.become_follower(term, None);
-            self.election.wait_for_votes(&self.settings, &mut self.random);
+            self.election.wait_for_votes(&self.config, &mut self.random);
         }
         self.send_when_durable(from, Message::VoteAnswer { boot, granted: true }, outputs);
     }
@@ -386,9 +386,9 @@ impl Raft {
 
 impl Lease {
     /// Returns the duration of a lease in milliseconds, by the clock of any leader.
-    fn duration_ms(self, settings: &Settings) -> u64 {
+    fn duration_ms(self, config: &RaftConfig) -> u64 {
         // The first tick may follow immediately, so it does not count.
-        let ticks = u64::from(settings.election_ticks_min - 1);
+        let ticks = u64::from(config.election_ticks_min - 1);
         ticks * u64::from(self.tick_ms) * u64::from(100 - self.drift_percent) / 100
     }
 }

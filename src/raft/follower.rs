@@ -45,7 +45,7 @@ impl Raft {
         if self.leader.is_none() || !matches!(self.state, State::Follower) {
             self.become_follower(self.hard_state.term, Some(leader));
         }
-        self.election.note_leader(&self.settings, &mut self.random);
+        self.election.note_leader(&self.config, &mut self.random);
         true
     }
 
@@ -153,6 +153,6 @@ impl Raft {
     /// count. Uncommitted ones do not, because the leader limits them, and committing them may take more
     /// entries.
     fn room(&self) -> u64 {
-        self.settings.uncommitted_bytes.saturating_sub(self.proposals.backlog)
+        self.config.uncommitted_bytes.saturating_sub(self.proposals.backlog)
     }
 }

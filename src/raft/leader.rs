@@ -66,7 +66,7 @@ impl Raft {
     ) {
         let mut payloads = payloads.peekable();
         while payloads.peek().is_some() {
-            let mut room = self.settings.message_bytes;
+            let mut room = self.config.message_bytes;
             let mut is_first = true;
             let batch = std::iter::from_fn(|| {
                 let next = payloads.next_if(|(_, payload)| is_first || weight(payload) <= room)?;
@@ -108,14 +108,14 @@ impl Raft {
         let State::Leader(leader) = &mut self.state else { return };
         let last = self.log.last().index;
         for progress in leader.peers.values_mut() {
-            progress.tick(last, &self.settings);
+            progress.tick(last, &self.config);
         }
         // A removed member that does not answer learns of its removal when it asks for votes.
         leader
             .peers
-            .retain(|_, peer| !peer.is_removed || peer.ticks_since_reply <= self.settings.election_ticks_max);
+            .retain(|_, peer| !peer.is_removed || peer.ticks_since_reply <= self.config.election_ticks_max);
         leader.heartbeat_elapsed += 1;
-        let is_heartbeat_due = leader.heartbeat_elapsed >= self.settings.heartbeat_ticks;
+        let is_heartbeat_due = leader.heartbeat_elapsed >= self.config.heartbeat_ticks;
         if is_heartbeat_due {
             leader.heartbeat_elapsed = 0;
         }
@@ -132,7 +132,7 @@ impl Raft {
     fn has_active_quorum(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         is_quorum(self.memberships.current(), |member| {
-            member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.settings))
+            member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
         })
     }
 
@@ -142,7 +142,7 @@ impl Raft {
         let State::Leader(leader) = &self.state else { return false };
         let count = voters.len();
         let reached = voters.filter(|member| {
-            let is_reached = |peer: &Progress| peer.is_active(&self.settings) && !peer.is_probed();
+            let is_reached = |peer: &Progress| peer.is_active(&self.config) && !peer.is_probed();
             *member == self.id || leader.peers.get(member).is_some_and(is_reached)
         });
         reached.count() * 2 > count

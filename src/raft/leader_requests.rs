@@ -92,7 +92,7 @@ impl Raft {
         if self.requests.0.is_empty() {
             return;
         }
-        let (term, timeout) = (self.hard_state.term, self.settings.election_ticks_max);
+        let (term, timeout) = (self.hard_state.term, self.config.election_ticks_max);
         let leader = self.leader;
         self.requests.0.retain(|&token, asked| {
             let is_open = asked.term == term && leader == Some(asked.leader) && asked.age <= timeout;

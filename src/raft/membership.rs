@@ -157,7 +157,7 @@ impl Raft {
         }
         for voter in new.voters.difference(&old.voters) {
             let progress = leader.peers.get(voter).ok_or(LeaderError::NoSuchMember)?;
-            if !progress.has_caught_up(&self.settings) {
+            if !progress.has_caught_up(&self.config) {
                 return Err(LeaderError::NotCaughtUp);
             }
         }

@@ -34,7 +34,7 @@
 //! | How does another member take over the leadership? | `transfer` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | Which messages count, and who handles them? | `receive` |
-//! | What are the messages, inputs, outputs and settings? | `message`, `interface`, `settings` |
+//! | What are the messages, inputs, outputs and settings? | `message`, `interface`, `config` |
 //!
 //! The other files are small parts with their own tests: `log`, `pending_syncs`, `quorum`, `leader_requests`,
 //! `random`.
@@ -56,6 +56,7 @@
 
 mod bootstrap;
 mod commit;
+mod config;
 mod election;
 mod follower;
 mod interface;
@@ -74,7 +75,6 @@ mod random;
 mod reads;
 mod receive;
 mod replication;
-mod settings;
 mod snapshots;
 mod terms;
 mod transfer;
@@ -87,6 +87,7 @@ use std::collections::BTreeMap;
 use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
 pub use commit::is_initial_member;
+pub use config::{BadSetting, Lease, RaftConfig};
 use election::Election;
 pub use interface::{
     DeadlineClock, InitialState, Input, LogRoom, Output, Proposal, ProposalError, Role, StopReason,
@@ -101,7 +102,6 @@ use pending_syncs::PendingSyncs;
 use proposals::Proposals;
 use random::Random;
 use reads::Reads;
-pub use settings::{BadSetting, Lease, Settings};
 use snapshots::Receiving;
 
 use crate::model::entry::{EntryId, HardState, LogAppend, Membership};
@@ -120,7 +120,7 @@ const BOOT_ID_STEP_MAX: u32 = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Raft {
     id: MemberId,
-    settings: Settings,
+    config: RaftConfig,
     random: Random,
     hard_state: HardState,
     /// Whether the hard state has changed since it was last written.
@@ -191,10 +191,10 @@ impl Raft {
     ///
     /// # Panics
     ///
-    /// If `settings` are invalid (see [`Settings::check`]), or `known` is inconsistent.
+    /// If `config` are invalid (see [`RaftConfig::check`]), or `known` is inconsistent.
     #[must_use]
-    pub fn new(id: MemberId, settings: Settings, known: InitialState, seed: u64) -> Self {
-        settings.check().expect("the owner has checked the settings");
+    pub fn new(id: MemberId, config: RaftConfig, known: InitialState, seed: u64) -> Self {
+        config.check().expect("the owner has checked the settings");
         let bootstrap_check =
             known.needs_bootstrap_check(id).then(|| BootstrapCheck::new(&known.membership(), id));
         let InitialState { mut hard_state, applied, committed, before, terms, memberships, last, .. } = known;
@@ -211,8 +211,8 @@ impl Raft {
         memberships.forget_before(committed);
         Self {
             id,
-            election: Election::new(&settings, &mut random, hard_state.term),
-            settings,
+            election: Election::new(&config, &mut random, hard_state.term),
+            config,
             random,
             hard_state,
             is_unwritten: true,
@@ -289,7 +289,7 @@ impl Raft {
             self.proposals.reset_sent();
             self.reads.reset_sent();
         }
-        self.election.restart(&self.settings, &mut self.random);
+        self.election.restart(&self.config, &mut self.random);
     }
 
     fn persisted(&mut self, now: Timestamp, sequence: u64, outputs: &mut Vec<Output>) {
@@ -462,7 +462,7 @@ impl Raft {
     pub fn without_time(&self) -> Self {
         let mut timeless = self.clone();
         timeless.random = Random::new(0);
-        timeless.election = Election::new(&self.settings, &mut timeless.random, Term::default());
+        timeless.election = Election::new(&self.config, &mut timeless.random, Term::default());
         timeless.proposals.reset_sent();
         timeless
     }

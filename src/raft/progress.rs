@@ -8,8 +8,8 @@
 
 use std::collections::VecDeque;
 
+use super::config::RaftConfig;
 use super::log::Log;
-use super::settings::Settings;
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, Timestamp};
 
@@ -109,15 +109,15 @@ impl Progress {
     }
 
     /// Whether entries may be sent now.
-    pub(super) fn may_send(&self, settings: &Settings) -> bool {
+    pub(super) fn may_send(&self, config: &RaftConfig) -> bool {
         match self.mode {
             Mode::Probe { is_waiting } => !is_waiting,
             Mode::Replicate => {
                 // One message may always be in flight, unless the member has no room at all.
-                let bytes_max = settings.inflight_bytes.min(self.room);
+                let bytes_max = config.inflight_bytes.min(self.room);
                 let is_free = self.inflight.is_empty() && self.room > 0;
                 let is_below =
-                    self.inflight_bytes < bytes_max && self.inflight.len() < settings.inflight_messages;
+                    self.inflight_bytes < bytes_max && self.inflight.len() < config.inflight_messages;
                 self.loading.is_none() && (is_free || is_below)
             }
             Mode::Snapshot { .. } => false,
@@ -182,14 +182,14 @@ impl Progress {
         }
     }
 
-    pub(super) fn tick(&mut self, last: LogIndex, settings: &Settings) {
+    pub(super) fn tick(&mut self, last: LogIndex, config: &RaftConfig) {
         self.ticks_since_reply = self.ticks_since_reply.saturating_add(1);
         if let Mode::Snapshot { idle, .. } = &mut self.mode {
             *idle = idle.saturating_add(1);
         }
         let CatchUp { target, elapsed, is_done } = &mut self.catch_up;
         *elapsed = elapsed.saturating_add(1);
-        let is_slow = *elapsed > settings.election_ticks_min;
+        let is_slow = *elapsed > config.election_ticks_min;
         if self.matched >= *target {
             (*is_done, *elapsed, *target) = (!is_slow, 0, last);
         } else if is_slow {
@@ -198,8 +198,8 @@ impl Progress {
     }
 
     /// Whether the member has answered within an election timeout.
-    pub(super) fn is_active(&self, settings: &Settings) -> bool {
-        self.ticks_since_reply < settings.election_ticks_min
+    pub(super) fn is_active(&self, config: &RaftConfig) -> bool {
+        self.ticks_since_reply < config.election_ticks_min
     }
 
     /// Whether the leader is still looking for the last entry that both logs share.
@@ -208,8 +208,8 @@ impl Progress {
     }
 
     /// Whether this learner keeps up well enough to become a voter.
-    pub(super) fn has_caught_up(&self, settings: &Settings) -> bool {
-        self.catch_up.is_done && self.is_active(settings)
+    pub(super) fn has_caught_up(&self, config: &RaftConfig) -> bool {
+        self.catch_up.is_done && self.is_active(config)
     }
 
     pub(super) fn check_invariants(&self, last: LogIndex) {

@@ -175,7 +175,7 @@ impl Raft {
         } else if self.proposes_unnumbered() {
             let payloads = proposals.into_iter().map(|proposal| (None, Payload::Command(proposal.command)));
             return self.append(now, payloads, outputs);
-        } else if self.proposals.bytes + weight(&proposals) > self.settings.uncommitted_bytes
+        } else if self.proposals.bytes + weight(&proposals) > self.config.uncommitted_bytes
             && !self.proposals.waiting.is_empty()
         {
             ProposalError::Busy
@@ -189,12 +189,12 @@ impl Raft {
 
     /// Appends new proposals, or forwards them to the leader.
     pub(super) fn send_proposals(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let is_check_due = self.proposals.idle > self.settings.election_ticks_max;
+        let is_check_due = self.proposals.idle > self.config.election_ticks_max;
         if !self.proposals.may_send() && !is_check_due {
             return;
         }
         let time = self.deadline_time(now);
-        self.proposals.replace_expired(time, &self.settings.noop_command);
+        self.proposals.replace_expired(time, &self.config.noop_command);
         // The time of an earlier leader may be ahead of this one's, and would extend the deadlines.
         let term = Some(self.hard_state.term);
         let has_leader_time = self.proposals.clock.is_none_or(|clock| clock.log_time_term == term);
@@ -231,7 +231,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         loop {
-            let (first, proposals) = self.proposals.unsent(self.settings.message_bytes);
+            let (first, proposals) = self.proposals.unsent(self.config.message_bytes);
             self.proposals.sent += proposals.len();
             self.proposals.idle = 0;
             let Proposals { boot, applied_sequence, .. } = self.proposals;
@@ -307,13 +307,13 @@ impl Raft {
         }
         let taken = next.map_or(0, |next| next.saturating_sub(self.proposals.applied_sequence + 1));
         self.proposals.sent = self.proposals.sent.min(usize::try_from(taken).unwrap_or(usize::MAX));
-        self.proposals.backoff = self.settings.heartbeat_ticks;
+        self.proposals.backoff = self.config.heartbeat_ticks;
     }
 
     pub(super) fn tick_callers(&mut self) {
         let is_leader = matches!(self.state, State::Leader(_));
         self.proposals.tick(is_leader);
-        self.reads.tick(self.settings.election_ticks_min);
+        self.reads.tick(self.config.election_ticks_min);
         self.requests.tick();
     }
 
@@ -333,7 +333,7 @@ impl Raft {
 
     /// Returns how many more bytes of proposals a leader accepts before it commits.
     fn uncommitted_room(&self) -> u64 {
-        self.settings.uncommitted_bytes.saturating_sub(self.log.bytes_after(self.committed))
+        self.config.uncommitted_bytes.saturating_sub(self.log.bytes_after(self.committed))
     }
 
     /// Whether the leader accepts proposals. It does not during a transfer, because the successor could not

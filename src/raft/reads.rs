@@ -14,7 +14,7 @@
 //! newer read. A request that is repeated because of a slow answer keeps its number, and either answer is
 //! valid.
 //!
-//! With [`Settings::lease`](super::Settings::lease) a leader answers without a round while a quorum has
+//! With [`RaftConfig::lease`](super::RaftConfig::lease) a leader answers without a round while a quorum has
 //! granted it a lease.
 
 use std::collections::VecDeque;
@@ -149,7 +149,7 @@ impl Raft {
     pub(super) fn read(&mut self, token: u64, outputs: &mut Vec<Output>) {
         let reason = if self.is_stopped {
             ProposalError::Stopped
-        } else if self.reads.count >= self.settings.reads {
+        } else if self.reads.count >= self.config.reads {
             ProposalError::Busy
         } else {
             // `send_reads` sends the request at the end of the step.
@@ -269,7 +269,7 @@ impl Raft {
 
     /// Whether a quorum has granted leases that still hold, so that no other leader can exist.
     fn has_lease(&self, now: Timestamp) -> bool {
-        let (Some(_), State::Leader(leader)) = (self.settings.lease, &self.state) else { return false };
+        let (Some(_), State::Leader(leader)) = (self.config.lease, &self.state) else { return false };
         let lease_until =
             quorum_value(self.memberships.current(), |member| match leader.peers.get(&member) {
                 _ if member == self.id => FOREVER,

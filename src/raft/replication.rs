@@ -11,7 +11,7 @@ use super::follower::HeartbeatReply;
 use super::leader::Leader;
 use super::log::{Log, weight};
 use super::progress::{Mode, Progress};
-use super::{AppendOutcome, Message, MessageSender, Output, Raft, Settings, State};
+use super::{AppendOutcome, Message, MessageSender, Output, Raft, RaftConfig, State};
 use crate::model::entry::{Entry, EntryId};
 use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
@@ -20,7 +20,7 @@ use crate::model::ids::{LogIndex, MemberId, Timestamp};
 struct AppendContext<'a> {
     sender: MessageSender,
     log: &'a Log,
-    settings: &'a Settings,
+    config: &'a RaftConfig,
     committed: LogIndex,
     round: u64,
     clock: Timestamp,
@@ -36,7 +36,7 @@ impl Raft {
         let context = AppendContext {
             sender,
             log: &self.log,
-            settings: &self.settings,
+            config: &self.config,
             committed: self.committed,
             round: leader.rounds.newest(),
             clock: now,
@@ -192,14 +192,14 @@ impl Raft {
 impl AppendContext<'_> {
     /// Sends the member the entries that it lacks, within the limits for messages in flight.
     fn replicate(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
-        while progress.next <= self.log.last().index && progress.may_send(self.settings) {
+        while progress.next <= self.log.last().index && progress.may_send(self.config) {
             if self.log.term_at(progress.next.previous()).is_none() {
                 return self.offer_snapshot(peer, progress, outputs);
             }
             // A probe to a silent member has no entries: it is repeated at each heartbeat, and most are lost.
-            let is_silent = progress.is_probed() && !progress.is_active(self.settings);
+            let is_silent = progress.is_probed() && !progress.is_active(self.config);
             if progress.next >= self.log.first_in_memory() && !is_silent {
-                let entries = self.log.batch(progress.next, self.settings.message_bytes);
+                let entries = self.log.batch(progress.next, self.config.message_bytes);
                 self.send_entries(peer, progress, entries, outputs);
             } else if progress.mode == Mode::Replicate {
                 return self.load(peer, progress, outputs);
@@ -218,7 +218,7 @@ impl AppendContext<'_> {
             member: peer,
             first: progress.next,
             last: self.log.first_in_memory().previous(),
-            bytes: self.settings.message_bytes,
+            bytes: self.config.message_bytes,
         });
     }
 
@@ -303,7 +303,7 @@ impl AppendContext<'_> {
     /// Offers the newest snapshot again if the last transfer has stalled. Allows the next probe.
     fn reoffer_snapshot(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         match &mut progress.mode {
-            Mode::Snapshot { idle, .. } if *idle > 2 * self.settings.election_ticks_max => {
+            Mode::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {
                 self.offer_snapshot(peer, progress, outputs);
             }
             Mode::Probe { is_waiting } => *is_waiting = false,

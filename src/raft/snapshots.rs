@@ -62,7 +62,7 @@ impl Raft {
     pub fn releasable(&self, is_full: bool) -> LogIndex {
         let State::Leader(leader) = &self.state else { return self.saved.index };
         let needed = leader.peers.values().filter_map(|peer| match peer.mode {
-            Mode::Snapshot { .. } if is_full && !peer.is_active(&self.settings) => None,
+            Mode::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
             Mode::Snapshot { snapshot, .. } => Some(snapshot.index),
             _ if is_full => None,
             _ => Some(peer.matched),
@@ -95,7 +95,7 @@ impl Raft {
             && *snapshot == wanted
         {
             *idle = 0;
-            let (snapshot, bytes) = (*snapshot, self.settings.chunk_bytes);
+            let (snapshot, bytes) = (*snapshot, self.config.chunk_bytes);
             outputs.push(Output::SendChunk { member: from, term, snapshot, offset, bytes });
         }
     }

@@ -9,7 +9,7 @@ use crate::model::ids::Term;
 const ME: MemberId = MemberId::new(1);
 
 fn alone(known: InitialState) -> Raft {
-    Raft::new(ME, Settings::default(), known, 1)
+    Raft::new(ME, RaftConfig::default(), known, 1)
 }
 
 fn only_member() -> InitialState {

@@ -58,7 +58,7 @@ impl Raft {
         let voters = &self.memberships.current().voters;
         let is_candidate = |(member, _): &(&MemberId, _)| voters.contains(member);
         let candidates = leader.peers.iter().filter(is_candidate);
-        let active = candidates.filter(|(_, peer)| peer.is_active(&self.settings));
+        let active = candidates.filter(|(_, peer)| peer.is_active(&self.config));
         let rank = |(member, peer): &(&MemberId, &Progress)| (self.room_of(**member), peer.matched);
         active.max_by_key(rank).map(|(member, _)| *member)
     }
@@ -77,7 +77,7 @@ impl Raft {
 
     /// Whether `member` is this leader, or has answered it lately.
     fn is_reached(&self, leader: &Leader, member: MemberId) -> bool {
-        member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.settings))
+        member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
     }
 
     pub(super) fn note_room(&mut self, member: MemberId, room: LogRoom) {
@@ -132,8 +132,8 @@ impl Raft {
     pub(super) fn tick_transfer(&mut self, outputs: &mut Vec<Output>) {
         self.check_disk_stall(outputs);
         self.check_room(outputs);
-        let timeout = self.settings.election_ticks_max;
-        let heartbeat = self.settings.heartbeat_ticks;
+        let timeout = self.config.election_ticks_max;
+        let heartbeat = self.config.heartbeat_ticks;
         let State::Leader(leader) = &mut self.state else { return };
         let Leader { transfer, .. } = &mut **leader;
         let Some(Transfer { to, elapsed }) = transfer else { return };
@@ -149,7 +149,7 @@ impl Raft {
 
     /// Starts a transfer if the leader's disk has stalled. Steps down if that fails.
     fn check_disk_stall(&mut self, outputs: &mut Vec<Output>) {
-        let timeout = self.settings.election_ticks_max;
+        let timeout = self.config.election_ticks_max;
         let age = self.writes.age();
         if age <= timeout || self.memberships.current().is_alone(self.id) {
             return;
@@ -165,7 +165,7 @@ impl Raft {
 
     /// Transfers leadership if the log of this leader is full and enough other members have room.
     fn check_room(&mut self, outputs: &mut Vec<Output>) {
-        let pause = self.settings.election_ticks_max.saturating_mul(TIMEOUTS_BETWEEN_TRANSFERS);
+        let pause = self.config.election_ticks_max.saturating_mul(TIMEOUTS_BETWEEN_TRANSFERS);
         let State::Leader(leader) = &mut self.state else { return };
         leader.transfer_pause = leader.transfer_pause.saturating_sub(1);
         if leader.transfer.is_some() || leader.transfer_pause > 0 || self.room_of(self.id) != LogRoom::Full {

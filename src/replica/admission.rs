@@ -136,7 +136,7 @@ impl Replica {
     /// number of a proposal, and the member that forwarded it learns in this way that it was refused.
     fn withdraw_data(&self, commands: &mut [raft::Command]) {
         for command in commands.iter_mut().filter(|command| !is_freeing(&command.0)) {
-            command.0 = Arc::clone(&self.settings.raft.noop_command);
+            command.0 = Arc::clone(&self.config.raft.noop_command);
         }
     }
 
@@ -236,7 +236,7 @@ impl Replica {
 
     /// Whether more proposals may be blocked. The limit is that of the core, and one is always allowed.
     fn may_block(&self, bytes: usize) -> bool {
-        self.blocked.is_empty() || (self.blocked.bytes + bytes) as u64 <= self.settings.raft.uncommitted_bytes
+        self.blocked.is_empty() || (self.blocked.bytes + bytes) as u64 <= self.config.raft.uncommitted_bytes
     }
 
     /// Continues with the blocked proposals, as far as there is room now.

@@ -31,7 +31,7 @@ impl Replica {
             });
         }
         let Some(wal) = &mut self.wal else { return LogSpace::Ready };
-        let has_space = match self.settings.is_standalone {
+        let has_space = match self.config.is_standalone {
             true => wal.ensure_space(bytes, reserve).map(|()| true),
             false => wal.try_ensure_space(bytes, reserve),
         };
@@ -53,7 +53,7 @@ impl Replica {
     /// Whether there is room for commands that free some. Some room is left for votes and terms, without
     /// which a member fails.
     pub(super) fn has_room_to_free(&mut self, bytes: usize) -> bool {
-        let reserve = self.settings.wal.segment_bytes / VOTE_RESERVE_DIVISOR;
+        let reserve = self.config.wal.segment_bytes / VOTE_RESERVE_DIVISOR;
         let bytes = (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes);
         matches!(self.room(bytes, Reserve::Freeing), LogSpace::Ready)
     }
@@ -93,12 +93,12 @@ impl Replica {
     }
 
     fn is_beyond(&self, bytes: u64, sizes: u64) -> bool {
-        let limit = sizes.saturating_mul(self.settings.log_bytes);
+        let limit = sizes.saturating_mul(self.config.log_bytes);
         bytes >= limit && bytes >= limit.saturating_add(self.log_growth())
     }
 
     /// Returns by how many bytes the log may grow because of the size of the tree.
     pub(super) fn log_growth(&self) -> u64 {
-        if self.settings.log_grows { self.state.tree_bytes() as u64 } else { 0 }
+        if self.config.log_grows { self.state.tree_bytes() as u64 } else { 0 }
     }
 }

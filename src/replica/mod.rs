@@ -17,7 +17,7 @@
 //! memory. Only jobs wait for the disk.
 //!
 //! A store without a cluster is a replica, too. Its owner runs the syncs on the thread that writes. Three
-//! things are special for it ([`Settings::is_standalone`]):
+//! things are special for it ([`ReplicaConfig::is_standalone`]):
 //!
 //! - A step may wait for a new log segment, because no heartbeat can be late.
 //! - The owner passes results on during the step ([`Outputs::observer`]), and lends the commands that it still
@@ -78,18 +78,18 @@ use crate::model::event::Change;
 use crate::model::ids::{BootId, MemberId, Timestamp};
 use crate::raft::{self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason};
 use crate::tree::TreeError;
-use crate::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalError, WalSettings};
+use crate::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError};
 use crate::watch::HistoryLimits;
 use snapshot_content::SnapshotContent;
 use wire::RoomReport;
 
 /// Settings of a replica.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ReplicaConfig {
     /// Timeouts and limits of the Raft core.
-    pub raft: raft::Settings,
+    pub raft: raft::RaftConfig,
     /// Segments of the log.
-    pub wal: WalSettings,
+    pub wal: WalConfig,
     /// Limits of the history for watchers.
     pub history: HistoryLimits,
     /// Size of the full log segments at which a snapshot is taken. Default: 64 MiB.
@@ -109,11 +109,11 @@ pub struct Settings {
     pub defers_syncs: bool,
 }
 
-impl Default for Settings {
+impl Default for ReplicaConfig {
     fn default() -> Self {
         Self {
-            raft: raft::Settings::default(),
-            wal: WalSettings::default(),
+            raft: raft::RaftConfig::default(),
+            wal: WalConfig::default(),
             history: HistoryLimits::default(),
             log_bytes: 64 << 20,
             log_grows: false,
@@ -277,7 +277,7 @@ pub(crate) type Captured = (SnapshotHeader, SnapshotContent);
 /// Replica of one member. The module's documentation describes how to drive it.
 pub struct Replica {
     identity: Identity,
-    settings: Settings,
+    config: ReplicaConfig,
     raft: Raft,
     clock: clock::LogClock,
     /// `None` in memory, and after the log was closed.
@@ -429,7 +429,7 @@ impl Replica {
     /// Closes the log, as [`Replica::close`] does. The state can still be read.
     pub(crate) fn close_log(&mut self) -> Result<(), WalError> {
         let Some(mut wal) = self.wal.take() else { return Ok(()) };
-        if self.failure.is_none() && !self.settings.is_standalone {
+        if self.failure.is_none() && !self.config.is_standalone {
             // If there is no room, other members report the commit index.
             let _ = wal.append(&LogAppend { committed: self.raft.committed(), ..LogAppend::default() });
         }

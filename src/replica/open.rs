@@ -11,7 +11,7 @@ use super::snapshot_content::{self, LoadedSnapshot, SnapshotMeta};
 use super::snapshots::Snapshots;
 use super::state_machine::{AppliedState, StateMachine};
 use super::waiting_callers::WaitingCallers;
-use super::{Replica, Settings};
+use super::{Replica, ReplicaConfig};
 use crate::model::codec::{self, DecodeError};
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{Entry, EntryId, HardState, Membership};
@@ -90,7 +90,7 @@ impl Replica {
     /// See [`OpenError`].
     pub fn open(
         disk: Arc<dyn Disk>,
-        settings: Settings,
+        config: ReplicaConfig,
         identity: Identity,
         founding: StartMode,
         seed: u64,
@@ -104,13 +104,13 @@ impl Replica {
             StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
             StartMode::Join => InitialState::join(),
         };
-        let recovered = recover(&disk, &recovery, &settings, start, LogIndex::default())?;
+        let recovered = recover(&disk, &recovery, &config, start, LogIndex::default())?;
         let wal = match recovery.identity() {
-            None => Wal::create(Arc::clone(&disk), settings.wal, identity, None)?,
-            Some(_) => recovery.into_wal(settings.wal)?,
+            None => Wal::create(Arc::clone(&disk), config.wal, identity, None)?,
+            Some(_) => recovery.into_wal(config.wal)?,
         };
         remove_other_snapshots(&disk, recovered.snapshot)?;
-        Ok(Self::new(identity, recovered, Some(wal), settings, seed))
+        Ok(Self::new(identity, recovered, Some(wal), config, seed))
     }
 
     /// Creates the replica of `identity` with recovered state. Without `wal`, it is in memory.
@@ -118,12 +118,12 @@ impl Replica {
         identity: Identity,
         recovered: Recovered,
         wal: Option<Wal>,
-        mut settings: Settings,
+        mut config: ReplicaConfig,
         seed: u64,
     ) -> Self {
-        settings.raft.noop_command = codec::encode(&Command::Expire).into();
+        config.raft.noop_command = codec::encode(&Command::Expire).into();
         let Recovered { known, tree, history, replicated, snapshot } = recovered;
-        let raft = Raft::new(identity.member, settings.raft.clone(), known, seed);
+        let raft = Raft::new(identity.member, config.raft.clone(), known, seed);
         Self {
             identity,
             proposals: WaitingCallers::new(identity.member, raft.boot()),
@@ -140,7 +140,7 @@ impl Replica {
             replicated,
             failure: None,
             raft_outputs: Vec::new(),
-            settings,
+            config,
         }
     }
 }
@@ -156,7 +156,7 @@ impl Replica {
 pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
-    settings: &Settings,
+    config: &ReplicaConfig,
     start: InitialState,
     apply_to: LogIndex,
 ) -> Result<Recovered, WalError> {
@@ -165,8 +165,8 @@ pub(crate) fn recover(
         Some(mark) if !wal::snapshots(disk)?.contains(&mark.index) => {
             return Err(damaged("the snapshot before the first log entry is missing"));
         }
-        Some(mark) => Recovered::load(disk, recovery, mark, settings)?,
-        None => Recovered::start(start, settings.history),
+        Some(mark) => Recovered::load(disk, recovery, mark, config)?,
+        None => Recovered::start(start, config.history),
     };
     let next = recovered.snapshot.index.next();
     if recovery.first_index() > next {
@@ -185,7 +185,7 @@ pub(crate) fn recover(
         ReplayError::Log(error) | ReplayError::Receiver(error) => error,
     })?;
     let known = &mut recovered.known;
-    let first_life = HardState { boot: settings.boot_id_base, ..HardState::default() };
+    let first_life = HardState { boot: config.boot_id_base, ..HardState::default() };
     known.hard_state = recovery.hard_state().unwrap_or(first_life);
     if let Some(what) = known.contradiction() {
         return Err(damaged(what));
@@ -221,11 +221,11 @@ impl Recovered {
         disk: &Arc<dyn Disk>,
         recovery: &Recovery,
         mark: EntryId,
-        settings: &Settings,
+        config: &ReplicaConfig,
     ) -> Result<Self, WalError> {
         let (header, meta, loaded) = load_marked(disk, recovery, mark)?;
         let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
-        let history = History::restore(settings.history, meta.index, loaded.history);
+        let history = History::restore(config.history, meta.index, loaded.history);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time);
         Ok(Self { known, tree: loaded.tree, history, replicated, snapshot: mark })
     }

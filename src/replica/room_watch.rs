@@ -76,7 +76,7 @@ impl Replica {
     /// Notes that a proposal of `bytes` bytes had no room.
     pub(super) fn note_refusal(&mut self, bytes: usize) {
         self.room_watch.refused_bytes = self.room_watch.refused_bytes.max(bytes);
-        if self.settings.is_standalone {
+        if self.config.is_standalone {
             // Nothing but the next write would try again.
             self.snapshots.retry_segment();
         }
@@ -93,7 +93,7 @@ impl Replica {
     fn measure_room(&mut self) {
         let bytes = self.room_watch.refused_bytes.clamp(DATA_BYTES, self.record_bytes_max());
         let room = self.room(bytes, Reserve::Ordinary);
-        let (election, log_bytes) = (self.settings.raft.election_ticks_max, self.log_bytes());
+        let (election, log_bytes) = (self.config.raft.election_ticks_max, self.log_bytes());
         let watch = &mut self.room_watch;
         match room {
             LogSpace::Ready => {
@@ -114,7 +114,7 @@ impl Replica {
     /// Measures the room again after a refusal, in a store without a cluster, which has no ticks.
     pub(super) fn measure_room_without_ticks(&mut self) {
         let RoomWatch { refused_bytes, why_full, .. } = &self.room_watch;
-        if self.settings.is_standalone && (*refused_bytes > 0 || why_full.is_some()) {
+        if self.config.is_standalone && (*refused_bytes > 0 || why_full.is_some()) {
             self.measure_room();
         }
     }
@@ -137,7 +137,7 @@ impl Replica {
     /// Whether this store without a cluster has not begun its term, because its disk had no room. A step of
     /// the core would write the new boot id.
     pub(super) fn is_waiting_for_term(&self) -> bool {
-        self.settings.is_standalone && self.raft.role() != Role::Leader
+        self.config.is_standalone && self.raft.role() != Role::Leader
     }
 
     /// Whether the log of this member had no room for data at the last tick.
@@ -147,7 +147,7 @@ impl Replica {
 
     /// Whether writes have waited for room for so long that they are refused now.
     pub(super) fn has_waited_for_long(&self) -> bool {
-        let election = self.settings.raft.election_ticks_max;
+        let election = self.config.raft.election_ticks_max;
         self.room_watch.blocked > election.saturating_mul(TIMEOUTS_TO_WAIT)
     }
 

@@ -148,7 +148,7 @@ impl Replica {
         let is_due = self.is_snapshot_due()
             || lacks_room && self.sealed_bytes() > 0
             || self.snapshots.error.is_some()
-            || entries >= self.settings.log_entries && entries >= self.log_growth() / ENTRY_BYTES_MIN;
+            || entries >= self.config.log_entries && entries >= self.log_growth() / ENTRY_BYTES_MIN;
         if (is_due && entries > 0 || self.snapshots.is_damaged)
             && !(self.snapshots.is_saving || lacks_room && self.snapshots.is_preparing)
             && self.snapshots.now >= self.snapshots.retry_at
@@ -163,7 +163,7 @@ impl Replica {
         let Some(wal) = &mut self.wal else { return };
         self.snapshots.is_saving = true;
         // If the end of the log were lost, there would be a gap between the log and the snapshot.
-        let syncer = self.settings.defers_syncs.then(|| wal.syncer());
+        let syncer = self.config.defers_syncs.then(|| wal.syncer());
         let (disk, is_cancelled) = (Arc::clone(wal.disk()), Arc::clone(&self.snapshots.is_cancelled));
         let job = SaveJob { disk, syncer, header, content, is_cancelled };
         outputs.push(Output::Run(BackgroundJob(JobKind::Save(Box::new(job)))));
@@ -207,7 +207,7 @@ impl Replica {
                 let result = result.and_then(|saved| self.check_room_for_mark().map(|()| saved));
                 self.snapshots.is_saving = false;
                 self.snapshots.error = result.as_ref().err().map(ToString::to_string);
-                if self.lacks_room() && !self.settings.is_standalone {
+                if self.lacks_room() && !self.config.is_standalone {
                     // Each delete may call for another one.
                     self.snapshots.retry_at = retry_at;
                 }
@@ -229,7 +229,7 @@ impl Replica {
                         self.snapshots.retry_at = retry_at;
                         outputs.push(Output::Saved(Err(error.to_string())));
                         // The sync of the log before the snapshot may have failed.
-                        let is_log_failure = self.settings.defers_syncs
+                        let is_log_failure = self.config.defers_syncs
                             && self.wal.as_ref().is_some_and(Wal::is_poisoned)
                             && !matches!(error, WalError::Poisoned);
                         if is_log_failure { self.fail(error, outputs) } else { None }
@@ -381,7 +381,7 @@ impl Replica {
         let (_, checked) = checked.expect("the core installs only a snapshot that is stored");
         (self.snapshots.saved, self.snapshots.error) = (snapshot, None);
         let CheckedSnapshot { header, meta, loaded } = *checked;
-        let history = History::restore(self.settings.history, meta.index, loaded.history);
+        let history = History::restore(self.config.history, meta.index, loaded.history);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time);
         self.replicated.replace(&self.state, replicated, loaded.tree, history);
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {

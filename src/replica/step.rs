@@ -89,10 +89,10 @@ impl Replica {
     pub fn flush(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
         self.retry_blocked(now, outputs);
-        if !self.settings.defers_syncs || self.writes.has_mark() {
+        if !self.config.defers_syncs || self.writes.has_mark() {
             outputs.extend(self.begin_sync().map(Output::Sync));
         }
-        if !self.settings.is_standalone {
+        if !self.config.is_standalone {
             self.step_raft(now, raft::Input::Flush, outputs);
         }
         if let Some(upto) = self.release()
@@ -144,7 +144,7 @@ impl Replica {
             && !self.proposals.is_expiring()
             && self.state.is_anything_due(self.raft.log_time(now))
         {
-            let command = Arc::clone(&self.settings.raft.noop_command);
+            let command = Arc::clone(&self.config.raft.noop_command);
             self.propose(now, vec![(None, command.into())], outputs);
         }
     }
@@ -192,7 +192,7 @@ impl Replica {
             Ok(()) => {
                 self.writes.appended(sequence, write.snapshot);
                 // A snapshot replaces the log before it only when its mark is durable.
-                let is_deferred = self.settings.defers_syncs && write.snapshot.is_none();
+                let is_deferred = self.config.defers_syncs && write.snapshot.is_none();
                 is_deferred.then_some(raft::Input::Persisted(sequence))
             }
             Err(error) => self.fail(error, outputs),
@@ -201,7 +201,7 @@ impl Replica {
 
     /// Applies committed entries, notifies watchers, and answers callers.
     fn apply(&mut self, entries: Vec<Entry>, outputs: &mut dyn Outputs) -> Option<raft::Input> {
-        let Self { state, replicated, proposals, settings, .. } = self;
+        let Self { state, replicated, proposals, config, .. } = self;
         if let Some(observer) = outputs.observer() {
             let applied = replicated.apply(state, &entries, |entry| proposals.take(entry), observer);
             return applied.err().and_then(|_| self.fail_to_decode(outputs));
@@ -209,7 +209,7 @@ impl Replica {
         let (mut callers, mut outcomes) = (Vec::new(), Outcomes::new());
         let caller_of = |entry: &Entry| {
             let token = proposals.take(entry)?;
-            callers.push((token, entry.id, is_expired_proposal(entry, &settings.raft.noop_command)));
+            callers.push((token, entry.id, is_expired_proposal(entry, &config.raft.noop_command)));
             Some(token)
         };
         if replicated.apply(state, &entries, caller_of, &mut outcomes).is_err() {

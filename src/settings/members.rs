@@ -158,6 +158,6 @@ fn name_of(store: &Store, id: MemberId) -> Option<(String, bool)> {
         let name = if member.name.is_empty() { id.to_string() } else { member.name };
         return Some((name, member.is_reachable));
     }
-    let name = store.engine().settings().name.clone().unwrap_or_else(|| id.to_string());
+    let name = store.engine().config().name.clone().unwrap_or_else(|| id.to_string());
     (store.engine().identity().member == id).then_some((name, true))
 }

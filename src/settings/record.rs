@@ -99,7 +99,7 @@ impl Record {
     /// Submits the record. If it is larger than a value may be, there is none.
     pub(super) fn submit(&self, store: &Store, own: &OwnKey) -> Pending<Arc<Change>> {
         let value = codec::encode(self);
-        if value.len() > store.engine().settings().value_bytes {
+        if value.len() > store.engine().config().value_bytes {
             // The previous record is not true any more.
             return store.remove(&own.key).submit();
         }

@@ -9,8 +9,8 @@ use super::Store;
 #[cfg(feature = "testing")]
 use crate::engine::ClockFaults;
 #[cfg(feature = "cluster")]
-use crate::engine::{ClusterEngine, ClusterSettings};
-use crate::engine::{Durability, Engine, Settings, StandaloneEngine};
+use crate::engine::{ClusterConfig, ClusterEngine};
+use crate::engine::{Durability, Engine, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 #[cfg(feature = "cluster")]
 use crate::locks::Leases;
@@ -32,9 +32,9 @@ use crate::wal::{Disk, FileDisk};
 #[must_use = "call `open` to open the store"]
 pub struct Builder {
     dir: Option<PathBuf>,
-    pub(super) settings: Settings,
+    pub(super) config: StoreConfig,
     #[cfg(feature = "cluster")]
-    pub(super) cluster: ClusterSettings,
+    pub(super) cluster: ClusterConfig,
 }
 
 impl Builder {
@@ -49,7 +49,7 @@ impl Builder {
     /// When a write returns: after it is on disk, or earlier. Default: [`Durability::Disk`]. Ignored by
     /// in-memory stores.
     pub fn durability(mut self, durability: Durability) -> Self {
-        self.settings.durability = durability;
+        self.config.durability = durability;
         self
     }
 
@@ -58,7 +58,7 @@ impl Builder {
     /// [`Builder::history_bytes`] limits the history, too. Snapshots contain it, except those on a full disk:
     /// after a restart, it then begins with later changes.
     pub fn history(mut self, changes: usize) -> Self {
-        self.settings.history.changes = changes;
+        self.config.history.changes = changes;
         self
     }
 
@@ -78,26 +78,26 @@ impl Builder {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn history_bytes(mut self, bytes: usize) -> Self {
-        self.settings.history.bytes = bytes;
+        self.config.history.bytes = bytes;
         self
     }
 
     /// Maximum size of a key in bytes. Default: 4 KiB.
     pub fn key_bytes(mut self, bytes: usize) -> Self {
-        self.settings.key_bytes = bytes;
+        self.config.key_bytes = bytes;
         self
     }
 
     /// Maximum size of a value in bytes. Default: 1 MiB. A key and a value must fit into a segment of the
     /// log, together with the value of a condition: see [`Builder::segment_bytes`].
     pub fn value_bytes(mut self, bytes: usize) -> Self {
-        self.settings.value_bytes = bytes;
+        self.config.value_bytes = bytes;
         self
     }
 
     /// Maximum size of a transaction in bytes. Default: 4 MiB. It must fit into a segment of the log.
     pub fn transaction_bytes(mut self, bytes: usize) -> Self {
-        self.settings.transaction_bytes = bytes;
+        self.config.transaction_bytes = bytes;
         self
     }
 
@@ -109,7 +109,7 @@ impl Builder {
     /// eighth, but by at least 4 KiB and at most 1 MiB. The tree is then full, and accepts only deletes and
     /// renewals of TTLs. In a cluster, the limit of the leader applies, too.
     pub fn tree_bytes(mut self, bytes: usize) -> Self {
-        self.settings.tree_bytes = bytes;
+        self.config.tree_bytes = bytes;
         self
     }
 
@@ -120,21 +120,21 @@ impl Builder {
     /// snapshot can be taken, writes that need space fail. Deletes and expiry continue while the disk has
     /// space.
     pub fn log_bytes(mut self, bytes: u64) -> Self {
-        self.settings.log_bytes = bytes;
-        self.settings.log_grows = false;
+        self.config.log_bytes = bytes;
+        self.config.log_grows = false;
         self
     }
 
     /// Size of a log file in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB.
     pub fn segment_bytes(mut self, bytes: u32) -> Self {
-        self.settings.segment_bytes = bytes;
+        self.config.segment_bytes = bytes;
         self
     }
 
     /// Maximum size of the submitted writes that have no result yet, in bytes. Default: 64 MiB. Further writes
     /// fail with [`Error::Busy`]. Renewals of TTLs are counted apart, up to the same size or 4 MiB if that is more.
     pub fn queue_bytes(mut self, bytes: usize) -> Self {
-        self.settings.queue_bytes = bytes;
+        self.config.queue_bytes = bytes;
         self
     }
 
@@ -166,16 +166,16 @@ impl Builder {
                 let reason = "is missing: a member of a cluster needs a directory".to_owned();
                 return Err(Error::InvalidSetting { setting: "dir", reason });
             };
-            self.settings.check()?;
+            self.config.check()?;
             self.cluster.check()?;
             return start_on(Arc::new(FileDisk::open(dir, true)?), self);
         }
         match &self.dir {
             Some(dir) => {
-                self.settings.check()?;
+                self.config.check()?;
                 start_on(Arc::new(FileDisk::open(dir, true)?), self)
             }
-            None => Ok(Store::new(without_cluster(StandaloneEngine::in_memory(self.settings)?))),
+            None => Ok(Store::new(without_cluster(StandaloneEngine::in_memory(self.config)?))),
         }
     }
 }
@@ -206,12 +206,12 @@ fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
     let (warning, opened) = (disk.warning(), Arc::downgrade(&disk));
     #[cfg(feature = "cluster")]
     if builder.cluster.is_wanted() {
-        let engine = ClusterEngine::open_on(disk, builder.settings, &builder.cluster)?;
+        let engine = ClusterEngine::open_on(disk, builder.config, &builder.cluster)?;
         let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
         return Ok(Store::with_leases(engine, Leases::new(builder.cluster.election.1)));
     }
     Ok(Store::new(
-        without_cluster(StandaloneEngine::open_on(disk, builder.settings)?)
+        without_cluster(StandaloneEngine::open_on(disk, builder.config)?)
             .with_warning(warning)
             .on_disk(opened),
     ))

@@ -30,7 +30,7 @@ impl Builder {
     /// ```
     pub fn member(mut self, name: impl Into<String>) -> Self {
         self.cluster.name = name.into();
-        self.settings.name = Some(self.cluster.name.clone());
+        self.config.name = Some(self.cluster.name.clone());
         self
     }
 

@@ -93,7 +93,7 @@ impl<'a> Delete<'a> {
         // Limits can change, so the key may be longer than the present limit. But the request must fit into a
         // log record.
         let compared = condition.value.as_ref().map_or(0, |value| value.0.len());
-        let room = store.engine().settings().record_bytes_max();
+        let room = store.engine().config().record_bytes_max();
         store.limit("key to remove", key.len() + compared, room, "segment_bytes")?;
         store.limit_values(0, &condition)?;
         let condition = (condition != Condition::default()).then_some(condition);

@@ -71,7 +71,7 @@ impl Store {
             Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Expire => return Ok(()),
         };
         let name = if matches!(command, Command::CreateInOrder(_)) { 21 } else { 0 };
-        self.limit("key", key.len() + name, self.engine().settings().key_bytes, "key_bytes")?;
+        self.limit("key", key.len() + name, self.engine().config().key_bytes, "key_bytes")?;
         self.limit_values(size, condition)
     }
 
@@ -154,14 +154,14 @@ impl Store {
 
     /// Maximum size of the log at present, in bytes. A write beyond it waits for a snapshot.
     pub(crate) fn log_bytes_max(&self) -> u64 {
-        let settings = self.engine().settings();
-        let growth = if settings.log_grows { self.engine().state().tree_bytes() as u64 } else { 0 };
-        settings.log_bytes_max().saturating_add(growth).saturating_add(settings.segment_bytes.into())
+        let config = self.engine().config();
+        let growth = if config.log_grows { self.engine().state().tree_bytes() as u64 } else { 0 };
+        config.log_bytes_max().saturating_add(growth).saturating_add(config.segment_bytes.into())
     }
 
     /// Maximum memory for keys and values in bytes.
     pub(crate) fn tree_bytes_max(&self) -> usize {
-        self.engine().settings().tree_bytes
+        self.engine().config().tree_bytes
     }
 
     /// Number of watches.

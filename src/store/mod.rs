@@ -464,20 +464,20 @@ impl Store {
     /// Parses the key of a node that may be created, and checks its size.
     fn key(&self, text: &str) -> Result<Key, Error> {
         let key = parse(text)?;
-        self.limit("key", key.len(), self.engine().settings().key_bytes, "key_bytes")?;
+        self.limit("key", key.len(), self.engine().config().key_bytes, "key_bytes")?;
         Ok(key)
     }
 
     /// Checks the size of a value and of the value that it is compared with.
     fn limit_values(&self, size: usize, condition: &Condition) -> Result<(), Error> {
-        let settings = self.engine().settings();
+        let config = self.engine().config();
         let compared = condition.value.as_ref().map_or(0, |value| value.0.len());
-        self.limit("value", size, settings.value_bytes, "value_bytes")?;
-        self.limit("value to compare with", compared, settings.value_bytes, "value_bytes")?;
+        self.limit("value", size, config.value_bytes, "value_bytes")?;
+        self.limit("value to compare with", compared, config.value_bytes, "value_bytes")?;
         self.limit(
             "value with one to compare with",
             size + compared,
-            settings.values_bytes_max(),
+            config.values_bytes_max(),
             "segment_bytes",
         )
     }

@@ -144,7 +144,7 @@ impl<'a> Put<'a> {
     pub(super) fn operation(self) -> Result<Operation, Error> {
         let Self { store, key, options } = self;
         let key = key?;
-        let settings = store.engine().settings();
+        let config = store.engine().config();
         let size = options.value.as_ref().map_or(0, |value| value.0.len());
         store.limit_values(size, &options.condition)?;
         if let Some(reason) = options.contradiction() {
@@ -154,7 +154,7 @@ impl<'a> Put<'a> {
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(millis);
         if in_order {
-            store.limit("key", key.len() + 21, settings.key_bytes, "key_bytes")?;
+            store.limit("key", key.len() + 21, config.key_bytes, "key_bytes")?;
             return Ok(Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir }));
         }
         let mode = match exists {

@@ -265,7 +265,7 @@ impl<'a> Transaction<'a> {
             Some(to) => Command::AdvanceIndex(AdvanceIndex { transaction, to }),
             None => Command::Transaction(transaction),
         };
-        let limit = self.store.engine().settings().transaction_bytes;
+        let limit = self.store.engine().config().transaction_bytes;
         self.store.limit("transaction", codec::encoded_len(&command), limit, "transaction_bytes")?;
         run(self.store, command)
     }

@@ -24,14 +24,14 @@ pub(super) const REMOVED: &str = "it was removed while the store was open";
 
 /// Settings of a log.
 #[derive(Clone, Copy, Debug)]
-pub struct WalSettings {
+pub struct WalConfig {
     /// Length of new segments in bytes. Rounded up to whole pages, and limited to between 16 KiB and 1 GiB.
     pub segment_bytes: u32,
     /// Seed for the salts of new segments. It should differ each time the log is opened.
     pub salt_seed: u64,
 }
 
-impl Default for WalSettings {
+impl Default for WalConfig {
     fn default() -> Self {
         Self { segment_bytes: 8 << 20, salt_seed: 0 }
     }
@@ -95,13 +95,13 @@ impl Wal {
     /// [`WalError::LogExists`] if the disk contains a log, and errors of the disk.
     pub fn create(
         disk: Arc<dyn Disk>,
-        settings: WalSettings,
+        config: WalConfig,
         identity: Identity,
         snapshot: Option<EntryId>,
     ) -> Result<Self, WalError> {
         let files = Files(disk);
         Recovery::scan_files(files.clone())?.clear_for_new_log()?;
-        let allocator = SegmentAllocator::new(files, identity, settings);
+        let allocator = SegmentAllocator::new(files, identity, config);
         let active = allocator.create(1)?;
         let hard_state = snapshot.map(|covered| HardState { term: covered.term, ..HardState::default() });
         let state = LogState::after(snapshot.unwrap_or_default(), hard_state, snapshot);
@@ -404,8 +404,8 @@ impl Wal {
 }
 
 impl SegmentAllocator {
-    pub(super) fn new(files: Files, identity: Identity, settings: WalSettings) -> Self {
-        let segment_bytes = segment::rounded(settings.segment_bytes);
-        Self { files, identity, segment_bytes, salt_seed: settings.salt_seed }
+    pub(super) fn new(files: Files, identity: Identity, config: WalConfig) -> Self {
+        let segment_bytes = segment::rounded(config.segment_bytes);
+        Self { files, identity, segment_bytes, salt_seed: config.salt_seed }
     }
 }

@@ -71,7 +71,7 @@ pub use disk::file::FileDisk;
 pub use disk::simulated::SimulatedDisk;
 pub use disk::{Disk, Region, Sink, Source, SyncRegion};
 pub use error::WalError;
-pub use log::{Wal, WalSettings};
+pub use log::{Wal, WalConfig};
 pub use recovery::{Recovery, ReplayError};
 pub use segment::Identity;
 pub use segment_pool::SpareJob;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::disk::file::is_unfinished;
 use super::disk::{Disk, Files};
 use super::error::WalError;
-use super::log::{Parts, Sealed, Wal, WalSettings};
+use super::log::{Parts, Sealed, Wal, WalConfig};
 use super::scan::{Found, Segments, scan};
 use super::segment::{EmptySegment, Header, Identity, Position, RECORDS_START, name_of};
 use super::segment_content::{Segment, SegmentMemory};
@@ -202,11 +202,11 @@ impl Recovery {
     /// # Errors
     ///
     /// [`WalError::NoLog`] if there is no log, and errors of the disk.
-    pub fn into_wal(self, settings: WalSettings) -> Result<Wal, WalError> {
+    pub fn into_wal(self, config: WalConfig) -> Result<Wal, WalError> {
         let Some(found) = &self.found else {
             return Err(WalError::NoLog { path: self.files.path("") });
         };
-        let allocator = SegmentAllocator::new(self.files.clone(), found.active.identity, settings);
+        let allocator = SegmentAllocator::new(self.files.clone(), found.active.identity, config);
         // An interrupted run may have renamed a file without syncing the directory.
         self.files.sync_directory()?;
         self.remove_unfinished()?;

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use super::error::WalError;
-use super::log::{Parts, Wal, WalSettings};
+use super::log::{Parts, Wal, WalConfig};
 use super::opening::Opening;
 use super::recovery::Recovery;
 use super::scan::Found;
@@ -49,8 +49,8 @@ impl Recovery {
         assert!(snapshot > found.state.last(), "what takes the place of a log is ahead of it");
         self.files.sync_directory()?;
         self.remove_later(found)?;
-        let settings = WalSettings { segment_bytes: found.active.bytes, salt_seed };
-        let allocator = SegmentAllocator::new(self.files.clone(), identity, settings);
+        let config = WalConfig { segment_bytes: found.active.bytes, salt_seed };
+        let allocator = SegmentAllocator::new(self.files.clone(), identity, config);
         let state = LogState::after(snapshot, Some(hard_state), Some(snapshot));
         let sequence = found.end.sequence + 1;
         let (active, end) = allocator.create_first(sequence, &Opening::new(0, &state))?;

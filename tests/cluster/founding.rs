@@ -11,7 +11,7 @@ use crate::support::members::Members;
 use crate::support::proxy::Proxy;
 use crate::support::{directory, wait_until, with_small_sizes};
 use spinney::internals::entry::{HardState, LogAppend};
-use spinney::internals::wal::{FileDisk, Recovery, Wal, WalSettings};
+use spinney::internals::wal::{FileDisk, Recovery, Wal, WalConfig};
 use spinney::{Builder, ClusterId, Error, Identity, MemberId, Store, Term};
 
 type Peers = [(String, String)];
@@ -105,7 +105,7 @@ fn an_interrupted_creation_of_a_store_does_not_prevent_a_bootstrap() {
     let identity = Identity { cluster: ClusterId::new(7), member: MemberId::new(1) };
     let begin = || {
         let disk = Arc::new(FileDisk::open(directory.path(), true).unwrap());
-        let settings = WalSettings { segment_bytes: 64 << 10, salt_seed: 1 };
+        let settings = WalConfig { segment_bytes: 64 << 10, salt_seed: 1 };
         Wal::create(disk, settings, identity, None).unwrap().close().unwrap();
     };
     begin();
@@ -119,7 +119,7 @@ fn vote(path: &Path) {
     let recovery = Recovery::scan(Arc::new(FileDisk::open(path, false).unwrap())).unwrap();
     let me = recovery.identity().unwrap().member;
     let hard_state = HardState { term: Term::new(2), vote: Some(me), ..recovery.hard_state().unwrap() };
-    let mut wal = recovery.into_wal(WalSettings { segment_bytes: 64 << 10, salt_seed: 1 }).unwrap();
+    let mut wal = recovery.into_wal(WalConfig { segment_bytes: 64 << 10, salt_seed: 1 }).unwrap();
     wal.append(&LogAppend { hard_state: Some(hard_state), ..LogAppend::default() }).unwrap();
     wal.close().unwrap();
 }

@@ -299,7 +299,7 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
 
     // In its place, this endpoint connects as the same member and sends messages that cannot be decoded.
     let identity = LocalIdentity { cluster, member: me, boot: BootId::new(u64::MAX) };
-    let settings = net::Settings::new(now);
+    let settings = net::NetConfig::new(now);
     let (endpoint, _events) =
         Endpoint::start(TcpListener::bind(place).unwrap(), identity, None, settings, || {}).unwrap();
     let to = MemberId::new(victim as u64 + 1);

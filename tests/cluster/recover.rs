@@ -13,7 +13,7 @@ use crate::support::{directory, patiently, wait_until, with_small_sizes};
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::net::Refusal;
 use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
-use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, WalSettings};
+use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, WalConfig};
 use spinney::internals::{BootId, open_on, recover_cluster_on};
 use spinney::{
     BackupInfo, Builder, ClusterId, ClusterRecovery, Error, Event, Index, MemberId, RESTORE_INDEX_JUMP,
@@ -266,7 +266,7 @@ fn recovery_reports_that_acknowledged_entries_are_missing() {
     let recovery = Recovery::scan(Arc::new(disk.clone())).unwrap();
     let hard_state = recovery.hard_state().unwrap();
     let last = recovery.last();
-    let mut wal = recovery.into_wal(WalSettings { segment_bytes: 64 << 10, salt_seed: 1 }).unwrap();
+    let mut wal = recovery.into_wal(WalConfig { segment_bytes: 64 << 10, salt_seed: 1 }).unwrap();
     let with_floor = |last| {
         let floor = LogPosition { last, ..hard_state.min_log_position };
         LogAppend {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::replicas::Replicas;
 use spinney::MemberId;
 use spinney::internals::raft::{Envelope, Message, Role};
-use spinney::internals::replica::{Answer, Input, Settings};
+use spinney::internals::replica::{Answer, Input, ReplicaConfig};
 
 const FIRST: MemberId = MemberId::new(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -15,7 +15,7 @@ const UNTIL_VOTES: usize = 300;
 
 /// Creates three voters. [`FIRST`] leads, and the other two are returned.
 fn three_voters() -> (Replicas, [MemberId; 2]) {
-    let mut replicas = Replicas::alone(Settings::default());
+    let mut replicas = Replicas::alone(ReplicaConfig::default());
     let followers = [(); 2].map(|()| replicas.add_voter(FIRST));
     (replicas, followers)
 }
@@ -94,7 +94,7 @@ fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {
 /// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.
 #[test]
 fn the_time_of_an_uncommitted_entry_does_not_become_log_time() {
-    let mut replicas = Replicas::alone(Settings::default());
+    let mut replicas = Replicas::alone(ReplicaConfig::default());
     let learner = replicas.add_learner(FIRST);
     replicas.pass(20);
     replicas.member(FIRST).stalls = true;

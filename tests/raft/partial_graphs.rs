@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use crate::cores::{Cluster, Event};
-use spinney::internals::raft::{Input, Proposal, Role, Settings};
+use spinney::internals::raft::{Input, Proposal, RaftConfig, Role};
 use spinney::{LogIndex, MemberId, Term};
 
 /// Minimum election timeout in ticks. The maximum is twice as long.
@@ -58,12 +58,12 @@ fn well_connected(graph: &Graph, count: u64) -> Vec<MemberId> {
 
 /// Starts a cluster whose connections are `graph`. Unless `is_cold`, member 1 has led and written before.
 fn broken(graph: &Graph, count: u64, is_cold: bool) -> Cluster {
-    let settings = Settings {
+    let settings = RaftConfig {
         heartbeat_ticks: 2,
         election_ticks_min: ELECTION as u32,
         election_ticks_max: 2 * ELECTION as u32,
         failover_ticks_max: 1,
-        ..Settings::default()
+        ..RaftConfig::default()
     };
     let mut cluster = Cluster::initial(count, settings);
     let first = MemberId::new(1);

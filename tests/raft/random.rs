@@ -10,7 +10,7 @@ use spinney::internals::BootId;
 use spinney::internals::entry::{Entry, EntryId, Membership, Payload, ProposalId};
 use spinney::internals::raft::{
     AppendOutcome, Change, Command, Envelope, Input, LeaderError, LeaderResponse, Lease, LogRoom, Message,
-    Output, Request, Role, Settings,
+    Output, RaftConfig, Request, Role,
 };
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
@@ -28,8 +28,8 @@ fn draws(count: usize) -> impl Strategy<Value = Vec<Draw>> {
 }
 
 /// Settings with limits so low that each of them is reached.
-fn settings(bits: u8) -> Settings {
-    Settings {
+fn settings(bits: u8) -> RaftConfig {
+    RaftConfig {
         heartbeat_ticks: 1,
         election_ticks_min: 4,
         election_ticks_max: 8,
@@ -42,7 +42,7 @@ fn settings(bits: u8) -> Settings {
         reads: 4,
         chunk_bytes: if bits & 16 > 0 { 7 } else { 100 },
         lease: (bits & 32 > 0).then_some(Lease { tick_ms: 10, drift_percent: 10 }),
-        ..Settings::default()
+        ..RaftConfig::default()
     }
 }
 

@@ -2,18 +2,18 @@
 
 use crate::replicas::{Replicas, VALUE_BYTES, key_of};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
-use spinney::internals::replica::{Answer, BackgroundJob, Input, JobResult, Settings};
-use spinney::internals::wal::{Disk, SimulatedDisk, SnapshotReader, WalError, WalSettings};
+use spinney::internals::replica::{Answer, BackgroundJob, Input, JobResult, ReplicaConfig};
+use spinney::internals::wal::{Disk, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
 
 const LEADER: MemberId = MemberId::new(1);
 
 /// Small log segments, and snapshots in many parts.
-fn settings() -> Settings {
-    Settings {
-        wal: WalSettings { segment_bytes: 16 << 10, ..WalSettings::default() },
-        raft: raft::Settings { chunk_bytes: 10_000, ..raft::Settings::default() },
-        ..Settings::default()
+fn settings() -> ReplicaConfig {
+    ReplicaConfig {
+        wal: WalConfig { segment_bytes: 16 << 10, ..WalConfig::default() },
+        raft: raft::RaftConfig { chunk_bytes: 10_000, ..raft::RaftConfig::default() },
+        ..ReplicaConfig::default()
     }
 }
 

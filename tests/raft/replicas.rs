@@ -8,7 +8,7 @@ use spinney::internals::codec;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, Envelope, Request};
 use spinney::internals::replica::{
-    Answer, BackgroundJob, ClockReading, Input, Output, Proposal, Replica, Settings, StartMode, SyncJob,
+    Answer, BackgroundJob, ClockReading, Input, Output, Proposal, Replica, ReplicaConfig, StartMode, SyncJob,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::internals::wal::{Disk, Identity, SimulatedDisk, WalError};
@@ -43,7 +43,7 @@ pub(crate) struct Member {
 pub(crate) struct Replicas {
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) wire: VecDeque<Envelope>,
-    settings: Settings,
+    settings: ReplicaConfig,
     /// Clock in milliseconds.
     now: u64,
     next_token: u64,
@@ -71,7 +71,7 @@ fn put_of(token: u64) -> Arc<[u8]> {
 
 impl Replicas {
     /// Creates member 1 as the leader of a cluster of its own.
-    pub(crate) fn alone(settings: Settings) -> Self {
+    pub(crate) fn alone(settings: ReplicaConfig) -> Self {
         let first = MemberId::new(1);
         let mut replicas =
             Self { members: BTreeMap::new(), wire: VecDeque::new(), settings, now: 1_000, next_token: 1 };

@@ -42,7 +42,7 @@
 use std::error::Error;
 
 use goldenscript::ArgumentConsumer;
-use spinney::internals::raft::{Change, Input, Lease, LogRoom, Message, Proposal, Request, Settings};
+use spinney::internals::raft::{Change, Input, Lease, LogRoom, Message, Proposal, RaftConfig, Request};
 use spinney::{LogIndex, MemberId, Timestamp};
 
 use crate::cores::{Cluster, Event, contact};
@@ -66,7 +66,7 @@ pub(crate) struct Runner {
 impl Runner {
     pub(crate) fn new() -> Self {
         Self {
-            cluster: Cluster::initial(0, Settings::default()),
+            cluster: Cluster::initial(0, RaftConfig::default()),
             shows_messages: false,
             shows_writes: false,
             token: 0,
@@ -145,10 +145,10 @@ fn lease(percent: u64) -> Lease {
     Lease { tick_ms: 10, drift_percent: percent as u8 }
 }
 
-fn settings(args: &mut ArgumentConsumer<'_>) -> Outcome<Settings> {
-    let default = Settings::default();
+fn settings(args: &mut ArgumentConsumer<'_>) -> Outcome<RaftConfig> {
+    let default = RaftConfig::default();
     let election = key(args, "election")?.unwrap_or(30) as u32;
-    Ok(Settings {
+    Ok(RaftConfig {
         heartbeat_ticks: key(args, "heartbeat")?.unwrap_or(5) as u32,
         election_ticks_min: election,
         election_ticks_max: 2 * election,

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use goldenscript::ArgumentConsumer;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Payload};
-use spinney::internals::wal::{Disk, Recovery, Reserve, SimulatedDisk, Wal, WalSettings};
+use spinney::internals::wal::{Disk, Recovery, Reserve, SimulatedDisk, Wal, WalConfig};
 use spinney::{ClusterId, Identity, LogIndex, MemberId, Term, Timestamp, WalError};
 
 use crate::support::scripts::play_all;
@@ -32,7 +32,7 @@ fn all_scripts_play_as_written() {
 
 type Outcome<T = String> = Result<T, Box<dyn Error>>;
 
-const SETTINGS: WalSettings = WalSettings { segment_bytes: 16 << 10, salt_seed: 1 };
+const SETTINGS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 
 /// Simulated disk, with its log while that is open.
 pub(crate) struct Runner {

@@ -10,9 +10,7 @@ use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
 use spinney::internals::tree::{Command, CreateInOrder, Value};
-use spinney::internals::wal::{
-    Disk, FileDisk, SnapshotHeader, SnapshotKind, Wal, WalSettings, save_snapshot,
-};
+use spinney::internals::wal::{Disk, FileDisk, SnapshotHeader, SnapshotKind, Wal, WalConfig, save_snapshot};
 use spinney::{
     Builder, ClusterId, Error, Event, Identity, Key, LogIndex, MemberId, Store, Term, Timestamp, WalError,
 };
@@ -220,7 +218,7 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
         save_snapshot(&disk, &header, |_| Ok(())).unwrap();
     }
     let mut wal =
-        Wal::create(disk, WalSettings { segment_bytes: SEGMENT, ..WalSettings::default() }, identity, after)
+        Wal::create(disk, WalConfig { segment_bytes: SEGMENT, ..WalConfig::default() }, identity, after)
             .unwrap();
     wal.append(&set).unwrap();
     wal.close().unwrap();

@@ -34,10 +34,10 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     };
     let (secret, tls) =
         membership.map(Membership::credentials).transpose().map_err(Failure::plain)?.unwrap_or_default();
-    let settings = net::Settings { tls, ..net::Settings::new(Clock::instant) };
+    let config = net::NetConfig { tls, ..net::NetConfig::new(Clock::instant) };
     let mut running = Vec::new();
     for member in &recovery.lost {
-        match cluster_of(&recovery, member, secret.as_ref(), &settings) {
+        match cluster_of(&recovery, member, secret.as_ref(), &config) {
             Some(cluster) if cluster == recovery.cluster => running.push(member.name.as_str()),
             Some(cluster) => {
                 return Err(Failure::plain(format_args!(
@@ -72,13 +72,13 @@ fn cluster_of(
     recovery: &ClusterRecovery,
     member: &LostMember,
     secret: Option<&Secret>,
-    settings: &net::Settings,
+    config: &net::NetConfig,
 ) -> Option<ClusterId> {
     let question =
         JoinQuestion::CheckInitialMember { cluster: recovery.cluster, from: recovery.member, to: member.id };
     let question = codec::encode(&JoinMessage::new(question));
     member.peer_addresses.iter().find_map(|address| {
-        let (cluster, response) = net::ask(address, &|_| &question, secret, settings).ok()?;
+        let (cluster, response) = net::ask(address, &|_| &question, secret, config).ok()?;
         match codec::decode(&response).ok()? {
             JoinResponse::AlreadyMember => Some(cluster),
             JoinResponse::NotSeen { position, .. } if position != LogPosition::default() => Some(cluster),

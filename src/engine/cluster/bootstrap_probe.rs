@@ -56,7 +56,7 @@ pub(super) struct BootstrapProbe {
     /// Replies of the last round.
     replies: BTreeMap<MemberId, InitialMemberReply>,
     secret: Option<Secret>,
-    settings: net::Settings,
+    config: net::NetConfig,
 }
 
 /// Result of asking one member.
@@ -79,19 +79,10 @@ impl BootstrapProbe {
         identity: Identity,
         initial_members: Membership,
         secret: Option<Secret>,
-        settings: net::Settings,
+        config: net::NetConfig,
     ) -> Self {
         let (learned_addresses, seen, replies) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self {
-            needs_all: false,
-            identity,
-            initial_members,
-            learned_addresses,
-            seen,
-            replies,
-            secret,
-            settings,
-        }
+        Self { needs_all: false, identity, initial_members, learned_addresses, seen, replies, secret, config }
     }
 
     /// Asks all other initial members once, each on a thread of its own, so that a slow one does not delay
@@ -161,7 +152,7 @@ impl BootstrapProbe {
         let learned = learned.filter(|address| !configured.contains(address));
         for address in configured.iter().chain(learned) {
             let (theirs, response) =
-                match net::ask(address, &|_| &question, self.secret.as_ref(), &self.settings) {
+                match net::ask(address, &|_| &question, self.secret.as_ref(), &self.config) {
                     Ok((theirs, response)) => (theirs, codec::decode(&response)),
                     Err(error) => {
                         let is_running = matches!(
@@ -270,8 +261,8 @@ mod tests {
     fn errors_of_this_machine_do_not_make_a_member_unreachable() {
         let (local, other) = (MemberId::new(1), MemberId::new(2));
         let identity = Identity { cluster: ClusterId::new(1), member: local };
-        let settings = net::Settings::new(Clock::instant);
-        let mut probe = BootstrapProbe::new(identity, Membership::default(), None, settings);
+        let config = net::NetConfig::new(Clock::instant);
+        let mut probe = BootstrapProbe::new(identity, Membership::default(), None, config);
         let failed = |kind: ErrorKind| NetError::Io { action: "test", source: kind.into() };
         let too_many_files = NetError::Io { action: "test", source: io::Error::from_raw_os_error(24) };
         for error in [failed(ErrorKind::OutOfMemory), failed(ErrorKind::Other), too_many_files] {

@@ -40,7 +40,7 @@ pub(super) fn join(
     timeout: Duration,
     addresses: &MemberAddresses,
     secret: Option<&Secret>,
-    settings: &net::Settings,
+    config: &net::NetConfig,
 ) -> Result<Identity, JoinFailure> {
     let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(addresses.clone())));
     let mut deadline = Clock::deadline(timeout);
@@ -49,9 +49,9 @@ pub(super) fn join(
     loop {
         let mut failures = Vec::new();
         for address in asked {
-            let join_timeout = Clock::until(deadline).clamp(RESPONSE_TIMEOUT_MIN, settings.join_timeout);
-            let settings = net::Settings { join_timeout, ..settings.clone() };
-            match send_to(address, &request, secret, &settings) {
+            let join_timeout = Clock::until(deadline).clamp(RESPONSE_TIMEOUT_MIN, config.join_timeout);
+            let config = net::NetConfig { join_timeout, ..config.clone() };
+            match send_to(address, &request, secret, &config) {
                 Ok(identity) => return Ok(identity),
                 Err(failure) => {
                     if failure.is_final {
@@ -61,7 +61,7 @@ pub(super) fn join(
                 }
             }
         }
-        if asked.iter().any(|address| settings.resolver.is_pending(without_scheme(address))) {
+        if asked.iter().any(|address| config.resolver.is_pending(without_scheme(address))) {
             deadline = Clock::deadline(timeout);
         }
         if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_PAUSE {
@@ -76,9 +76,9 @@ fn send_to(
     address: &str,
     request: &[u8],
     secret: Option<&Secret>,
-    settings: &net::Settings,
+    config: &net::NetConfig,
 ) -> Result<Identity, JoinFailure> {
-    let response = net::join(without_scheme(address), request, secret, settings).map_err(|error| {
+    let response = net::join(without_scheme(address), request, secret, config).map_err(|error| {
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
         let is_final = match error {
             NetError::Refused(refusal) => refusal != Refusal::Busy,

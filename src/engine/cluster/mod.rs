@@ -43,6 +43,7 @@
 mod bootstrap_probe;
 mod catch_up;
 mod combiner;
+mod config;
 mod driver;
 mod forwarded;
 mod health;
@@ -54,7 +55,6 @@ mod open;
 mod pending_requests;
 mod publish;
 mod replication_stats;
-mod settings;
 mod status;
 mod sync_primitives;
 mod threads;
@@ -75,7 +75,7 @@ use super::result::callbacks::Callbacks;
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Answer, Outcome, Pending};
 use super::result::responder::Responder;
-use super::{BackupFacts, LogStats, Settings, TREE_FULL};
+use super::{BackupFacts, LogStats, StoreConfig, TREE_FULL};
 use crate::error::Error;
 use crate::model::codec;
 #[cfg(feature = "http")]
@@ -91,10 +91,10 @@ use crate::replica::{Captured, StateMachine};
 use crate::tree::{Command, Tree};
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};
+pub(crate) use config::ClusterConfig;
 use driver::DriverEvent;
 use pending_requests::{PendingRequest, RequestError};
 pub use replication_stats::{Flow, Follower, Latency, Traffic};
-pub(crate) use settings::ClusterSettings;
 pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
 use threads::EventQueue;
 
@@ -112,7 +112,7 @@ enum HandleRequest {
 /// Engine of a cluster's member, from opening until [`ClusterEngine::close`].
 pub(crate) struct ClusterEngine {
     identity: Identity,
-    settings: Settings,
+    config: StoreConfig,
     clock: Clock,
     state: Arc<StateMachine>,
     event_queue: Arc<EventQueue>,
@@ -136,12 +136,12 @@ impl ClusterEngine {
     /// returns.
     pub(crate) fn open_on(
         disk: Arc<dyn Disk>,
-        settings: Settings,
-        cluster: &ClusterSettings,
+        config: StoreConfig,
+        cluster: &ClusterConfig,
     ) -> Result<Arc<Self>, Error> {
-        settings.check()?;
+        config.check()?;
         cluster.check()?;
-        open::open(disk, settings, cluster)
+        open::open(disk, config, cluster)
     }
 
     /// Writes and waits for the result.
@@ -254,8 +254,8 @@ impl ClusterEngine {
         self.clock.moment()
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.settings
+    pub(crate) fn config(&self) -> &StoreConfig {
+        &self.config
     }
 
     pub(crate) fn identity(&self) -> Identity {
@@ -310,7 +310,7 @@ impl ClusterEngine {
     }
 
     fn why_tree_full(&self) -> Option<String> {
-        let is_full = self.state.tree_bytes() >= self.settings.tree_bytes;
+        let is_full = self.state.tree_bytes() >= self.config.tree_bytes;
         is_full.then(|| TREE_FULL.to_owned())
     }
 

@@ -10,9 +10,9 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
 use super::super::clock::Clock;
 use super::combiner::{Combiner, TurnResult};
+use super::config::TICK;
 use super::driver::{Driver, DriverEvent};
 use super::message_codec;
-use super::settings::TICK;
 use crate::net::Endpoint;
 use crate::os::threads::spawn;
 use crate::replica::{BackgroundJob, StateMachine, SyncJob};

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use super::restored_index::restored_index;
 use crate::engine::clock::Clock;
 use crate::engine::standalone::open::{self, FIRST_MEMBER, random, random_cluster};
-use crate::engine::{Settings, StandaloneEngine};
+use crate::engine::{StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
@@ -19,7 +19,7 @@ use crate::replica::snapshot_content::{self, SnapshotContent, SnapshotMeta};
 use crate::tree::Tree;
 use crate::wal::{
     self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
-    Wal, WalSettings,
+    Wal, WalConfig,
 };
 
 /// Summary of a backup or of a data directory.
@@ -105,8 +105,8 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         applied_proposals: AppliedProposals::default(),
     };
     wal::save_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
-    let settings = WalSettings { segment_bytes: Settings::default().segment_bytes, salt_seed: random() };
-    Wal::create(disk, settings, identity, Some(last))?.close()?;
+    let config = WalConfig { segment_bytes: StoreConfig::default().segment_bytes, salt_seed: random() };
+    Wal::create(disk, config, identity, Some(last))?.close()?;
     Ok(BackupFacts { identity, meta, files })
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn verify_directory(path: &Path) -> Result<BackupFacts, Error> {
     let Some(identity) = recovery.identity() else {
         return Err(Error::Log(wal::WalError::NoLog { path: path.to_owned() }));
     };
-    let (Recovered { tree, .. }, _) = open::recover_committed(&disk, &recovery, &Settings::default())?;
+    let (Recovered { tree, .. }, _) = open::recover_committed(&disk, &recovery, &StoreConfig::default())?;
     let meta = SnapshotMeta { index: tree.index(), time: tree.time() };
     Ok(BackupFacts { identity, meta, files: tree.file_count() })
 }

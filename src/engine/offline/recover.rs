@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::backup::BackupFacts;
 use super::restored_index::restored_index;
-use crate::engine::Settings;
+use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::standalone::open::{random, random_cluster, recover};
 use crate::error::Error;
@@ -52,7 +52,7 @@ impl RecoverableDirectory {
         let Some(identity) = recovery.identity() else {
             return Err(WalError::NoLog { path: disk.path("") }.into());
         };
-        let Recovered { tree, known, .. } = recover(&disk, &recovery, &Settings::default())?;
+        let Recovered { tree, known, .. } = recover(&disk, &recovery, &StoreConfig::default())?;
         let (membership, last) = (known.membership(), known.last());
         let is_alone = membership.is_alone(identity.member);
         // Without the first entry, the membership is unknown.

@@ -21,7 +21,7 @@ use super::result::callbacks::Callbacks;
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Answer, Outcome, Pending};
 use super::sync_primitives;
-use super::{QUEUED_WRITE_BYTES, Settings};
+use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::error::Error;
 use crate::model::ids::Timestamp;
 #[cfg(feature = "http")]
@@ -42,7 +42,7 @@ const BATCH_WRITES_MAX: usize = 1024;
 /// Engine of a store without a cluster, from opening until [`StandaloneEngine::close`].
 pub(crate) struct StandaloneEngine {
     pub(super) identity: Identity,
-    pub(super) settings: Settings,
+    pub(super) config: StoreConfig,
     pub(super) admission: Arc<Admission>,
     pub(super) clock: Clock,
     pub(super) state: Arc<StateMachine>,
@@ -133,8 +133,8 @@ impl StandaloneEngine {
         self.clock.now()
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.settings
+    pub(crate) fn config(&self) -> &StoreConfig {
+        &self.config
     }
 
     pub(crate) fn identity(&self) -> Identity {
@@ -179,7 +179,7 @@ impl StandaloneEngine {
         let mut writer = self.queue.lock_writer();
         self.wait_for_log_space(&mut writer);
         let mut batch = std::mem::take(&mut writer.batch);
-        let bytes_max = BATCH_BYTES_MAX.min(self.settings.segment_bytes as usize / 4);
+        let bytes_max = BATCH_BYTES_MAX.min(self.config.segment_bytes as usize / 4);
         self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, &mut batch);
         self.next_latch.renew();
         writer.batch = batch;

@@ -14,25 +14,25 @@ use super::write_queue::WriteQueue;
 use crate::engine::admission::Admission;
 use crate::engine::clock::Clock;
 use crate::engine::result::latch::NextLatch;
-use crate::engine::{Durability, Settings, StandaloneEngine};
+use crate::engine::{Durability, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{ClusterId, Index, LogIndex, MemberId};
 use crate::raft::InitialState;
 use crate::replica::{self, Recovered, Replica};
 use crate::tree::Command;
-use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, Wal, WalError, WalSettings};
+use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, Wal, WalConfig, WalError};
 
 /// Id of the member that starts a cluster alone.
 pub(crate) const FIRST_MEMBER: MemberId = MemberId::new(1);
 
 impl StandaloneEngine {
     /// Opens an empty store without a directory.
-    pub(crate) fn in_memory(settings: Settings) -> Result<Arc<Self>, Error> {
-        settings.check()?;
+    pub(crate) fn in_memory(config: StoreConfig) -> Result<Arc<Self>, Error> {
+        config.check()?;
         let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
-        let recovered = empty(&settings);
-        Self::start_with(identity, settings, recovered, None)
+        let recovered = empty(&config);
+        Self::start_with(identity, config, recovered, None)
     }
 
     /// Reads the directory at `path` into memory, for reading only. Changes nothing on disk.
@@ -40,13 +40,13 @@ impl StandaloneEngine {
     /// If the directory belongs to a member of a cluster, the data may be incomplete. Then a message says up
     /// to which index it goes.
     pub(crate) fn open_read_only(path: &Path) -> Result<(Arc<Self>, Option<String>), Error> {
-        let settings = Settings::default();
+        let config = StoreConfig::default();
         let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(path)?);
         let recovery = Recovery::scan(Arc::clone(&disk))?;
         let Some(identity) = recovery.identity() else {
             return Err(WalError::NoLog { path: path.to_owned() }.into());
         };
-        let (recovered, left_out) = recover_committed(&disk, &recovery, &settings)?;
+        let (recovered, left_out) = recover_committed(&disk, &recovery, &config)?;
         if recovered.known.last() == EntryId::default() {
             return Err(Error::NothingToRecover { path: path.to_owned(), is_alone: false });
         }
@@ -56,7 +56,7 @@ impl StandaloneEngine {
             extent = Some(describe_extent(identity.member, &membership, recovered.tree.index(), left_out));
         }
         // Reading needs no quorum, so this member is the only one here.
-        let engine = Self::start_with(identity, settings, recovered.alone(identity.member), None)?;
+        let engine = Self::start_with(identity, config, recovered.alone(identity.member), None)?;
         // Expires the keys that are due, as opening for writing does.
         engine.write(Command::Expire)?;
         engine.queue.lock_writer().failure = Some(Arc::new(Error::ReadOnly { path: path.to_owned() }));
@@ -64,8 +64,8 @@ impl StandaloneEngine {
     }
 
     /// Opens the directory on `disk`, or creates a store there.
-    pub(crate) fn open_on(disk: Arc<dyn Disk>, settings: Settings) -> Result<Arc<Self>, Error> {
-        settings.check()?;
+    pub(crate) fn open_on(disk: Arc<dyn Disk>, config: StoreConfig) -> Result<Arc<Self>, Error> {
+        config.check()?;
         let mut recovery = Recovery::scan(Arc::clone(&disk))?;
         if recovery.identity().is_some_and(|identity| identity.member == FIRST_MEMBER) && recovery.is_empty()
         {
@@ -83,16 +83,16 @@ impl StandaloneEngine {
                     ));
                 }
                 let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
-                let wal = Wal::create(Arc::clone(&disk), wal_settings(&settings), identity, None)?;
-                (identity, empty(&settings), wal)
+                let wal = Wal::create(Arc::clone(&disk), wal_config(&config), identity, None)?;
+                (identity, empty(&config), wal)
             }
             Some(identity) => {
-                let recovered = recover(&disk, &recovery, &settings)?;
+                let recovered = recover(&disk, &recovery, &config)?;
                 check_alone(&recovered.known, identity.member)?;
-                (identity, recovered, recovery.into_wal(wal_settings(&settings))?)
+                (identity, recovered, recovery.into_wal(wal_config(&config))?)
             }
         };
-        let engine = Self::start_with(identity, settings, recovered, Some(wal))?;
+        let engine = Self::start_with(identity, config, recovered, Some(wal))?;
         let failure = engine.queue.lock_writer().failure.clone();
         match failure {
             None => Ok(engine),
@@ -105,16 +105,16 @@ impl StandaloneEngine {
 
     fn start_with(
         identity: Identity,
-        settings: Settings,
+        config: StoreConfig,
         recovered: Recovered,
         wal: Option<Wal>,
     ) -> Result<Arc<Self>, Error> {
         let clock = Clock::start(recovered.known.time());
-        let replica = Replica::new(identity, recovered, wal, replica_settings(&settings), random());
+        let replica = Replica::new(identity, recovered, wal, replica_config(&config), random());
         let engine = Arc::new_cyclic(|weak_self| Self {
             identity,
-            admission: Admission::new(replica.state(), &settings),
-            settings,
+            admission: Admission::new(replica.state(), &config),
+            config,
             clock,
             state: Arc::clone(replica.state()),
             queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),
@@ -153,24 +153,24 @@ impl StandaloneEngine {
 }
 
 /// State of a new store.
-fn empty(settings: &Settings) -> Recovered {
-    Recovered::start(InitialState::found(Membership::alone(FIRST_MEMBER)), settings.history)
+fn empty(config: &StoreConfig) -> Recovered {
+    Recovered::start(InitialState::found(Membership::alone(FIRST_MEMBER)), config.history)
 }
 
-fn wal_settings(settings: &Settings) -> WalSettings {
-    WalSettings { segment_bytes: settings.segment_bytes, salt_seed: random() }
+fn wal_config(config: &StoreConfig) -> WalConfig {
+    WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() }
 }
 
-fn replica_settings(settings: &Settings) -> replica::Settings {
-    replica::Settings {
-        wal: wal_settings(settings),
-        history: settings.history,
-        log_bytes: settings.log_bytes,
-        log_grows: settings.log_grows,
+fn replica_config(config: &StoreConfig) -> replica::ReplicaConfig {
+    replica::ReplicaConfig {
+        wal: wal_config(config),
+        history: config.history,
+        log_bytes: config.log_bytes,
+        log_grows: config.log_grows,
         log_entries: u64::MAX,
         is_standalone: true,
-        defers_syncs: settings.durability == Durability::Process,
-        ..replica::Settings::default()
+        defers_syncs: config.durability == Durability::Process,
+        ..replica::ReplicaConfig::default()
     }
 }
 
@@ -199,9 +199,9 @@ fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
 pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
-    settings: &Settings,
+    config: &StoreConfig,
 ) -> Result<Recovered, Error> {
-    recover_to(disk, recovery, settings, LogIndex::new(u64::MAX))
+    recover_to(disk, recovery, config, LogIndex::new(u64::MAX))
 }
 
 /// Like [`recover`], but without entries that may not be committed. These are the last entries of a cluster's
@@ -209,10 +209,10 @@ pub(crate) fn recover(
 pub(crate) fn recover_committed(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
-    settings: &Settings,
+    config: &StoreConfig,
 ) -> Result<(Recovered, u64), Error> {
     // The newest membership may be in the last entry.
-    let recovered = recover(disk, recovery, settings)?;
+    let recovered = recover(disk, recovery, config)?;
     let is_alone =
         recovery.identity().is_some_and(|identity| recovered.known.membership().is_alone(identity.member));
     let last = recovered.known.last().index;
@@ -220,14 +220,14 @@ pub(crate) fn recover_committed(
     if is_alone || committed == last {
         return Ok((recovered, 0));
     }
-    Ok((recover_to(disk, recovery, settings, committed)?, last.get() - committed.get()))
+    Ok((recover_to(disk, recovery, config, committed)?, last.get() - committed.get()))
 }
 
 /// Applies the log up to `end`. Entries after it only count for the membership.
 fn recover_to(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
-    settings: &Settings,
+    config: &StoreConfig,
     end: LogIndex,
 ) -> Result<Recovered, Error> {
     let mark = recovery.snapshot_mark();
@@ -238,7 +238,7 @@ fn recover_to(
     }
     let member = recovery.identity().map_or(FIRST_MEMBER, |identity| identity.member);
     let start = InitialState::found(Membership::alone(member));
-    Ok(replica::recover(disk, recovery, &replica_settings(settings), start, end)?)
+    Ok(replica::recover(disk, recovery, &replica_config(config), start, end)?)
 }
 
 /// Message about the data in the directory of a cluster's member.

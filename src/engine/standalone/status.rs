@@ -112,7 +112,7 @@ impl StandaloneEngine {
         } else {
             problems.extend(replica.why_log_full().map(|why| format!("only deletes are accepted: {why}")));
         }
-        if self.state.tree_bytes() >= self.settings.tree_bytes {
+        if self.state.tree_bytes() >= self.config.tree_bytes {
             problems.push(TREE_FULL.to_owned());
         }
         (stats, problems)
@@ -125,12 +125,12 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::engine::Settings;
+    use crate::engine::StoreConfig;
     use crate::tree::Command;
     use crate::wal::SimulatedDisk;
 
     fn open() -> Arc<StandaloneEngine> {
-        StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), Settings::default()).unwrap()
+        StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), StoreConfig::default()).unwrap()
     }
 
     #[test]

@@ -230,7 +230,7 @@ impl StandaloneEngine {
 
     /// Writes the batch with one sync.
     pub(super) fn write_batch(&self, writer: &mut Writer) {
-        let is_synced = self.settings.durability == Durability::Disk && writer.replica.has_log();
+        let is_synced = self.config.durability == Durability::Disk && writer.replica.has_log();
         let began = is_synced.then(Clock::instant);
         let begun = self.begin_term(writer);
         let Writer { batch, callers, .. } = writer;

@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::ProxySettings;
+use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Failure, Upstream};
 use crate::tls::member_tls::MemberTls;
@@ -47,22 +47,22 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(settings: &ProxySettings, log: fn(&str)) -> Self {
-        let &ProxySettings { refresh_interval, failure_wait, dial_timeout, .. } = settings;
+    pub(super) fn new(config: &ProxyConfig, log: fn(&str)) -> Self {
+        let &ProxyConfig { refresh_interval, failure_wait, dial_timeout, .. } = config;
         let members = Self {
             upstreams: Mutex::default(),
             unlisted: Mutex::default(),
-            endpoints: settings.endpoints.clone(),
+            endpoints: config.endpoints.clone(),
             via_request: Via::new(),
             via_watch: Via::new(),
             update_now: Notify::new(),
             refresh_interval,
             failure_wait,
             dial_timeout,
-            tls: settings.tls.clone(),
+            tls: config.tls.clone(),
             log,
         };
-        *members.upstreams.lock() = settings.endpoints.iter().map(|url| members.upstream(url)).collect();
+        *members.upstreams.lock() = config.endpoints.iter().map(|url| members.upstream(url)).collect();
         members
     }
 

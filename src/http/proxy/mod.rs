@@ -61,7 +61,7 @@ const BODY_EXPANSION: usize = 1;
 
 /// Settings of a proxy.
 #[derive(Clone, Debug)]
-pub(crate) struct ProxySettings {
+pub(crate) struct ProxyConfig {
     /// URLs of members, used until a member returns the list of all, and while those fail. They have passed [`parse_url`].
     pub(crate) endpoints: Vec<String>,
     /// TLS settings for members with `https` URLs. `None` ignores these members.
@@ -96,18 +96,18 @@ pub(crate) struct Proxy {
 ///
 /// Errors of the listeners.
 pub(crate) async fn run(
-    settings: ProxySettings,
+    config: ProxyConfig,
     limits: Limits,
     listeners: Vec<Listener>,
     log: fn(&str),
     until: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let (stop, stopped) = watch::channel(false);
-    let members = Arc::new(Members::new(&settings, log));
+    let members = Arc::new(Members::new(&config, log));
     let updates = Arc::clone(&members).keep_updated();
     let certificates = Certificates {
         for_clients: listeners.iter().filter_map(|listener| listener.protocol.tls().cloned()).collect(),
-        for_members: settings.tls,
+        for_members: config.tls,
     };
     let reports = certificates.clone().report(log);
     // Heads have an eighth, as in a server. The rest is split, so that kept events never block a request.
@@ -116,9 +116,9 @@ pub(crate) async fn run(
         memory: MemoryBudget::new(&Limits { buffer_bytes: half, ..limits.clone() }),
         shared_watches: Arc::new(SharedWatches::new(Arc::clone(&members), event_bytes)),
         members,
-        is_read_only: settings.is_read_only,
+        is_read_only: config.is_read_only,
         limits: limits.clone(),
-        hosts: settings.hosts,
+        hosts: config.hosts,
         request_metrics: RequestMetrics::new(),
         certificates,
     };

@@ -392,7 +392,7 @@ fn a_settings_change_takes_effect_with_the_next_segment() {
     (1..=40).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
     run_jobs(&mut wal);
     drop(wal);
-    let larger = WalSettings { segment_bytes: 64 << 10, salt_seed: 2 };
+    let larger = WalConfig { segment_bytes: 64 << 10, salt_seed: 2 };
     let mut wal = scan(&disk).unwrap().into_wal(larger).unwrap();
     (41..=200).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
     wal.append(&append_of(201, 40_000)).unwrap();

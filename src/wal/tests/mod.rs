@@ -20,7 +20,7 @@ use crate::model::ids::{ClusterId, LogIndex, MemberId, Term, Timestamp};
 const IDENTITY: Identity = Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(0xa) };
 
 /// Settings with the minimum segment size.
-const SETTINGS: WalSettings = WalSettings { segment_bytes: 16 << 10, salt_seed: 1 };
+const SETTINGS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 
 fn id(term: u64, index: u64) -> EntryId {
     EntryId { term: Term::new(term), index: LogIndex::new(index) }

@@ -38,8 +38,8 @@ impl Run {
         }
     }
 
-    fn settings(&mut self) -> WalSettings {
-        WalSettings { segment_bytes: 16 << 10, salt_seed: self.random.below(3) }
+    fn config(&mut self) -> WalConfig {
+        WalConfig { segment_bytes: 16 << 10, salt_seed: self.random.below(3) }
     }
 
     /// State with all appends so far.
@@ -92,21 +92,21 @@ impl Run {
         self.check();
         if self.random.one_in(3) {
             self.disk.stop_after(self.random.below(12));
-            let settings = self.settings();
+            let config = self.config();
             if let Ok(recovery) = scan(&self.disk) {
-                let _ = recovery.into_wal(settings);
+                let _ = recovery.into_wal(config);
             }
             let interrupted = self.disk.power_loss(self.random.next());
             self.disk = interrupted;
         }
-        let settings = self.settings();
+        let config = self.config();
         let recovery = scan(&self.disk).unwrap();
         let begun = recovery.identity().is_some();
         let kept = self.check();
         let opened = if begun {
-            recovery.into_wal(settings)
+            recovery.into_wal(config)
         } else {
-            Wal::create(arc(&self.disk), settings, IDENTITY, None)
+            Wal::create(arc(&self.disk), config, IDENTITY, None)
         };
         let wal = opened.unwrap_or_else(|error| panic!("seed {}: {error}", self.seed));
         // What was recovered is durable now, and the rest is lost for good.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spinney::internals::net::{Priority, Rejection, SendError, Settings};
+use spinney::internals::net::{NetConfig, Priority, Rejection, SendError};
 
 use super::member::{Member, exchange_messages, id, identity, number, secret, settings};
 use crate::support::proxy::{Proxy, Way};
@@ -12,7 +12,7 @@ use crate::support::wait_until;
 fn a_cut_connection_is_reported_at_once_and_replaced() {
     // So long that neither a ping nor a timeout can detect the cut within this test.
     let hour = Duration::from_secs(3600);
-    let patient = Settings { ping_interval: hour, silence_timeout: 2 * hour, ..settings() };
+    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..settings() };
     let one = Member::start_as(identity(1, 1), None, patient.clone());
     let two = Member::start_as(identity(2, 1), None, patient);
     let proxy = Proxy::start(two.address());
@@ -76,7 +76,7 @@ fn a_damaged_connection_is_closed_and_replaced() {
 #[test]
 #[ignore = "long"]
 fn a_silent_link_is_detected() {
-    let brief = Settings {
+    let brief = NetConfig {
         ping_interval: Duration::from_millis(50),
         silence_timeout: Duration::from_millis(800),
         handshake_timeout: Duration::from_millis(500),

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use spinney::internals::net::{Priority, SendError, Settings};
+use spinney::internals::net::{NetConfig, Priority, SendError};
 
 use super::member::{Member, identity, nowhere, pair_with, settings};
 use crate::support::{is_alone, now, quick_and_long, threads, wait_until};
@@ -17,7 +17,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
     }
     // So long that a thread that waits for one of these timeouts would still run at the end.
     let hour = Duration::from_secs(3600);
-    let patient = Settings {
+    let patient = NetConfig {
         handshake_timeout: hour,
         write_timeout: hour,
         ping_interval: hour,
@@ -60,7 +60,7 @@ fn the_end_of_a_process_is_reported_at_once() {
     }
     // So long that neither a ping nor a timeout can detect the end within this test.
     let hour = Duration::from_secs(3600);
-    let patient = Settings { ping_interval: hour, silence_timeout: 2 * hour, ..settings() };
+    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..settings() };
     let one = Member::start_as(identity(1, 1), None, patient);
     let mut command = std::process::Command::new(std::env::current_exe().unwrap());
     let name = "net::ending::the_end_of_a_process_is_reported_at_once";

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crossbeam_channel::Receiver;
 use spinney::internals::BootId;
 use spinney::internals::net::{
-    Endpoint, Event, LocalIdentity, Priority, Refusal, Secret, SendError, SessionId, Settings,
+    Endpoint, Event, LocalIdentity, NetConfig, Priority, Refusal, Secret, SendError, SessionId,
 };
 use spinney::{ClusterId, MemberId};
 
@@ -28,13 +28,13 @@ pub(crate) fn identity(member: u64, boot: u64) -> LocalIdentity {
 
 /// Short delays, and timeouts that are too long even for a slow machine. So a session ends only when a test
 /// ends it.
-pub(crate) fn settings() -> Settings {
-    Settings {
+pub(crate) fn settings() -> NetConfig {
+    NetConfig {
         reconnect_delay_max: Duration::from_millis(60),
         handshake_timeout: Duration::from_secs(60),
         write_timeout: Duration::from_secs(120),
         silence_timeout: Duration::from_secs(120),
-        ..Settings::new(now)
+        ..NetConfig::new(now)
     }
 }
 
@@ -62,7 +62,7 @@ impl Member {
         Self::start_as(identity(member, 1), None, settings())
     }
 
-    pub(crate) fn start_as(identity: LocalIdentity, secret: Option<Secret>, settings: Settings) -> Self {
+    pub(crate) fn start_as(identity: LocalIdentity, secret: Option<Secret>, settings: NetConfig) -> Self {
         let (endpoint, events) = Endpoint::start(listener(), identity, secret, settings, || {}).unwrap();
         Self { endpoint, events }
     }
@@ -138,7 +138,7 @@ impl Member {
 }
 
 /// Connects two members. Only the first one dials.
-pub(crate) fn pair_with(secret: Option<Secret>, settings: &Settings) -> (Member, Member) {
+pub(crate) fn pair_with(secret: Option<Secret>, settings: &NetConfig) -> (Member, Member) {
     let one = Member::start_as(identity(1, 1), secret.clone(), settings.clone());
     let two = Member::start_as(identity(2, 1), secret, settings.clone());
     one.peers(&[(2, two.address())]);

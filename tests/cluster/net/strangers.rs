@@ -8,7 +8,7 @@ use spinney::ClusterId;
 use spinney::internals::BootId;
 use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
 use spinney::internals::net::{
-    Endpoint, Event, LocalIdentity, NetError, Priority, Refusal, Rejection, Secret, Settings, join,
+    Endpoint, Event, LocalIdentity, NetConfig, NetError, Priority, Refusal, Rejection, Secret, join,
 };
 
 use super::member::{
@@ -20,7 +20,7 @@ use crate::support::{now, wait_until};
 fn listening_beyond_loopback_needs_a_secret_or_a_setting() {
     let start = |secret, allow_insecure| {
         let listener = TcpListener::bind("0.0.0.0:0").unwrap();
-        Endpoint::start(listener, identity(1, 1), secret, Settings { allow_insecure, ..settings() }, || {})
+        Endpoint::start(listener, identity(1, 1), secret, NetConfig { allow_insecure, ..settings() }, || {})
             .map(drop)
     };
     let Err(NetError::Insecure { address }) = start(None, false) else { panic!() };
@@ -29,7 +29,7 @@ fn listening_beyond_loopback_needs_a_secret_or_a_setting() {
     start(None, true).unwrap();
     let weak = Secret::new(b"too short").unwrap_err();
     assert_eq!(weak.to_string(), "the cluster's secret has 9 bytes, but needs at least 16");
-    let senseless = Settings { handshakes_max: 0, ..settings() };
+    let senseless = NetConfig { handshakes_max: 0, ..settings() };
     let refused = Endpoint::start(listener(), identity(1, 1), None, senseless, || {});
     assert!(matches!(refused, Err(NetError::Setting { .. })));
 }
@@ -128,7 +128,7 @@ const SCANS: u64 = 6;
 
 #[test]
 fn scanners_and_slow_connections_do_not_disturb_sessions() {
-    let brief = Settings { handshake_timeout: Duration::from_millis(300), handshakes_max: 8, ..settings() };
+    let brief = NetConfig { handshake_timeout: Duration::from_millis(300), handshakes_max: 8, ..settings() };
     let (one, two) = pair_with(None, &brief);
     let before = one.endpoint.stats();
 
@@ -183,7 +183,7 @@ fn scanners_and_slow_connections_do_not_disturb_sessions() {
 
 #[test]
 fn a_busy_member_refuses_connections_with_the_reason() {
-    let one = Member::start_as(identity(1, 1), None, Settings { handshakes_max: 2, ..settings() });
+    let one = Member::start_as(identity(1, 1), None, NetConfig { handshakes_max: 2, ..settings() });
     let silent: Vec<_> = (0..2).map(|_| TcpStream::connect(one.address()).unwrap()).collect();
     for _ in 0..20 {
         let joined = join(&one.address().to_string(), b"please", None, &settings());
@@ -194,7 +194,7 @@ fn a_busy_member_refuses_connections_with_the_reason() {
 
 #[test]
 fn the_number_of_unlisted_members_is_limited() {
-    let one = Member::start_as(identity(1, 1), None, Settings { unlisted_members_max: 3, ..settings() });
+    let one = Member::start_as(identity(1, 1), None, NetConfig { unlisted_members_max: 3, ..settings() });
     let strangers: Vec<_> = (10..13).map(Member::start).collect();
     for (member, stranger) in (10..).zip(&strangers) {
         stranger.peers(&[(1, one.address())]);
@@ -241,7 +241,7 @@ fn a_join_request_gets_a_response() {
     for secret in [None, secret("a secret of enough bytes")] {
         let member = Member::start_as(identity(1, 1), secret.clone(), settings());
         let address = member.address().to_string();
-        let brief = Settings { join_timeout: Duration::from_millis(200), ..settings() };
+        let brief = NetConfig { join_timeout: Duration::from_millis(200), ..settings() };
         let large = vec![3; 1 << 20];
         std::thread::scope(|scope| {
             let asking = scope.spawn(|| join(&address, &large, secret.as_ref(), &settings()));

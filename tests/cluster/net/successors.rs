@@ -11,7 +11,7 @@ use spinney::internals::net::Rejection::Refused;
 use spinney::internals::net::wire::{
     CLOSING_BYTES, Challenge, Decoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Purpose, Verdict,
 };
-use spinney::internals::net::{Priority, Refusal, Settings};
+use spinney::internals::net::{NetConfig, Priority, Refusal};
 
 use super::member::{CLUSTER, LONG, Member, id, identity, settings};
 use crate::support::wait_until;
@@ -86,8 +86,8 @@ impl FakePeer {
 }
 
 /// The ping interval is so short that the writer thread takes the writer all the time.
-fn frequent_pings() -> Settings {
-    Settings { ping_interval: Duration::from_micros(50), ..settings() }
+fn frequent_pings() -> NetConfig {
+    NetConfig { ping_interval: Duration::from_micros(50), ..settings() }
 }
 
 #[test]

@@ -17,7 +17,7 @@ use spinney::internals::dedup::{AppliedProposals, DedupResult};
 use spinney::internals::entry::{Entry, EntryId, LogAppend, MemberAddresses, Membership, Payload};
 use spinney::internals::raft::{
     Envelope, InitialMemberReply, InitialState, Input, LeaderError, LeaderResponse, Message, Output,
-    ProposalError, Raft, Role, Settings, StopReason,
+    ProposalError, Raft, RaftConfig, Role, StopReason,
 };
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
@@ -44,7 +44,7 @@ pub(crate) enum Event {
 /// Members and the network between them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Cluster {
-    pub(crate) settings: Settings,
+    pub(crate) settings: RaftConfig,
     /// Shared with the clusters that branch from this one, until one of them changes.
     pub(crate) members: BTreeMap<MemberId, Arc<Machine>>,
     /// Messages in flight, oldest first.
@@ -110,7 +110,7 @@ pub(crate) fn contact(member: MemberId) -> MemberAddresses {
 
 impl Cluster {
     /// Starts a cluster of initial members 1 to `count`.
-    pub(crate) fn initial(count: u64, settings: Settings) -> Self {
+    pub(crate) fn initial(count: u64, settings: RaftConfig) -> Self {
         let members: Vec<_> = (1..=count).map(MemberId::new).collect();
         let membership = Membership::initial(members.iter().map(|&member| (member, contact(member))));
         let mut cluster = Self::empty(settings);
@@ -121,7 +121,7 @@ impl Cluster {
         cluster
     }
 
-    fn empty(settings: Settings) -> Self {
+    fn empty(settings: RaftConfig) -> Self {
         Self {
             settings,
             members: BTreeMap::new(),

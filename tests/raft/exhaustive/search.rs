@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use foldhash::quality::FixedState;
-use spinney::internals::raft::{Input, LeaderResponse, Settings};
+use spinney::internals::raft::{Input, LeaderResponse, RaftConfig};
 use spinney::{LogIndex, MemberId};
 
 use super::steps::{self, Step, apply_step, possible_steps};
@@ -98,12 +98,12 @@ pub(crate) fn explore(scope: &Scope) -> Findings {
     let deeper = std::env::var("SPINNEY_DEPTH").unwrap_or_default();
     let depth = scope.depth.filter(|_| deeper != "all").map(|depth| depth + deeper.parse().unwrap_or(0));
     // No member campaigns by itself: election timeouts are longer than any search.
-    let settings = Settings {
+    let settings = RaftConfig {
         heartbeat_ticks: 1,
         election_ticks_min: 2,
         election_ticks_max: 1_000,
         failover_ticks_max: 1,
-        ..Settings::default()
+        ..RaftConfig::default()
     };
     let leader = MemberId::new(1);
     let mut cluster = Cluster::initial(scope.members, settings);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spinney::internals::BootId;
 use spinney::internals::entry::HardState;
-use spinney::internals::replica::{ClockReading, OpenError, Replica, Settings, StartMode};
+use spinney::internals::replica::{ClockReading, OpenError, Replica, ReplicaConfig, StartMode};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
 use spinney::{Identity, LogIndex, MemberId, Term, Timestamp};
 
@@ -74,7 +74,7 @@ pub struct Machine {
     /// Newest boot id on a lost disk.
     pub lost_boot: BootId,
     /// Settings of the replica.
-    pub settings: Settings,
+    pub settings: ReplicaConfig,
     /// Disk, which survives the process.
     pub disk: SimulatedDisk,
     /// Size of the disk while it is too small. Independent of the process.
@@ -132,7 +132,7 @@ pub struct Machine {
 impl Machine {
     /// Creates a machine with an empty disk and no process.
     #[must_use]
-    pub fn new(place: Place, identity: Identity, start_mode: StartMode, settings: Settings) -> Self {
+    pub fn new(place: Place, identity: Identity, start_mode: StartMode, settings: ReplicaConfig) -> Self {
         let is_initial_member = matches!(start_mode, StartMode::Bootstrap(_));
         Self {
             place,

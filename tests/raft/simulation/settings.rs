@@ -4,8 +4,8 @@ use spinney::MemberId;
 use spinney::internals::BootId;
 use spinney::internals::entry::MemberAddresses;
 use spinney::internals::raft;
-use spinney::internals::replica::{HistoryLimits, Settings};
-use spinney::internals::wal::WalSettings;
+use spinney::internals::replica::{HistoryLimits, ReplicaConfig};
+use spinney::internals::wal::WalConfig;
 
 use super::network::Place;
 use super::plan::{Fault, Plan};
@@ -23,7 +23,7 @@ pub fn contact(member: MemberId) -> MemberAddresses {
 
 /// Returns the settings of one replica. Some grant no leases or shorter ones, so a leader must not rely on
 /// its own settings.
-pub(super) fn of_one(all: &Settings, plan: &Plan, place: Place) -> Settings {
+pub(super) fn of_one(all: &ReplicaConfig, plan: &Plan, place: Place) -> ReplicaConfig {
     let mut random = Random::stream(plan.seed, &format!("settings of {}", place.0));
     let mut settings = all.clone();
     if settings.raft.lease.is_some() {
@@ -40,7 +40,7 @@ pub(super) fn of_one(all: &Settings, plan: &Plan, place: Place) -> Settings {
 }
 
 /// Returns the common settings of all replicas of a plan.
-pub(super) fn of(plan: &Plan) -> Settings {
+pub(super) fn of(plan: &Plan) -> ReplicaConfig {
     let mut random = Random::stream(plan.seed, "settings");
     let ends = plan.has(Fault::Degenerate);
     // The clocks' speeds differ by a tenth at most.
@@ -49,7 +49,7 @@ pub(super) fn of(plan: &Plan) -> Settings {
         let drawn = *random.pick(choices);
         if ends { drawn } else { usual }
     };
-    let raft = raft::Settings {
+    let raft = raft::RaftConfig {
         heartbeat_ticks: 5,
         election_ticks_min: pick(&[10, 30, 100], 30) as u32,
         election_ticks_max: 0,
@@ -60,13 +60,13 @@ pub(super) fn of(plan: &Plan) -> Settings {
         cache_bytes: pick(&[0, 500, 100_000], 20_000),
         reads: pick(&[1, 4, 100], 100) as usize,
         chunk_bytes: pick(&[64, 500, 10_000], 4_000),
-        ..raft::Settings::default()
+        ..raft::RaftConfig::default()
     };
-    let raft = raft::Settings { election_ticks_max: raft.election_ticks_min * 2, lease, ..raft };
+    let raft = raft::RaftConfig { election_ticks_max: raft.election_ticks_min * 2, lease, ..raft };
     let short = plan.has(Fault::Compaction);
-    Settings {
+    ReplicaConfig {
         raft,
-        wal: WalSettings { segment_bytes: 16 << 10, salt_seed: plan.seed },
+        wal: WalConfig { segment_bytes: 16 << 10, salt_seed: plan.seed },
         history: HistoryLimits {
             changes: pick(&[0, 3, 30, 1_000], 100) as usize,
             ..HistoryLimits::default()
@@ -75,11 +75,11 @@ pub(super) fn of(plan: &Plan) -> Settings {
         log_grows: false,
         log_entries: if short { pick(&[3, 20, 100], 50) } else { 10_000 },
         boot_id_base: BootId::default(),
-        ..Settings::default()
+        ..ReplicaConfig::default()
     }
 }
 
 /// Returns the maximum size of a value, so that each entry fits into a segment.
-pub(super) fn value_bytes_max(settings: &Settings) -> usize {
+pub(super) fn value_bytes_max(settings: &ReplicaConfig) -> usize {
     settings.wal.segment_bytes as usize / 8
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use spinney::internals::entry::Membership;
-use spinney::internals::replica::{BackgroundJob, Settings, StartMode, SyncJob};
+use spinney::internals::replica::{BackgroundJob, ReplicaConfig, StartMode, SyncJob};
 use spinney::internals::wal::SimulatedDisk;
 use spinney::{ClusterId, MemberId, Term};
 
@@ -100,7 +100,7 @@ pub struct World {
     pub(super) disks: Random,
     pub(super) faults: Random,
     pub(super) admin: super::admin::Admin,
-    pub(super) settings: Settings,
+    pub(super) settings: ReplicaConfig,
     /// Broken connections, with the time at which each opens again.
     pub(super) broken: BTreeMap<(Place, Place), Time>,
     /// Old copies of disks.

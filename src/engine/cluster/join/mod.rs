@@ -30,10 +30,10 @@ mod place;
 
 use std::time::{Duration, Instant};
 
+use super::config::ClusterConfig;
 use super::driver::Driver;
 use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, VERSION, outsider_index};
 use super::pending_requests::PendingRequest;
-use super::settings::ClusterSettings;
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::{LogIndex, MemberId};
@@ -91,7 +91,7 @@ pub(super) struct JoinState {
 impl JoinState {
     pub(super) fn new(
         addresses: MemberAddresses,
-        cluster: &ClusterSettings,
+        cluster: &ClusterConfig,
         unused_identity: Option<Identity>,
         peer_check: Option<RunningCheck>,
     ) -> Self {

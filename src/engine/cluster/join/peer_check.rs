@@ -67,7 +67,7 @@ pub(in crate::engine::cluster) struct PeerCheck {
     pub(in crate::engine::cluster) index: Index,
     pub(in crate::engine::cluster) expected: Expected,
     pub(in crate::engine::cluster) secret: Option<Secret>,
-    pub(in crate::engine::cluster) settings: net::Settings,
+    pub(in crate::engine::cluster) config: net::NetConfig,
 }
 
 /// The driver's end of a [`PeerCheck`]. Dropping it ends the thread.
@@ -166,8 +166,7 @@ impl PeerCheck {
         // The second question has no effect on the peer.
         let (as_outsider, as_member) = (question(outsider(self.index)), question(to));
         let question_for = |theirs| if theirs == self.cluster { &as_member[..] } else { &as_outsider[..] };
-        let (theirs, response) =
-            net::ask(address, &question_for, self.secret.as_ref(), &self.settings).ok()?;
+        let (theirs, response) = net::ask(address, &question_for, self.secret.as_ref(), &self.config).ok()?;
         (theirs != self.cluster && may_serve(&codec::decode(&response).ok()?, is_strict)).then_some(theirs)
     }
 }

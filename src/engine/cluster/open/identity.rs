@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::listen::configured_addresses;
-use crate::engine::ClusterSettings;
+use crate::engine::ClusterConfig;
 use crate::engine::standalone::open::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
 use crate::model::entry::{EntryId, HardState, MemberAddresses, Membership};
@@ -32,7 +32,7 @@ pub(super) struct Existing {
 /// A member whose first start has failed before it received data joins again: the cluster may have removed it.
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
-    cluster: &ClusterSettings,
+    cluster: &ClusterConfig,
 ) -> Result<Option<Existing>, Error> {
     let recovery = Recovery::scan(Arc::clone(disk))?;
     let Some(existing) = recovery.identity() else { return Ok(None) };
@@ -92,10 +92,7 @@ pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
 
 /// This member's identity as an initial member, and the initial membership. All initial members derive the
 /// same from the same settings.
-pub(super) fn initial_members(
-    cluster: &ClusterSettings,
-    addresses: &MemberAddresses,
-) -> (Identity, StartMode) {
+pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddresses) -> (Identity, StartMode) {
     let mut names: Vec<&str> = cluster.peers.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     names.dedup();

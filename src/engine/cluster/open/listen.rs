@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::engine::ClusterSettings;
+use crate::engine::ClusterConfig;
 use crate::error::Error;
 use crate::model::entry::MemberAddresses;
 
@@ -17,7 +17,7 @@ const BIND_RETRIES_MAX: u32 = 50;
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listens at all addresses of the settings. The listener of the setting `listen` comes first.
-pub(super) fn listen(cluster: &ClusterSettings) -> Result<Vec<TcpListener>, Error> {
+pub(super) fn listen(cluster: &ClusterConfig) -> Result<Vec<TcpListener>, Error> {
     let listen = |address: &String| {
         let address = without_scheme(address);
         bind(address).map_err(|source| Error::InvalidSetting {
@@ -70,7 +70,7 @@ pub(in crate::engine::cluster) fn without_scheme(address: &str) -> &str {
 /// The addresses that this member publishes: those of the setting `advertise`, else those in `peers`, else
 /// the one where it listens.
 pub(super) fn own_addresses(
-    cluster: &ClusterSettings,
+    cluster: &ClusterConfig,
     listener: &TcpListener,
 ) -> Result<MemberAddresses, Error> {
     let mut peer_addresses: Vec<String> =
@@ -96,7 +96,7 @@ pub(super) fn own_addresses(
 }
 
 /// The addresses that the setting `peers` has for the member `name`.
-pub(super) fn configured_addresses(cluster: &ClusterSettings, name: &str) -> Vec<String> {
+pub(super) fn configured_addresses(cluster: &ClusterConfig, name: &str) -> Vec<String> {
     let of_member = cluster.peers.iter().filter(|(member, _)| member == name);
     of_member.map(|(_, address)| without_scheme(address).to_owned()).collect()
 }

@@ -13,9 +13,10 @@ use parking_lot::Mutex;
 
 use super::super::admission::Admission;
 use super::super::clock::Clock;
-use super::super::{Settings, SyncTimes};
+use super::super::{StoreConfig, SyncTimes};
 use super::ClusterEngine;
 use super::bootstrap_probe::{BootstrapProbe, RESPONSE_TIMEOUT};
+use super::config::ClusterConfig;
 use super::driver::Driver;
 use super::forwarded::ForwardedWrites;
 use super::health::Health;
@@ -23,7 +24,6 @@ use super::join::{Expected, JoinState, MEMBERS_MAX, PeerCheck};
 use super::join_request::{self, JoinFailure};
 use super::pending_requests::PendingRequests;
 use super::replication_stats::StatsRecorder;
-use super::settings::ClusterSettings;
 use super::status::{ClusterStatus, PeerStatus, SharedStatus};
 use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
 use crate::engine::result::callbacks::Callbacks;
@@ -35,7 +35,7 @@ use crate::net::{self, Endpoint, LocalIdentity, Secret};
 use crate::os::threads::spawn;
 use crate::raft::{InitialMemberReply, is_initial_member};
 use crate::replica::{self, Input, OpenError, Output, Replica, StartMode};
-use crate::wal::{Disk, Identity, WalSettings};
+use crate::wal::{Disk, Identity, WalConfig};
 use identity::{Existing, check_name, existing_member, initial_members};
 pub(super) use listen::without_scheme;
 use listen::{listen, own_addresses};
@@ -45,30 +45,30 @@ struct ListenConfig {
     /// At least one.
     listeners: Vec<TcpListener>,
     secret: Option<Secret>,
-    settings: net::Settings,
+    config: net::NetConfig,
     addresses: MemberAddresses,
 }
 
 impl ListenConfig {
-    fn bind(cluster: &ClusterSettings) -> Result<Self, Error> {
-        let (secret, settings) = (cluster.net_secret()?, net_settings(cluster));
+    fn bind(cluster: &ClusterConfig) -> Result<Self, Error> {
+        let (secret, config) = (cluster.net_secret()?, net_config(cluster));
         let listeners = listen(cluster)?;
         let addresses = own_addresses(cluster, &listeners[0])?;
         // Before joining: a member that was added and then cannot listen would count towards the quorum.
         for listener in &listeners {
-            net::check(listener, settings.may_be_reached(secret.as_ref()))?;
+            net::check(listener, config.may_be_reached(secret.as_ref()))?;
         }
-        Ok(Self { listeners, secret, settings, addresses })
+        Ok(Self { listeners, secret, config, addresses })
     }
 
     /// Joins the cluster of the members at the addresses `asked`.
-    fn join(&self, asked: &[String], cluster: &ClusterSettings) -> Result<Identity, JoinFailure> {
+    fn join(&self, asked: &[String], cluster: &ClusterConfig) -> Result<Identity, JoinFailure> {
         join_request::join(
             asked,
             cluster.request_timeout,
             &self.addresses,
             self.secret.as_ref(),
-            &self.settings,
+            &self.config,
         )
     }
 }
@@ -76,12 +76,12 @@ impl ListenConfig {
 /// Opens the member whose data is on `disk`, or creates it there.
 pub(super) fn open(
     disk: Arc<dyn Disk>,
-    settings: Settings,
-    cluster: &ClusterSettings,
+    config: StoreConfig,
+    cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
     match cluster.waits_for_peers() {
-        Some(timeout) => wait_for_peers::open(&disk, &settings, cluster, timeout),
-        None => open_once(disk, settings, cluster),
+        Some(timeout) => wait_for_peers::open(&disk, &config, cluster, timeout),
+        None => open_once(disk, config, cluster),
     }
 }
 
@@ -89,8 +89,8 @@ pub(super) fn open(
 /// member.
 fn open_once(
     disk: Arc<dyn Disk>,
-    settings: Settings,
-    cluster: &ClusterSettings,
+    config: StoreConfig,
+    cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
     let existing = existing_member(&disk, cluster)?;
     if existing.is_none() {
@@ -98,7 +98,7 @@ fn open_once(
     }
     let mut probe = None;
     if existing.is_none_or(|existing| existing.is_bootstrapping) && cluster.join.is_empty() {
-        probe = first_probe(&disk, &settings, cluster)?;
+        probe = first_probe(&disk, &config, cluster)?;
     }
     let net = ListenConfig::bind(cluster)?;
     let (identity, start_mode) = match existing {
@@ -109,8 +109,8 @@ fn open_once(
         None if !cluster.join.is_empty() => (net.join(&cluster.join, cluster)?, StartMode::Join),
         None => initial_members(cluster, &net.addresses),
     };
-    let replica = open_replica(disk, &settings, cluster, identity, start_mode)?;
-    start(replica, settings, cluster, net, probe)
+    let replica = open_replica(disk, &config, cluster, identity, start_mode)?;
+    start(replica, config, cluster, net, probe)
 }
 
 /// Asks the other initial members once, if there are any. That happens before this member listens: otherwise members
@@ -121,18 +121,18 @@ fn open_once(
 /// [`Error::Forgotten`].
 fn first_probe(
     disk: &Arc<dyn Disk>,
-    settings: &Settings,
-    cluster: &ClusterSettings,
+    config: &StoreConfig,
+    cluster: &ClusterConfig,
 ) -> Result<Option<BootstrapProbe>, Error> {
     let Some((identity, members)) = configured_member(cluster) else { return Ok(None) };
-    let (secret, net_settings) = (cluster.net_secret()?, probe_settings(&net_settings(cluster)));
-    let mut probe = BootstrapProbe::new(identity, members.clone(), secret, net_settings);
+    let (secret, net_config) = (cluster.net_secret()?, probe_config(&net_config(cluster)));
+    let mut probe = BootstrapProbe::new(identity, members.clone(), secret, net_config);
     probe.needs_all = cluster.waits_for_peers().is_some();
     let Err(forgotten) = probe.ask_all() else { return Ok(Some(probe)) };
     // A member that needs the replies of all others never takes the cluster for a new one.
     if !probe.needs_all {
         let replica =
-            open_replica(Arc::clone(disk), settings, cluster, identity, StartMode::Bootstrap(members));
+            open_replica(Arc::clone(disk), config, cluster, identity, StartMode::Bootstrap(members));
         // An error here is harmless: the next start asks again.
         let _ = replica.and_then(|replica| persist_rejection(replica, probe.first_replies()));
     }
@@ -140,7 +140,7 @@ fn first_probe(
 }
 
 /// The identity and the initial members that the setting `peers` describes, if it has other members.
-fn configured_member(cluster: &ClusterSettings) -> Option<(Identity, Membership)> {
+fn configured_member(cluster: &ClusterConfig) -> Option<(Identity, Membership)> {
     match initial_members(cluster, &MemberAddresses::default()) {
         (identity, StartMode::Bootstrap(members)) => Some((identity, members)),
         _ => None,
@@ -149,12 +149,12 @@ fn configured_member(cluster: &ClusterSettings) -> Option<(Identity, Membership)
 
 fn open_replica(
     disk: Arc<dyn Disk>,
-    settings: &Settings,
-    cluster: &ClusterSettings,
+    config: &StoreConfig,
+    cluster: &ClusterConfig,
     identity: Identity,
     start_mode: StartMode,
 ) -> Result<Replica, Error> {
-    let replica = Replica::open(disk, replica_settings(settings, cluster), identity, start_mode, random());
+    let replica = Replica::open(disk, replica_config(config, cluster), identity, start_mode, random());
     let replica = replica.map_err(|error| match error {
         OpenError::Log(error) => Error::from(error),
         other @ OpenError::OtherMember { .. } => {
@@ -173,12 +173,12 @@ fn has_found_running_cluster(probe: &BootstrapProbe) -> bool {
     })
 }
 
-fn probe_settings(settings: &net::Settings) -> net::Settings {
-    net::Settings { handshake_timeout: RESPONSE_TIMEOUT, join_timeout: RESPONSE_TIMEOUT, ..settings.clone() }
+fn probe_config(config: &net::NetConfig) -> net::NetConfig {
+    net::NetConfig { handshake_timeout: RESPONSE_TIMEOUT, join_timeout: RESPONSE_TIMEOUT, ..config.clone() }
 }
 
-fn net_settings(cluster: &ClusterSettings) -> net::Settings {
-    net::Settings {
+fn net_config(cluster: &ClusterConfig) -> net::NetConfig {
+    net::NetConfig {
         seed: random(),
         tls: cluster.tls.clone(),
         allow_insecure: cluster.allow_insecure,
@@ -186,33 +186,33 @@ fn net_settings(cluster: &ClusterSettings) -> net::Settings {
         unlisted_members_max: MEMBERS_MAX,
         #[cfg(feature = "testing")]
         resolver: net::Resolver::fixed(&cluster.proxies, Clock::deadline(std::time::Duration::MAX)),
-        ..net::Settings::new(Clock::instant)
+        ..net::NetConfig::new(Clock::instant)
     }
 }
 
-fn replica_settings(settings: &Settings, cluster: &ClusterSettings) -> replica::Settings {
+fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> replica::ReplicaConfig {
     let mut raft = cluster.raft();
     // The entries of one message are one log record. A quarter of a segment leaves little unused space at its
     // end.
-    raft.message_bytes = raft.message_bytes.min(u64::from(settings.segment_bytes) / 4);
-    raft.uncommitted_bytes = raft.uncommitted_bytes.max(settings.in_progress_bytes_max());
-    replica::Settings {
+    raft.message_bytes = raft.message_bytes.min(u64::from(config.segment_bytes) / 4);
+    raft.uncommitted_bytes = raft.uncommitted_bytes.max(config.in_progress_bytes_max());
+    replica::ReplicaConfig {
         raft,
-        wal: WalSettings { segment_bytes: settings.segment_bytes, salt_seed: random() },
-        history: settings.history,
-        log_bytes: settings.log_bytes,
-        log_grows: settings.log_grows,
+        wal: WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() },
+        history: config.history,
+        log_bytes: config.log_bytes,
+        log_grows: config.log_grows,
         boot_id_base: Clock::first_boot_id(),
-        ..replica::Settings::default()
+        ..replica::ReplicaConfig::default()
     }
 }
 
 /// Starts the network, the threads and the driver.
 fn start(
     mut replica: Replica,
-    settings: Settings,
-    cluster: &ClusterSettings,
-    ListenConfig { mut listeners, secret, settings: net_settings, addresses }: ListenConfig,
+    config: StoreConfig,
+    cluster: &ClusterConfig,
+    ListenConfig { mut listeners, secret, config: net_config, addresses }: ListenConfig,
     probe: Option<BootstrapProbe>,
 ) -> Result<Arc<ClusterEngine>, Error> {
     let identity = replica.identity();
@@ -233,7 +233,7 @@ fn start(
         index: replica.state().tree().index(),
         expected,
         secret: secret.clone(),
-        settings: net::Settings { join_timeout: net_settings.handshake_timeout, ..net_settings.clone() },
+        config: net::NetConfig { join_timeout: net_config.handshake_timeout, ..net_config.clone() },
     });
     let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
     let outputs = persist_boot(&mut replica, &clock)?;
@@ -245,7 +245,7 @@ fn start(
     let notified = Arc::clone(&event_queue);
     let first = listeners.remove(0);
     let (mut endpoint, peer_events) =
-        Endpoint::start(first, local, secret, net_settings, move || notified.run_pending())?;
+        Endpoint::start(first, local, secret, net_config, move || notified.run_pending())?;
     for listener in listeners {
         endpoint.also_listen(listener)?;
     }
@@ -270,7 +270,7 @@ fn start(
     let peer_check =
         peer_check.map(|check| check.start(&status, &mut threads)).transpose().map_err(no_thread)?;
     let peer_addresses = addresses.peer_addresses.clone();
-    let (state, admission) = (Arc::clone(replica.state()), Admission::new(replica.state(), &settings));
+    let (state, admission) = (Arc::clone(replica.state()), Admission::new(replica.state(), &config));
     let next_latch = Arc::default();
     let mut driver = Box::new(Driver {
         replica,
@@ -310,7 +310,7 @@ fn start(
     threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);
     Ok(Arc::new(ClusterEngine {
         identity,
-        settings,
+        config,
         clock,
         state,
         event_queue,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use super::{ListenConfig, open_once, open_replica, start, without_scheme};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::join_request::JoinFailure;
-use crate::engine::{ClusterEngine, ClusterSettings, ClusterStatus, Settings};
+use crate::engine::{ClusterConfig, ClusterEngine, ClusterStatus, StoreConfig};
 use crate::error::Error;
 use crate::raft::StopReason;
 use crate::replica::StartMode;
@@ -31,13 +31,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// [`Error::NotJoined`] after `timeout`, and if the cluster refuses this member.
 pub(super) fn open(
     disk: &Arc<dyn Disk>,
-    settings: &Settings,
-    cluster: &ClusterSettings,
+    config: &StoreConfig,
+    cluster: &ClusterConfig,
     timeout: Duration,
 ) -> Result<Arc<ClusterEngine>, Error> {
     let deadline = Clock::deadline(timeout);
     loop {
-        let why = match open_once(Arc::clone(disk), settings.clone(), cluster) {
+        let why = match open_once(Arc::clone(disk), config.clone(), cluster) {
             Ok(engine) => match wait_for_replies(&engine, deadline) {
                 Ok(()) => return Ok(engine),
                 Err(why) => {
@@ -51,8 +51,8 @@ pub(super) fn open(
                     Ok(identity) => {
                         Recovery::scan(Arc::clone(disk))?.discard_replaced()?;
                         let replica =
-                            open_replica(Arc::clone(disk), settings, cluster, identity, StartMode::Join)?;
-                        return start(replica, settings.clone(), cluster, net, None);
+                            open_replica(Arc::clone(disk), config, cluster, identity, StartMode::Join)?;
+                        return start(replica, config.clone(), cluster, net, None);
                     }
                     Err(JoinFailure { why, is_final: false }) => why,
                     Err(refusal) => return Err(refusal.into()),
@@ -92,7 +92,7 @@ fn wait_for_replies(engine: &ClusterEngine, deadline: Instant) -> Result<(), Str
 }
 
 /// Addresses of the peers. `known_at` comes first, because that member is known to have the cluster.
-fn members_to_ask(cluster: &ClusterSettings, known_at: String) -> Vec<String> {
+fn members_to_ask(cluster: &ClusterConfig, known_at: String) -> Vec<String> {
     let others = cluster.peers.iter().filter(|(name, _)| *name != cluster.name);
     let mut addresses: Vec<_> = others.map(|(_, address)| without_scheme(address).to_owned()).collect();
     addresses.retain(|address| *address != known_at);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 ///
 /// The defaults are meant for ticks of 10 ms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Settings {
+pub struct RaftConfig {
     /// Interval between two heartbeats of a leader. Default: 5.
     pub heartbeat_ticks: u32,
     /// Minimum election timeout. Also the time for which a member that has heard from a leader votes for no
@@ -54,7 +54,7 @@ pub struct Lease {
     pub drift_percent: u8,
 }
 
-impl Default for Settings {
+impl Default for RaftConfig {
     fn default() -> Self {
         Self {
             heartbeat_ticks: 5,
@@ -91,7 +91,7 @@ impl fmt::Display for BadSetting {
 
 impl std::error::Error for BadSetting {}
 
-impl Settings {
+impl RaftConfig {
     /// Checks each setting, and those that depend on each other.
     ///
     /// # Errors
@@ -148,24 +148,21 @@ mod tests {
 
     #[test]
     fn the_defaults_are_valid() {
-        Settings::default().check().unwrap();
+        RaftConfig::default().check().unwrap();
     }
 
     #[test]
     fn an_error_names_the_invalid_setting() {
-        let rejected = |change: fn(&mut Settings)| {
-            let mut settings = Settings::default();
-            change(&mut settings);
-            settings.check().unwrap_err().setting
+        let rejected = |change: fn(&mut RaftConfig)| {
+            let mut config = RaftConfig::default();
+            change(&mut config);
+            config.check().unwrap_err().setting
         };
-        assert_eq!(rejected(|settings| settings.heartbeat_ticks = 0), "heartbeat_ticks");
-        assert_eq!(rejected(|settings| settings.heartbeat_ticks = 16), "election_ticks_min");
-        assert_eq!(rejected(|settings| settings.election_ticks_max = 30), "election_ticks_max");
-        assert_eq!(rejected(|settings| settings.failover_ticks_max = 31), "failover_ticks_max");
-        assert_eq!(rejected(|settings| settings.inflight_messages = 0), "inflight_messages");
-        assert_eq!(
-            rejected(|settings| settings.lease = Some(Lease { tick_ms: 0, drift_percent: 5 })),
-            "lease"
-        );
+        assert_eq!(rejected(|config| config.heartbeat_ticks = 0), "heartbeat_ticks");
+        assert_eq!(rejected(|config| config.heartbeat_ticks = 16), "election_ticks_min");
+        assert_eq!(rejected(|config| config.election_ticks_max = 30), "election_ticks_max");
+        assert_eq!(rejected(|config| config.failover_ticks_max = 31), "failover_ticks_max");
+        assert_eq!(rejected(|config| config.inflight_messages = 0), "inflight_messages");
+        assert_eq!(rejected(|config| config.lease = Some(Lease { tick_ms: 0, drift_percent: 5 })), "lease");
     }
 }

@@ -19,7 +19,7 @@ const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift
 
 /// Identity, addresses and timeouts of a member.
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterSettings {
+pub(crate) struct ClusterConfig {
     /// Name of the member, unique in the cluster.
     pub(crate) name: String,
     /// Address where the member listens for peers.
@@ -61,7 +61,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) proxies: BTreeMap<String, SocketAddr>,
 }
 
-impl Default for ClusterSettings {
+impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             name: "default".to_owned(),
@@ -90,7 +90,7 @@ impl Default for ClusterSettings {
     }
 }
 
-impl ClusterSettings {
+impl ClusterConfig {
     /// Whether any setting asks for a cluster.
     pub(crate) fn is_wanted(&self) -> bool {
         self.listen.is_some() || !self.peers.is_empty() || !self.join.is_empty()
@@ -170,15 +170,15 @@ impl ClusterSettings {
     }
 
     /// Settings of the Raft core, with times in ticks.
-    pub(super) fn raft(&self) -> raft::Settings {
+    pub(super) fn raft(&self) -> raft::RaftConfig {
         let ticks =
             |time: Duration| u32::try_from(time.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u32::MAX);
-        raft::Settings {
+        raft::RaftConfig {
             heartbeat_ticks: ticks(self.heartbeat),
             election_ticks_min: ticks(self.election.0),
             election_ticks_max: ticks(self.election.1),
             lease: self.leases.then_some(LEASE),
-            ..raft::Settings::default()
+            ..raft::RaftConfig::default()
         }
     }
 }
@@ -195,12 +195,12 @@ mod tests {
 
     #[test]
     fn the_secret_is_not_printed() {
-        let settings = ClusterSettings {
+        let config = ClusterConfig {
             secret: Some(Redacted(vec![77; 16])),
             previous_secrets: vec![Redacted(vec![78; 16])],
-            ..ClusterSettings::default()
+            ..ClusterConfig::default()
         };
-        let printed = format!("{settings:?} {settings:#?} {:?}", settings.net_secret().unwrap());
+        let printed = format!("{config:?} {config:#?} {:?}", config.net_secret().unwrap());
         assert!(printed.contains("secret: Some(***), previous_secrets: [***]"), "{printed}");
         assert!(!printed.contains("77") && !printed.contains("78"), "{printed}");
     }

@@ -5,7 +5,7 @@ use crate::watch::HistoryLimits;
 
 /// Settings that a store has with or without a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct StoreConfig {
     /// Name that the program has given to this store.
     pub(crate) name: Option<String>,
     pub(crate) durability: Durability,
@@ -41,7 +41,7 @@ pub enum Durability {
     Process,
 }
 
-impl Default for Settings {
+impl Default for StoreConfig {
     fn default() -> Self {
         Self {
             name: None,
@@ -67,7 +67,7 @@ const OVERHEAD_BYTES: usize = 16 << 10;
 #[cfg(feature = "cluster")]
 const UNQUEUED_BYTES: usize = 16 << 20;
 
-impl Settings {
+impl StoreConfig {
     /// Maximum size of the log, before it grows with the tree. Writes wait for a snapshot when the log reaches
     /// it.
     #[cfg(feature = "http")]

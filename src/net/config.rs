@@ -23,7 +23,7 @@ pub struct LocalIdentity {
 
 /// Limits and timeouts of an endpoint.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct NetConfig {
     /// Maximum payload of a frame, in both directions. Default: 16 MiB. Maximum: 64 MiB.
     pub frame_bytes_max: usize,
     /// Maximum size of the queued messages of each priority for one peer. Further messages are refused, but
@@ -73,7 +73,7 @@ pub struct Settings {
     pub clock: fn() -> Instant,
 }
 
-impl Settings {
+impl NetConfig {
     /// Default settings with this clock.
     #[must_use]
     pub fn new(clock: fn() -> Instant) -> Self {
