@@ -84,14 +84,15 @@
 
 #[cfg(feature = "client")]
 pub mod cli;
+#[cfg(any(feature = "client", feature = "http"))]
+mod compat;
 mod deprecated;
+#[cfg(feature = "client")]
+mod dial;
 mod engine;
 mod error;
 #[cfg(feature = "http")]
 pub mod http;
-#[cfg(all(feature = "client", not(feature = "http")))]
-#[path = "http/without_server.rs"]
-mod http;
 mod locks;
 mod model;
 #[cfg(feature = "cluster")]

@@ -8,7 +8,7 @@ use axum::body::Bytes;
 use parking_lot::Mutex;
 
 use super::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
-use super::{json, key_encoding};
+use crate::compat::{json_writer, key_encoding};
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
@@ -75,7 +75,7 @@ impl Encoder for Changes {
         if let Some(change) = self.changes.next() {
             begin_change(out, &change);
             if self.has_times {
-                json::string(field(out.text(), "time"), change.time.to_string().as_bytes());
+                json_writer::string(field(out.text(), "time"), change.time.to_string().as_bytes());
             }
             out.text().push(b'}');
         }
@@ -115,7 +115,7 @@ pub(super) fn begin_node(out: &mut Output, node: &Node, with_value: bool, now: T
     let text = out.text();
     text.push(b'{');
     if !node.key().is_root() {
-        json::string(field(text, "key"), &key_encoding::to_wire(node.key()));
+        json_writer::string(field(text, "key"), &key_encoding::to_wire(node.key()));
     }
     if node.is_dir() {
         field(text, "dir").extend_from_slice(b"true");
@@ -133,7 +133,7 @@ fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
     write!(out, "\"{deadline}\"").expect("writing to a vector succeeds");
     let ttl = seconds_left(deadline, now);
     if ttl != 0 {
-        json::number(field(out, "ttl"), ttl);
+        json_writer::number(field(out, "ttl"), ttl);
     }
 }
 
@@ -141,7 +141,7 @@ fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
 pub(super) fn end_node(out: &mut Vec<u8>, node: &Node) {
     for (name, index) in [("modifiedIndex", node.modified()), ("createdIndex", node.created())] {
         if index != Index::default() {
-            json::number(field(out, name), index.get());
+            json_writer::number(field(out, name), index.get());
         }
     }
     out.push(b'}');

@@ -2,12 +2,12 @@
 
 use axum::http::StatusCode;
 
-use super::json;
-use super::key_encoding;
 use super::memory::BuffersFull;
 use super::own_thread::NoThread;
 use super::request_body::BodyError;
 use super::response::{self, ApiResponse, X_ETCD_INDEX};
+use crate::compat::json_writer;
+use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::model::ids::Index;
 use crate::tree::{Condition, Mismatch, TreeError, Value};
@@ -56,15 +56,15 @@ impl ApiError {
     pub(super) fn body(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(96);
         out.extend_from_slice(b"{\"errorCode\":");
-        json::number(&mut out, self.code);
+        json_writer::number(&mut out, self.code);
         out.extend_from_slice(b",\"message\":");
-        json::string(&mut out, message_of(self.code).as_bytes());
+        json_writer::string(&mut out, message_of(self.code).as_bytes());
         if !self.cause.is_empty() {
             out.extend_from_slice(b",\"cause\":");
-            json::string(&mut out, &self.cause);
+            json_writer::string(&mut out, &self.cause);
         }
         out.extend_from_slice(b",\"index\":");
-        json::number(&mut out, self.index.get());
+        json_writer::number(&mut out, self.index.get());
         out.extend_from_slice(b"}\n");
         out
     }

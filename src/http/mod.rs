@@ -35,23 +35,16 @@ mod context;
 mod cors;
 mod encode;
 mod error;
-mod form;
-mod go_json;
 mod hosts;
-mod json;
-pub(crate) mod key_encoding;
 mod keys;
 mod limits;
 mod listener;
 mod members;
 mod memory;
 mod metrics;
-#[cfg(feature = "client")]
-mod outgoing;
 mod own_thread;
 mod pacing;
 mod passwords;
-mod peer_urls;
 mod pieces;
 #[cfg(feature = "cli")]
 mod proxy;
@@ -72,7 +65,6 @@ mod store_metrics;
 mod tls;
 mod transaction;
 mod turns;
-mod url;
 mod waiting;
 mod wake_batch;
 mod workers;
@@ -84,10 +76,6 @@ pub(crate) use hosts::HostWhitelist;
 pub use limits::Limits;
 #[cfg(feature = "cli")]
 pub(crate) use listener::{Listener, Protocol, widen_backlog};
-#[cfg(feature = "client")]
-pub(crate) use outgoing::{connect, http_handshake};
-#[cfg(feature = "client")]
-pub(crate) use peer_urls::peer_urls;
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};

@@ -15,8 +15,8 @@ use std::task::{Context, Poll};
 use axum::body::{Body, Bytes};
 use http_body::{Body as HttpBody, Frame};
 
-use super::json;
 use super::memory::SMALL_BYTES_MAX;
+use crate::compat::json_writer;
 use crate::node::Node;
 
 /// Size of a piece in bytes. It ends after the step or the part that reaches this size.
@@ -63,7 +63,7 @@ impl Output {
     /// Adds the value of `file` as a string.
     pub(super) fn value(&mut self, file: &Node) {
         if file.value().len() <= PART_BYTES {
-            return json::string(self.text(), file.value());
+            return json_writer::string(self.text(), file.value());
         }
         self.text().push(b'"');
         self.large.push_back(LargeValue { file: file.clone(), written: 0, after: vec![b'"'] });
@@ -72,8 +72,8 @@ impl Output {
     /// Escapes the next part of the first large value. Returns `false` if there is none.
     fn write_part(&mut self) -> bool {
         let Some(LargeValue { file, written, after }) = self.large.front_mut() else { return false };
-        let (part, rest) = json::split(&file.value()[*written..], PART_BYTES);
-        json::part_of_string(&mut self.ready, part);
+        let (part, rest) = json_writer::split(&file.value()[*written..], PART_BYTES);
+        json_writer::part_of_string(&mut self.ready, part);
         *written += part.len();
         if rest.is_empty() {
             self.ready.append(after);

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::header::{ALLOW, CONTENT_TYPE, HeaderName, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
-use super::json;
+use crate::compat::json_writer;
 
 pub(super) type ApiResponse = Response<Body>;
 
@@ -42,7 +42,7 @@ pub(super) fn error_text(status: StatusCode, body: impl Into<Body>) -> ApiRespon
 /// Creates a response with the body `{"message": …}`.
 pub(super) fn message(status: StatusCode, message: impl AsRef<[u8]>) -> ApiResponse {
     let mut out = b"{\"message\":".to_vec();
-    json::string(&mut out, message.as_ref());
+    json_writer::string(&mut out, message.as_ref());
     out.push(b'}');
     json(status, out)
 }

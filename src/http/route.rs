@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 
-use super::url;
+use crate::compat::url;
 
 /// Target of a request. A slice is the rest of the decoded path.
 #[derive(Debug)]

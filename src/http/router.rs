@@ -14,7 +14,8 @@ use super::hosts::HostWhitelist;
 use super::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use super::response::{self, ApiResponse};
 use super::route::Route;
-use super::{auth, keys, members, request_body, settings, snapshot, status, store_metrics, transaction, url};
+use super::{auth, keys, members, request_body, settings, snapshot, status, store_metrics, transaction};
+use crate::compat::url;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 

@@ -7,11 +7,11 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::context::ApiContext;
-use super::json;
 use super::members::Membership;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use super::route::Report;
 use super::stats::ClusterStats;
+use crate::compat::json_writer;
 use crate::error::Error;
 use crate::model::ids::Timestamp;
 use crate::store::Store;
@@ -51,7 +51,7 @@ async fn health(context: &ApiContext) -> ApiResponse {
 /// Creates the response to `/health` of a member that is not healthy.
 pub(super) fn unhealthy(reason: &str) -> ApiResponse {
     let mut out = br#"{"health":"false","reason":"#.to_vec();
-    json::string(&mut out, reason.as_bytes());
+    json_writer::string(&mut out, reason.as_bytes());
     out.extend_from_slice(b"}\n");
     response::error_text(StatusCode::SERVICE_UNAVAILABLE, out)
 }
@@ -132,7 +132,7 @@ fn own_stats(context: &ApiContext) -> ApiResponse {
     let state = if leader == Some(id) { "StateLeader" } else { "StateFollower" };
     let leader = leader.map_or_else(|| "0".to_owned(), |leader| leader.to_string());
     let mut out = b"{\"name\":".to_vec();
-    json::string(&mut out, name.as_bytes());
+    json_writer::string(&mut out, name.as_bytes());
     out.extend_from_slice(format!(",\"id\":\"{id}\",\"state\":\"{state}\",\"startTime\":\"").as_bytes());
     out.extend_from_slice(context.started().to_string().as_bytes());
     out.extend_from_slice(format!("\",\"leaderInfo\":{{\"leader\":\"{leader}\"").as_bytes());

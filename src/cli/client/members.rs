@@ -7,7 +7,7 @@ use super::cluster::Cluster;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::request::Request;
-use crate::http::peer_urls;
+use crate::compat::peer_urls::peer_urls;
 
 /// Member of the cluster.
 #[derive(Debug, Default, Deserialize)]

@@ -26,7 +26,7 @@ use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
-use crate::http::{connect, http_handshake};
+use crate::dial::{connect, http_handshake};
 use crate::model::redact::{Redacted, without_password};
 use crate::tls::client::TlsClient;
 

@@ -7,8 +7,8 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
-use crate::http::go_json::{FromJson, JsonValue, TypeMismatch};
-use crate::http::json;
+use crate::compat::json_reader::{FromJson, JsonValue, TypeMismatch};
+use crate::compat::json_writer;
 
 /// Name of the role with all permissions, and of the user that always has it.
 pub(super) const ROOT: &str = "root";
@@ -108,7 +108,7 @@ impl User {
     /// Returns the response to a change of this user, without the password.
     pub(super) fn to_json(&self) -> Vec<u8> {
         let mut out = b"{\"user\":".to_vec();
-        json::string(&mut out, self.user.as_bytes());
+        json_writer::string(&mut out, self.user.as_bytes());
         out.extend_from_slice(b",\"roles\":");
         write_names(&mut out, &self.roles);
         out.push(b'}');
@@ -118,7 +118,7 @@ impl User {
     /// Returns this user with the permissions of its roles.
     pub(super) fn to_json_with_roles(&self, roles: &[Role]) -> Vec<u8> {
         let mut out = b"{\"user\":".to_vec();
-        json::string(&mut out, self.user.as_bytes());
+        json_writer::string(&mut out, self.user.as_bytes());
         if !roles.is_empty() {
             out.extend_from_slice(b",\"roles\":[");
             out.extend_from_slice(&roles.iter().map(Role::to_json).collect::<Vec<_>>().join(&b','));
@@ -174,7 +174,7 @@ impl Role {
 
     pub(super) fn to_json(&self) -> Vec<u8> {
         let mut out = b"{\"role\":".to_vec();
-        json::string(&mut out, self.role.as_bytes());
+        json_writer::string(&mut out, self.role.as_bytes());
         for (field, permissions) in [
             ("permissions", Some(&self.permissions)),
             ("grant", self.grant.as_ref()),
@@ -285,7 +285,7 @@ fn revoke_patterns(present: &Names, revoke: &Names) -> Names {
 fn write_names(out: &mut Vec<u8>, names: &Names) {
     match names {
         None => out.extend_from_slice(b"null"),
-        Some(names) => json::strings(out, names),
+        Some(names) => json_writer::strings(out, names),
     }
 }
 

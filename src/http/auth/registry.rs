@@ -15,8 +15,8 @@ use serde::de::DeserializeOwned;
 
 use super::failure::Failure;
 use super::record::{ROOT, Role, User};
+use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::http::key_encoding;
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::model::key::{AUTH_ENABLED, Key};

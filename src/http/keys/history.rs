@@ -14,11 +14,12 @@ use axum::http::{Method, StatusCode};
 use super::listing::{self, Scope};
 use super::request::{KeysRequest, parse_key};
 use super::{parse, success};
+use crate::compat::form::Parameters;
+use crate::compat::key_encoding;
 use crate::http::context::ApiContext;
 use crate::http::error::ApiError;
-use crate::http::form::Parameters;
 use crate::http::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::{auth, encode, key_encoding};
+use crate::http::{auth, encode};
 use crate::model::ids::Index;
 use crate::model::key::Key;
 

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::vec;
 
+use crate::compat::key_encoding;
 use crate::http::encode::{begin_node, end_node, field};
-use crate::http::key_encoding;
 use crate::http::pieces::{Encoder, Output, Pieces};
 use crate::model::ids::Timestamp;
 use crate::node::Node;

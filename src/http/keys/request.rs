@@ -3,10 +3,10 @@
 use axum::http::Method;
 
 use super::listing::Scope;
+use crate::compat::form::Parameters;
+use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::error::ApiError;
-use crate::http::form::Parameters;
-use crate::http::key_encoding;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::tree::{Command, Condition, CreateInOrder, Delete, Put, PutMode, Value};

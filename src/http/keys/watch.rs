@@ -10,10 +10,10 @@ use axum::body::Bytes;
 use http_body::{Body, Frame};
 
 use super::request::WatchParams;
+use crate::compat::key_encoding;
 use crate::http::context::WatchPermit;
 use crate::http::encode::{self, EncodedEventCache, LineEnd};
 use crate::http::error::ApiError;
-use crate::http::key_encoding;
 use crate::http::pieces::{PIECE_BYTES, Pieces};
 use crate::http::waiting::connection_aborted;
 use crate::model::event::{Change, Event};

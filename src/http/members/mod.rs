@@ -10,10 +10,10 @@ use axum::http::{Method, StatusCode};
 
 use super::auth;
 use super::context::ApiContext;
-use super::go_json::{FromJson as _, JsonValue, TypeMismatch};
-use super::json;
-use super::peer_urls::peer_urls;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::compat::json_reader::{FromJson as _, JsonValue, TypeMismatch};
+use crate::compat::json_writer;
+use crate::compat::peer_urls::peer_urls;
 use crate::error::Error;
 use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
@@ -157,11 +157,11 @@ fn parse_peer_urls(body: &[u8]) -> Result<Vec<String>, String> {
 
 fn write_member(out: &mut Vec<u8>, member: &MemberEntry) {
     out.extend_from_slice(format!("{{\"id\":\"{}\",\"name\":", member.id).as_bytes());
-    json::string(out, member.name.as_bytes());
+    json_writer::string(out, member.name.as_bytes());
     out.extend_from_slice(b",\"peerURLs\":");
-    json::strings(out, &member.peer_urls);
+    json_writer::strings(out, &member.peer_urls);
     out.extend_from_slice(b",\"clientURLs\":");
-    json::strings(out, &member.client_urls);
+    json_writer::strings(out, &member.client_urls);
     out.push(b'}');
 }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::addresses::Addresses;
 use super::certificates::renewed_client;
-use crate::http::outgoing;
+use crate::dial;
 use crate::tls::member_tls::MemberTls;
 
 /// Maximum time until a member sends the head of a response. Members answer requests sooner, and send the
@@ -142,7 +142,7 @@ impl Upstream {
         let (host, port) = self.authority().rsplit_once(':').unwrap_or((self.authority(), ""));
         let (host, port) =
             (host.trim_start_matches('[').trim_end_matches(']'), port.parse().unwrap_or_default());
-        let addresses = self.addresses.get(outgoing::look_up(host.to_owned(), port)).await;
+        let addresses = self.addresses.get(dial::look_up(host.to_owned(), port)).await;
         let addresses = addresses.map_err(Failure::before_sending)?;
         let tls = match &self.tls {
             Some(tls) => Some(renewed_client(tls).await),
@@ -150,10 +150,10 @@ impl Upstream {
         };
         let end = Instant::now() + self.dial_timeout;
         let dial = async {
-            let stream = outgoing::connect_to(&addresses, end).await?;
+            let stream = dial::connect_to(&addresses, end).await?;
             let connection = match tls {
-                None => outgoing::http_handshake(stream).await,
-                Some(tls) => outgoing::http_handshake(tls.connect(host, stream).await?).await,
+                None => dial::http_handshake(stream).await,
+                Some(tls) => dial::http_handshake(tls.connect(host, stream).await?).await,
             };
             connection.map_err(io::Error::other)
         };

@@ -27,9 +27,10 @@ use axum::http::{Method, StatusCode};
 
 use super::auth::WriteRights;
 use super::context::ApiContext;
+use super::encode;
 use super::error::ApiError;
 use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
-use super::{encode, key_encoding};
+use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::ids::Index;

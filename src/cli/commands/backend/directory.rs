@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{Current, Found, Guard, Refusal, Step, checks, value_too_large};
 use crate::cli::failure::{Failure, explain};
+use crate::compat::key_encoding::{self, ROLES, USERS};
 use crate::error::Error;
-use crate::http::key_encoding::{self, ROLES, USERS};
 use crate::node::Node;
 use crate::store::{Put as PutBuilder, Store, Transaction};
 use crate::wal::WalError;

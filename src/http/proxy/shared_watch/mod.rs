@@ -37,8 +37,8 @@ use tokio::time::Instant;
 
 use super::client_response;
 use super::members::Members;
+use crate::compat::form::Parameters;
 use crate::http::certificate_user::X_SPINNEY_USER;
-use crate::http::form::Parameters;
 use crate::http::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::http::waiting::Waits;
 use events::{EVENT_AGE_MIN, Received, SharedWatch};

@@ -14,7 +14,7 @@
 use std::borrow::Cow;
 
 /// Directory in the tree that no request can access.
-pub(super) const RESERVED: &str = "/_spinney";
+pub(crate) const RESERVED: &str = "/_spinney";
 
 /// Directories of the users and the roles.
 pub(crate) const USERS: &str = "/_spinney/auth/users";

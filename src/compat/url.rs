@@ -7,7 +7,7 @@ use std::borrow::Cow;
 /// # Errors
 ///
 /// The first invalid escape: the percent sign with up to two bytes after it.
-pub(super) fn unescape(text: &[u8], is_form: bool) -> Result<Cow<'_, [u8]>, &[u8]> {
+pub(crate) fn unescape(text: &[u8], is_form: bool) -> Result<Cow<'_, [u8]>, &[u8]> {
     if !text.iter().any(|&byte| byte == b'%' || is_form && byte == b'+') {
         return Ok(Cow::Borrowed(text));
     }
@@ -37,7 +37,7 @@ fn hex_pair(digits: &[u8]) -> Option<u8> {
 
 /// Removes empty, `.` and `..` parts from a decoded path, and keeps a slash at the end. Returns `None` if the
 /// path is clean already.
-pub(super) fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
     let is_clean = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
     if let Some(relative) = path.strip_prefix(b"/") {
         let inner = relative.strip_suffix(b"/").unwrap_or(relative);
@@ -64,7 +64,7 @@ pub(super) fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Percent-encodes a path like Go's `URL.EscapedPath`.
-pub(super) fn encode_path(path: &[u8]) -> String {
+pub(crate) fn encode_path(path: &[u8]) -> String {
     let mut encoded = String::with_capacity(path.len());
     for &byte in path {
         match byte {
@@ -79,7 +79,7 @@ pub(super) fn encode_path(path: &[u8]) -> String {
 }
 
 /// Escapes a text for HTML like Go's `html.EscapeString`.
-pub(super) fn escape_html(text: &str) -> String {
+pub(crate) fn escape_html(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

@@ -5,7 +5,7 @@
 
 /// A JSON value. Booleans and numbers are only checked, because no request has a field for them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum JsonValue {
+pub(crate) enum JsonValue {
     Null,
     Bool,
     Number,
@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 1_000;
 const VALUES_MAX: usize = 100_000;
 
 /// A value that can be set from JSON, like one that Go's `json.Unmarshal` writes to.
-pub(super) trait FromJson {
+pub(crate) trait FromJson {
     /// Sets this value. Fields that `json` lacks keep their values.
     ///
     /// # Errors
@@ -32,11 +32,11 @@ pub(super) trait FromJson {
 
 /// Error for a JSON value of the wrong type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TypeMismatch {
+pub(crate) struct TypeMismatch {
     /// Kind of the JSON value.
-    pub(super) found: &'static str,
+    pub(crate) found: &'static str,
     /// Go's name of the type that the field has.
-    pub(super) expected: &'static str,
+    pub(crate) expected: &'static str,
 }
 
 impl JsonValue {
@@ -45,7 +45,7 @@ impl JsonValue {
     /// # Errors
     ///
     /// Go's message for the first syntax error.
-    pub(super) fn parse(text: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
         let mut reader = Reader { text, at: 0, depth: 0, values: 0 };
         let value = reader.value()?;
         match reader.skip_whitespace() {
@@ -59,12 +59,12 @@ impl JsonValue {
     /// # Errors
     ///
     /// Go's message for the first syntax error.
-    pub(super) fn parse_first(text: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse_first(text: &[u8]) -> Result<Self, String> {
         Reader { text, at: 0, depth: 0, values: 0 }.value()
     }
 
     /// Returns Go's name for the kind of this value.
-    pub(super) fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
             Self::Bool => "bool",
@@ -76,7 +76,7 @@ impl JsonValue {
     }
 
     /// Calls `read` with the name, in lower case, and the value of each field.
-    pub(super) fn each_field(
+    pub(crate) fn each_field(
         &self,
         mut read: impl FnMut(&str, &Self) -> Result<(), TypeMismatch>,
     ) -> Result<(), TypeMismatch> {

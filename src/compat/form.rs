@@ -10,7 +10,7 @@ const PARAMETERS_MAX: usize = 10_000;
 
 /// Names and values: those of the form, then those of the query. The first value of a name counts.
 #[derive(Debug, Default)]
-pub(super) struct Parameters<'a>(Vec<Parameter<'a>>);
+pub(crate) struct Parameters<'a>(Vec<Parameter<'a>>);
 
 /// A name and its value.
 type Parameter<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
@@ -19,7 +19,7 @@ impl<'a> Parameters<'a> {
     /// # Errors
     ///
     /// Go's message for the first error, in the form or in the query.
-    pub(super) fn parse(form: &'a [u8], query: &'a [u8]) -> Result<Self, Vec<u8>> {
+    pub(crate) fn parse(form: &'a [u8], query: &'a [u8]) -> Result<Self, Vec<u8>> {
         let mut pairs = Vec::new();
         let result = parse_pairs(form, &mut pairs);
         result.and(parse_pairs(query, &mut pairs)).map(|()| Self(pairs))
@@ -27,12 +27,12 @@ impl<'a> Parameters<'a> {
 
     /// Returns the names of all parameters.
     #[cfg(feature = "cli")]
-    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().map(|(name, _)| &**name)
     }
 
     /// Returns the first value of `name`.
-    pub(super) fn first(&self, name: &str) -> Option<&[u8]> {
+    pub(crate) fn first(&self, name: &str) -> Option<&[u8]> {
         self.0.iter().find(|(found, _)| **found == *name.as_bytes()).map(|(_, value)| &**value)
     }
 }
@@ -85,7 +85,7 @@ fn invalid_escape(escape: &[u8]) -> Vec<u8> {
 /// # Errors
 ///
 /// Go's message for an invalid content type.
-pub(super) fn is_form(content_type: &[u8]) -> Result<bool, &'static str> {
+pub(crate) fn is_form(content_type: &[u8]) -> Result<bool, &'static str> {
     let content_type = String::from_utf8_lossy(content_type);
     if content_type.is_empty() {
         return Ok(false);

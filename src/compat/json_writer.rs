@@ -7,14 +7,14 @@
 use std::io::Write;
 
 /// Adds `bytes` as a string.
-pub(super) fn string(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     part_of_string(out, bytes);
     out.push(b'"');
 }
 
 /// Adds a part of a string. [`split`] divides a string into parts.
-pub(super) fn part_of_string(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn part_of_string(out: &mut Vec<u8>, bytes: &[u8]) {
     for chunk in bytes.utf8_chunks() {
         text(out, chunk.valid());
         for _ in chunk.invalid() {
@@ -24,7 +24,7 @@ pub(super) fn part_of_string(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Splits `bytes` after about `length` bytes, at the start of a character.
-pub(super) fn split(bytes: &[u8], length: usize) -> (&[u8], &[u8]) {
+pub(crate) fn split(bytes: &[u8], length: usize) -> (&[u8], &[u8]) {
     /// Maximum number of continuation bytes of a character.
     const CONTINUATION_MAX: usize = 3;
     let latest = length + CONTINUATION_MAX;
@@ -36,12 +36,12 @@ pub(super) fn split(bytes: &[u8], length: usize) -> (&[u8], &[u8]) {
 }
 
 /// Adds a number.
-pub(super) fn number(out: &mut Vec<u8>, number: impl Into<i128>) {
+pub(crate) fn number(out: &mut Vec<u8>, number: impl Into<i128>) {
     write!(out, "{}", number.into()).expect("writing to a vector succeeds");
 }
 
 /// Adds a list of strings.
-pub(super) fn strings<T: AsRef<[u8]>>(out: &mut Vec<u8>, list: impl IntoIterator<Item = T>) {
+pub(crate) fn strings<T: AsRef<[u8]>>(out: &mut Vec<u8>, list: impl IntoIterator<Item = T>) {
     out.push(b'[');
     for (position, item) in list.into_iter().enumerate() {
         if position > 0 {
