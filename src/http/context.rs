@@ -11,15 +11,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::encode::EncodedEventCache;
 use super::error::ApiError;
-use super::limits::Limits;
-use super::memory::MemoryBudget;
 use super::metrics::RequestMetrics;
-use super::own_thread::{Threads, run_on_own_thread};
 use super::passwords::Passwords;
-use super::request_body::{self, BodyError};
 use super::stats::Stats;
+use super::transport::limits::Limits;
+use super::transport::memory::MemoryBudget;
+use super::transport::own_thread::{Threads, run_on_own_thread};
+use super::transport::request_body::{self, BodyError};
 #[cfg(feature = "tls")]
-use super::tls::Tls;
+use super::transport::tls::Tls;
 use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::store::{Status, Store};
 use crate::tree::Command;

@@ -7,7 +7,7 @@ use std::vec;
 use axum::body::Bytes;
 use parking_lot::Mutex;
 
-use super::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
+use super::transport::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
 use crate::compat::{json_writer, key_encoding};
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};

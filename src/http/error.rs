@@ -2,10 +2,10 @@
 
 use axum::http::StatusCode;
 
-use super::memory::BuffersFull;
-use super::own_thread::NoThread;
-use super::request_body::BodyError;
-use super::response::{self, ApiResponse, X_ETCD_INDEX};
+use super::transport::memory::BuffersFull;
+use super::transport::own_thread::NoThread;
+use super::transport::request_body::BodyError;
+use super::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::compat::json_writer;
 use crate::compat::key_encoding;
 use crate::error::Error;

@@ -27,30 +27,16 @@
 // The router calls the handlers. The handlers share the state in `context`, which knows neither.
 
 mod auth;
-mod busy_poll;
-mod certificate_user;
-mod client_stream;
-mod connection;
 mod context;
 mod cors;
 mod encode;
 mod error;
-mod hosts;
 mod keys;
-mod limits;
-mod listener;
 mod members;
-mod memory;
 mod metrics;
-mod own_thread;
-mod pacing;
 mod passwords;
-mod pieces;
 #[cfg(feature = "cli")]
 mod proxy;
-mod request_body;
-mod request_line;
-mod response;
 mod route;
 mod router;
 mod server;
@@ -61,25 +47,20 @@ mod startup;
 mod stats;
 mod status;
 mod store_metrics;
-#[cfg(feature = "tls")]
-mod tls;
 mod transaction;
+mod transport;
 mod turns;
-mod waiting;
-mod wake_batch;
-mod workers;
-mod write_timeout;
 
 pub use cors::Cors;
-#[cfg(feature = "cli")]
-pub(crate) use hosts::HostWhitelist;
-pub use limits::Limits;
-#[cfg(feature = "cli")]
-pub(crate) use listener::{Listener, Protocol, widen_backlog};
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};
 #[cfg(feature = "cli")]
 pub(crate) use startup::Startup;
+#[cfg(feature = "cli")]
+pub(crate) use transport::hosts::HostWhitelist;
+pub use transport::limits::Limits;
+#[cfg(feature = "cli")]
+pub(crate) use transport::listener::{Listener, Protocol, widen_backlog};
 #[cfg(feature = "tls")]
-pub use tls::Tls;
+pub use transport::tls::Tls;

@@ -20,8 +20,8 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier, generate_salt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::client_stream::ConnectionState;
-use super::own_thread::run_on_own_thread;
+use super::transport::client_stream::ConnectionState;
+use super::transport::own_thread::run_on_own_thread;
 use super::turns::Turns;
 use crate::model::ids::Index;
 

@@ -5,16 +5,17 @@ use axum::http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
 use axum::http::request::Parts;
 use axum::http::{Method, Request, Response, StatusCode};
 
-use super::busy_poll::Load;
-use super::certificate_user::CertificateUser;
-use super::connection::Handler;
 use super::context::ApiContext;
 use super::cors::Cors;
-use super::hosts::HostWhitelist;
-use super::memory::{FORM_EXPANSION, JSON_EXPANSION};
-use super::response::{self, ApiResponse};
 use super::route::Route;
-use super::{auth, keys, members, request_body, settings, snapshot, status, store_metrics, transaction};
+use super::transport::busy_poll::Load;
+use super::transport::certificate_user::CertificateUser;
+use super::transport::connection::Handler;
+use super::transport::hosts::HostWhitelist;
+use super::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
+use super::transport::request_body;
+use super::transport::response::{self, ApiResponse};
+use super::{auth, keys, members, settings, snapshot, status, store_metrics, transaction};
 use crate::compat::url;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");

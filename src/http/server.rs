@@ -13,16 +13,16 @@ use tokio::runtime::{self, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::busy_poll::{BusyPoll, Load};
-use super::connection::{Handler, ServerContext};
 use super::context::{ApiContext, ServerInfo};
 use super::cors::Cors;
-use super::hosts::HostWhitelist;
-use super::limits::Limits;
-use super::listener::{self, BoundListener, Listener, Protocol};
-use super::memory::Pool;
 use super::router::ApiRouter;
-use super::workers::{Worker, WorkerPool};
+use super::transport::busy_poll::{BusyPoll, Load};
+use super::transport::connection::{Handler, ServerContext};
+use super::transport::hosts::HostWhitelist;
+use super::transport::limits::Limits;
+use super::transport::listener::{self, BoundListener, Listener, Protocol};
+use super::transport::memory::Pool;
+use super::transport::workers::{Worker, WorkerPool};
 use crate::os::threads::spawn;
 use crate::store::Store;
 

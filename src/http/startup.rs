@@ -20,19 +20,19 @@ use axum::http::{Method, Request, StatusCode};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use super::busy_poll::Load;
-use super::connection::Handler;
 use super::error::ApiError;
-use super::hosts::HostWhitelist;
-use super::limits::Limits;
-use super::listener::{Listener, Protocol};
-use super::memory::SMALL_BYTES_MAX;
 use super::metrics::{self, MetricsText, RequestMetrics};
-use super::response::{self, ApiResponse};
 use super::route::{Report, Route};
 use super::router::ApiRouter;
 use super::server::{Running, Server, start_threads, threads};
 use super::status;
+use super::transport::busy_poll::Load;
+use super::transport::connection::Handler;
+use super::transport::hosts::HostWhitelist;
+use super::transport::limits::Limits;
+use super::transport::listener::{Listener, Protocol};
+use super::transport::memory::SMALL_BYTES_MAX;
+use super::transport::response::{self, ApiResponse};
 
 /// Most starts take less time. A script that starts a server and asks for its health then gets `true` at once.
 const MONITORING_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use tokio::time::timeout;
 
 use super::context::ApiContext;
 use super::members::Membership;
-use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use super::route::Report;
 use super::stats::ClusterStats;
+use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::compat::json_writer;
 use crate::error::Error;
 use crate::model::ids::Timestamp;

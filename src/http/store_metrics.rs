@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use super::context::ApiContext;
 use super::members::{MemberEntry, Membership, rejected_connections};
 use super::metrics::{self, MetricsText, RequestCount};
-use super::response::ApiResponse;
+use super::transport::response::ApiResponse;
 #[cfg(feature = "tls")]
-use super::tls::Tls;
+use super::transport::tls::Tls;
 use crate::store::Status;
 
 /// Handles a request to `/metrics`.

@@ -8,9 +8,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{Registry, Versioned};
-use crate::http::certificate_user::{CertificateUser, X_SPINNEY_USER};
 use crate::http::context::ApiContext;
 use crate::http::passwords::Stored;
+use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 
 /// Credentials of a request, from its `Authorization` header.
 enum RequestCredentials {

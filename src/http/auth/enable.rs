@@ -8,7 +8,7 @@ use super::record::{GUEST, ROOT, Role};
 use super::registry::{RecordKind, Registry};
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::response::{self, ApiResponse};
+use crate::http::transport::response::{self, ApiResponse};
 
 pub(super) async fn handle(context: &ApiContext, method: &Method) -> Result<ApiResponse, Failure> {
     let registry = Registry(context.store());

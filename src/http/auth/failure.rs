@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 
 use crate::error::Error;
 use crate::http::error::ApiError;
-use crate::http::response::{self, ApiResponse};
+use crate::http::transport::response::{self, ApiResponse};
 
 /// Error of a request about users or roles.
 pub(super) enum Failure {

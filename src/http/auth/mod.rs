@@ -20,8 +20,8 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
 use super::context::ApiContext;
-use super::request_body::BodyError;
-use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use super::transport::request_body::BodyError;
+use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::compat::json_reader::{FromJson, JsonValue};
 pub(super) use access::{WriteRights, is_root, may_access};
 use failure::Failure;

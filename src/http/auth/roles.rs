@@ -9,7 +9,7 @@ use super::registry::{RecordKind, Registry, Versioned, contended, is_stale};
 use super::{ATTEMPTS_MAX, json_line, read_json};
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::response::{self, ApiResponse};
+use crate::http::transport::response::{self, ApiResponse};
 
 /// Lists all roles, sorted by name. The role `root` always exists.
 pub(super) fn list(context: &ApiContext) -> Result<ApiResponse, Failure> {

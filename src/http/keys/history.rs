@@ -18,7 +18,7 @@ use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
 use crate::http::context::ApiContext;
 use crate::http::error::ApiError;
-use crate::http::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::{auth, encode};
 use crate::model::ids::Index;
 use crate::model::key::Key;

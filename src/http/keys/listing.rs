@@ -6,7 +6,7 @@ use std::vec;
 
 use crate::compat::key_encoding;
 use crate::http::encode::{begin_node, end_node, field};
-use crate::http::pieces::{Encoder, Output, Pieces};
+use crate::http::transport::pieces::{Encoder, Output, Pieces};
 use crate::model::ids::Timestamp;
 use crate::node::Node;
 
@@ -155,7 +155,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::http::pieces::PIECE_BYTES;
+    use crate::http::transport::pieces::PIECE_BYTES;
     use crate::store::Store;
 
     /// Encodes a response in pieces of this size.

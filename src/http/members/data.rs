@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::response::ApiResponse;
+use crate::http::transport::response::ApiResponse;
 use crate::model::ids::MemberId;
 #[cfg(feature = "cluster")]
 use crate::net::{RejectedConnections, Rejection};
@@ -119,8 +119,9 @@ pub(super) async fn change_members(
     };
     // These calls block until the change is complete.
     let changed = context.threads().run(change).await;
-    changed
-        .map_err(|error| crate::http::response::message(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    changed.map_err(|error| {
+        crate::http::transport::response::message(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+    })
 }
 
 #[cfg(not(feature = "cluster"))]

@@ -10,7 +10,7 @@ use axum::http::{Method, StatusCode};
 
 use super::auth;
 use super::context::ApiContext;
-use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::compat::json_reader::{FromJson as _, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 use crate::compat::peer_urls::peer_urls;

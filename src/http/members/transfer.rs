@@ -15,7 +15,7 @@ use super::{error_response, list};
 use crate::error::Error;
 use crate::http::auth;
 use crate::http::context::ApiContext;
-use crate::http::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
 

@@ -7,7 +7,7 @@ mod text;
 use axum::http::Response;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 
-use super::response::ApiResponse;
+use super::transport::response::ApiResponse;
 pub(super) use requests::{RequestCount, RequestMetrics};
 pub(super) use text::{MetricsText, label};
 

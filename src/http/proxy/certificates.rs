@@ -1,7 +1,7 @@
 //! Certificates of the proxy: their renewal, and reports about those that expire.
 
-use crate::http::own_thread::run_on_own_thread;
-use crate::http::tls::Tls;
+use crate::http::transport::own_thread::run_on_own_thread;
+use crate::http::transport::tls::Tls;
 use crate::model::ids::Timestamp;
 use crate::tls::client::TlsClient;
 use crate::tls::member_tls::MemberTls;

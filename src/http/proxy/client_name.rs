@@ -3,7 +3,7 @@
 use axum::http::HeaderValue;
 use axum::http::request::Parts;
 
-use crate::http::certificate_user::{CertificateUser, X_SPINNEY_USER};
+use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 
 /// Sets [`X_SPINNEY_USER`] to the user of the client's certificate.
 ///

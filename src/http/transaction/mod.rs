@@ -29,7 +29,7 @@ use super::auth::WriteRights;
 use super::context::ApiContext;
 use super::encode;
 use super::error::ApiError;
-use super::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
+use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::model::event::Change;

@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use super::decoder::{DecodeError, EventDecoder};
 use super::memory::EventMemory;
-use crate::http::response::X_ETCD_INDEX;
-use crate::http::waiting::connection_aborted;
+use crate::http::transport::response::X_ETCD_INDEX;
+use crate::http::transport::waiting::connection_aborted;
 
 /// Maximum number and size of the events that are kept for clients that ask for the next one.
 const EVENTS_MAX: usize = 1_000;

@@ -38,9 +38,9 @@ use tokio::time::Instant;
 use super::client_response;
 use super::members::Members;
 use crate::compat::form::Parameters;
-use crate::http::certificate_user::X_SPINNEY_USER;
-use crate::http::response::{self, ApiResponse, X_ETCD_INDEX};
-use crate::http::waiting::Waits;
+use crate::http::transport::certificate_user::X_SPINNEY_USER;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
+use crate::http::transport::waiting::Waits;
 use events::{EVENT_AGE_MIN, Received, SharedWatch};
 use memory::EventMemory;
 

@@ -18,7 +18,7 @@ pub(crate) struct HostWhitelist(Vec<String>);
 
 impl HostWhitelist {
     /// Creates a list that ignores ports. As in etcd, `*` accepts all hosts.
-    pub(super) fn new<T: AsRef<str>>(hosts: impl IntoIterator<Item = T>) -> Self {
+    pub(crate) fn new<T: AsRef<str>>(hosts: impl IntoIterator<Item = T>) -> Self {
         let hosts: Vec<_> = hosts.into_iter().map(|host| without_port(host.as_ref()).to_owned()).collect();
         if hosts.iter().any(|host| host == "*") { Self::default() } else { Self(hosts) }
     }
@@ -43,7 +43,7 @@ impl HostWhitelist {
 
     /// Returns status 421, as etcd does, if the request names a host that is not listed. `setting` returns the
     /// name under which the operator knows this list.
-    pub(super) fn refusal<B>(
+    pub(crate) fn refusal<B>(
         &self,
         request: &Request<B>,
         setting: impl FnOnce() -> String,

@@ -20,7 +20,7 @@ use crate::compat::json_writer;
 use crate::node::Node;
 
 /// Size of a piece in bytes. It ends after the step or the part that reaches this size.
-pub(super) const PIECE_BYTES: usize = 32 << 10;
+pub(crate) const PIECE_BYTES: usize = 32 << 10;
 
 /// Size of the parts of a large value in bytes. Escapes can make a part six times as long.
 const PART_BYTES: usize = 4 << 10;
@@ -29,14 +29,14 @@ const PART_BYTES: usize = 4 << 10;
 const STEPS_MAX: usize = 1_024;
 
 /// Source of a JSON text.
-pub(super) trait Encoder {
+pub(crate) trait Encoder {
     /// Adds the next item to `out`, with bounded work. Returns whether more follows.
     fn step(&mut self, out: &mut Output) -> bool;
 }
 
 /// Encoded JSON that is not sent yet.
 #[derive(Default)]
-pub(super) struct Output {
+pub(crate) struct Output {
     /// Text before the first large value.
     ready: Vec<u8>,
     large: VecDeque<LargeValue>,
@@ -51,17 +51,17 @@ struct LargeValue {
 
 impl Output {
     /// Creates an output for about `values` bytes of values, and the fields around them.
-    pub(super) fn for_values(values: usize) -> Self {
+    pub(crate) fn for_values(values: usize) -> Self {
         Self { ready: Vec::with_capacity(256 + values.min(SMALL_BYTES_MAX)), large: VecDeque::new() }
     }
 
     /// Returns the text at the end of the output.
-    pub(super) fn text(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn text(&mut self) -> &mut Vec<u8> {
         self.large.back_mut().map_or(&mut self.ready, |large| &mut large.after)
     }
 
     /// Adds the value of `file` as a string.
-    pub(super) fn value(&mut self, file: &Node) {
+    pub(crate) fn value(&mut self, file: &Node) {
         if file.value().len() <= PART_BYTES {
             return json_writer::string(self.text(), file.value());
         }
@@ -84,7 +84,7 @@ impl Output {
 }
 
 /// Pieces of a JSON text.
-pub(super) struct Pieces<E> {
+pub(crate) struct Pieces<E> {
     /// `None` after the last step.
     encoder: Option<E>,
     out: Output,
@@ -92,18 +92,18 @@ pub(super) struct Pieces<E> {
 
 impl<E: Encoder> Pieces<E> {
     /// Creates the text that begins with `out` and continues with the steps of `encoder`.
-    pub(super) fn new(out: Output, encoder: E) -> Self {
+    pub(crate) fn new(out: Output, encoder: E) -> Self {
         Self { encoder: Some(encoder), out }
     }
 
     /// Returns the next piece, of about `length` bytes. It can be empty before the end.
-    pub(super) fn next(&mut self, length: usize) -> Vec<u8> {
+    pub(crate) fn next(&mut self, length: usize) -> Vec<u8> {
         self.fill(length);
         std::mem::take(&mut self.out.ready)
     }
 
     /// Whether all pieces were returned.
-    pub(super) fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.is_encoded() && self.out.ready.is_empty()
     }
 
@@ -126,7 +126,7 @@ impl<E: Encoder> Pieces<E> {
     }
 
     /// Returns the whole text, in pieces of `length` bytes.
-    pub(super) fn concat(mut self, length: usize) -> Vec<u8> {
+    pub(crate) fn concat(mut self, length: usize) -> Vec<u8> {
         let mut all = self.next(length);
         while !self.is_finished() {
             all.append(&mut self.next(length));
@@ -174,6 +174,6 @@ impl<E: Encoder + Unpin> HttpBody for PiecesBody<E> {
 
 /// Wakes the task after the runtime has looked for I/O and has run other tasks. A plain wake would let a long response
 /// delay the requests that arrive meanwhile.
-pub(super) fn wake_after_other_tasks(context: &mut Context<'_>) {
+pub(crate) fn wake_after_other_tasks(context: &mut Context<'_>) {
     let _ = pin!(tokio::task::yield_now()).poll(context);
 }

@@ -6,12 +6,12 @@ use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use crate::compat::json_writer;
 
-pub(super) type ApiResponse = Response<Body>;
+pub(crate) type ApiResponse = Response<Body>;
 
-pub(super) const X_ETCD_CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
-pub(super) const X_ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
-pub(super) const X_RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
-pub(super) const X_RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
+pub(crate) const X_ETCD_CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+pub(crate) const X_ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
+pub(crate) const X_RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
+pub(crate) const X_RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -24,39 +24,39 @@ fn with_type(status: StatusCode, content_type: HeaderValue, body: impl Into<Body
     response
 }
 
-pub(super) fn json(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
+pub(crate) fn json(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
     with_type(status, JSON, body)
 }
 
-pub(super) fn text(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
+pub(crate) fn text(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
     with_type(status, TEXT, body)
 }
 
 /// Creates an error in plain text. As with Go's `http.Error`, browsers may not guess another type.
-pub(super) fn error_text(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
+pub(crate) fn error_text(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
     let mut response = text(status, body);
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, NO_SNIFFING);
     response
 }
 
 /// Creates a response with the body `{"message": …}`.
-pub(super) fn message(status: StatusCode, message: impl AsRef<[u8]>) -> ApiResponse {
+pub(crate) fn message(status: StatusCode, message: impl AsRef<[u8]>) -> ApiResponse {
     let mut out = b"{\"message\":".to_vec();
     json_writer::string(&mut out, message.as_ref());
     out.push(b'}');
     json(status, out)
 }
 
-pub(super) fn not_found() -> ApiResponse {
+pub(crate) fn not_found() -> ApiResponse {
     error_text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
-pub(super) fn method_not_allowed() -> ApiResponse {
+pub(crate) fn method_not_allowed() -> ApiResponse {
     error_text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n")
 }
 
 /// Returns an error response unless `allowed`, which is separated by commas, has the method.
-pub(super) fn unless_allowed(method: &Method, allowed: &'static str) -> Option<ApiResponse> {
+pub(crate) fn unless_allowed(method: &Method, allowed: &'static str) -> Option<ApiResponse> {
     if allowed.split(',').any(|name| name == method.as_str()) {
         return None;
     }
@@ -65,6 +65,6 @@ pub(super) fn unless_allowed(method: &Method, allowed: &'static str) -> Option<A
     Some(response)
 }
 
-pub(super) fn number(headers: &mut HeaderMap, name: HeaderName, number: u64) {
+pub(crate) fn number(headers: &mut HeaderMap, name: HeaderName, number: u64) {
     headers.insert(name, HeaderValue::from(number));
 }

@@ -43,7 +43,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 const PLAIN_HTTP_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// TLS settings of a listener, for [`Server::listen_tls`](super::Server::listen_tls). The versions are 1.2
+/// TLS settings of a listener, for [`Server::listen_tls`](crate::http::Server::listen_tls). The versions are 1.2
 /// and 1.3.
 ///
 /// After the files are replaced, new connections use the new ones.
@@ -171,7 +171,7 @@ impl Tls {
     }
 
     /// Returns the files of the server's certificate and of the CAs, with the times when they expire.
-    pub(super) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
+    pub(crate) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
         self.0.config.current().validity.ends()
     }
 
@@ -292,7 +292,7 @@ impl Files {
 
 /// Runs the TLS handshake with a client. Returns the user that its certificate names, too. Returns `None` if the
 /// handshake fails or the server stops.
-pub(super) async fn accept<H>(
+pub(crate) async fn accept<H>(
     tls: &Tls,
     stream: TcpStream,
     context: &ServerContext<H>,
@@ -317,7 +317,7 @@ pub(super) async fn accept<H>(
 }
 
 /// Whether the client speaks TLS. False if the client sends nothing before the timeout.
-pub(super) async fn begins_with_tls<H>(stream: &TcpStream, context: &ServerContext<H>) -> bool {
+pub(crate) async fn begins_with_tls<H>(stream: &TcpStream, context: &ServerContext<H>) -> bool {
     let mut stopped = context.stopped.clone();
     tokio::select! {
         () = wait_for_stop(&mut stopped) => false,

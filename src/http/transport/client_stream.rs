@@ -39,7 +39,7 @@ const READ_AHEAD_BYTES: usize = 1024;
 const INVALID_HEAD_END: &[u8] = b"\0\r\n\r\n";
 
 /// A TCP stream, with or without TLS.
-pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     const IS_TLS: bool;
 
     fn socket(&self) -> &TcpStream;
@@ -65,7 +65,7 @@ impl Transport for tokio_rustls::server::TlsStream<TcpStream> {
 /// State of a connection, shared by its stream and its requests. One task polls both, so relaxed atomics
 /// suffice.
 #[derive(Debug, Default)]
-pub(super) struct ConnectionState {
+pub(crate) struct ConnectionState {
     /// Number of requests that hyper has parsed.
     requests: AtomicU64,
     /// Whether the body of the last request has not been read to its end.
@@ -88,50 +88,50 @@ pub(super) struct ConnectionState {
 }
 
 impl ConnectionState {
-    pub(super) fn begin_request(&self, has_body: bool) {
+    pub(crate) fn begin_request(&self, has_body: bool) {
         self.requests.store(self.requests() + 1, Ordering::Relaxed);
         self.is_body_unread.store(has_body, Ordering::Relaxed);
         self.is_urgent.store(false, Ordering::Relaxed);
     }
 
-    pub(super) fn set_urgent(&self) {
+    pub(crate) fn set_urgent(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn must_close(&self) -> bool {
+    pub(crate) fn must_close(&self) -> bool {
         self.must_close.load(Ordering::Relaxed)
     }
 
-    pub(super) fn end_body(&self) {
+    pub(crate) fn end_body(&self) {
         self.is_body_unread.store(false, Ordering::Relaxed);
     }
 
-    pub(super) fn set_waiting(&self, is_waiting: bool) {
+    pub(crate) fn set_waiting(&self, is_waiting: bool) {
         self.is_waiting.store(is_waiting, Ordering::Relaxed);
     }
 
-    pub(super) fn is_half_closed(&self) -> bool {
+    pub(crate) fn is_half_closed(&self) -> bool {
         self.is_half_closed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn abort(&self) {
+    pub(crate) fn abort(&self) {
         self.is_aborted.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn add_unsent(&self, bytes: usize) {
+    pub(crate) fn add_unsent(&self, bytes: usize) {
         self.unsent.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Whether a streamed response has to wait for a flush.
-    pub(super) fn is_congested(&self) -> bool {
+    pub(crate) fn is_congested(&self) -> bool {
         self.unsent.load(Ordering::Relaxed) >= PIECE_BYTES
     }
 
-    pub(super) fn set_wrong_password(&self) {
+    pub(crate) fn set_wrong_password(&self) {
         self.had_wrong_password.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn had_wrong_password(&self) -> bool {
+    pub(crate) fn had_wrong_password(&self) -> bool {
         self.had_wrong_password.load(Ordering::Relaxed)
     }
 
@@ -150,7 +150,7 @@ impl ConnectionState {
 }
 
 /// Stream of one client.
-pub(super) struct ClientStream<S: Transport> {
+pub(crate) struct ClientStream<S: Transport> {
     stream: WriteTimeout<S>,
     state: Arc<ConnectionState>,
     limits: Arc<Limits>,
@@ -199,7 +199,7 @@ impl HeadMemory {
 }
 
 impl<S: Transport> ClientStream<S> {
-    pub(super) fn new(stream: S, state: Arc<ConnectionState>, limits: Arc<Limits>, heads: Pool) -> Self {
+    pub(crate) fn new(stream: S, state: Arc<ConnectionState>, limits: Arc<Limits>, heads: Pool) -> Self {
         Self {
             stream: WriteTimeout::new(stream, limits.write_timeout),
             state,

@@ -4,7 +4,7 @@
 //!   listener ─► connection ─► the worker with the fewest ─┬─► worker: a runtime with a task for each connection
 //!                                                         └─► worker: …
 //! ```
-//! [`Server::start`](super::Server::start) creates one thread with a runtime for each worker. Workers share
+//! [`Server::start`](crate::http::Server::start) creates one thread with a runtime for each worker. Workers share
 //! nothing, and a connection stays with its worker. So a request is served on one thread, and wakes no other.
 //! On the caller's runtime there is one worker, whose tasks run on the threads of that runtime.
 
@@ -29,10 +29,10 @@ const OFFER_TIME: Duration = Duration::from_millis(100);
 type Offer = Arc<Mutex<Option<AcceptedConnection>>>;
 
 /// Handles of all workers. When the pool is dropped, the workers finish their connections and end.
-pub(super) struct WorkerPool(Vec<WorkerHandle>);
+pub(crate) struct WorkerPool(Vec<WorkerHandle>);
 
 struct WorkerHandle {
-    /// Unbounded, since [`Limits::connections`](super::Limits::connections) bounds the number of connections.
+    /// Unbounded, since [`Limits::connections`](crate::http::Limits::connections) bounds the number of connections.
     connections: UnboundedSender<Offer>,
     counts: Arc<Counts>,
 }
@@ -48,14 +48,14 @@ struct Counts {
 
 impl WorkerPool {
     /// Creates a pool of `count` workers, and at least one.
-    pub(super) fn new(count: usize) -> (Self, Vec<Worker>) {
+    pub(crate) fn new(count: usize) -> (Self, Vec<Worker>) {
         let (handles, workers) = (0..count.max(1)).map(|_| worker()).unzip();
         (Self(handles), workers)
     }
 
     /// Assigns a connection to the worker with the fewest, or to another one if that one is blocked. Needs the context
     /// of a runtime.
-    pub(super) fn assign(self: &Arc<Self>, connection: AcceptedConnection) {
+    pub(crate) fn assign(self: &Arc<Self>, connection: AcceptedConnection) {
         let offer = Arc::new(Mutex::new(Some(connection)));
         let mut candidates = (0..self.0.len()).collect();
         self.offer(&offer, &mut candidates);
@@ -102,7 +102,7 @@ fn worker() -> (WorkerHandle, Worker) {
 }
 
 /// Serves the connections that the pool assigns to it.
-pub(super) struct Worker {
+pub(crate) struct Worker {
     connections: UnboundedReceiver<Offer>,
     counts: Arc<Counts>,
 }
@@ -110,7 +110,7 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs the worker until the pool is dropped and the connections have ended. `busy_poll` requires a
     /// thread that runs nothing else.
-    pub(super) async fn run<H: Handler>(mut self, context: ServerContext<H>, busy_poll: Option<BusyPoll>) {
+    pub(crate) async fn run<H: Handler>(mut self, context: ServerContext<H>, busy_poll: Option<BusyPoll>) {
         let (busy_poll, mut background) = (busy_poll.map(Arc::new), JoinSet::new());
         let wake_batch = busy_poll.clone().map(|busy_poll| {
             let wake_batch = WakeBatch::for_this_thread();

@@ -18,7 +18,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Error of reading a request body.
 #[derive(Debug)]
-pub(super) enum BodyError {
+pub(crate) enum BodyError {
     TooLarge { limit: usize },
     TooSlow { limit: Duration },
     BuffersFull,
@@ -26,7 +26,7 @@ pub(super) enum BodyError {
 }
 
 impl BodyError {
-    pub(super) fn status(&self) -> StatusCode {
+    pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BuffersFull => StatusCode::SERVICE_UNAVAILABLE,
@@ -55,7 +55,7 @@ impl fmt::Display for BodyError {
 
 /// Reads a whole body. A `Content-Length` above the limit is refused at once, so a client that sends
 /// `Expect: 100-continue` never sends the body.
-pub(super) async fn read(body: &mut Body, limits: &Limits) -> Result<Bytes, BodyError> {
+pub(crate) async fn read(body: &mut Body, limits: &Limits) -> Result<Bytes, BodyError> {
     let read = timeout(limits.body_timeout, collect(body, limits.body_bytes)).await;
     read.unwrap_or(Err(BodyError::TooSlow { limit: limits.body_timeout }))
 }
@@ -85,7 +85,7 @@ async fn collect(body: &mut Body, limit: usize) -> Result<Bytes, BodyError> {
 
 /// Discards the rest of a body that the handler has not read. Returns whether the connection can serve another
 /// request.
-pub(super) async fn discard(mut body: Body, limits: &Limits) -> bool {
+pub(crate) async fn discard(mut body: Body, limits: &Limits) -> bool {
     let limits = Limits { body_bytes: DISCARDED_BYTES_MAX, body_timeout: DISCARD_TIMEOUT, ..limits.clone() };
     body.is_end_stream() || read(&mut body, &limits).await.is_ok()
 }

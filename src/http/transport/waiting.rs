@@ -26,15 +26,15 @@ const PROBE_INTERVALS: [Duration; 3] =
 
 /// Response extension that marks a body that waits for events. The connection wraps it in a [`WaitingBody`].
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Waits;
+pub(crate) struct Waits;
 
 /// Error of a body that aborts its connection.
-pub(super) fn connection_aborted() -> io::Error {
+pub(crate) fn connection_aborted() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the server stops")
 }
 
 /// Response body that waits for events.
-pub(super) struct WaitingBody {
+pub(crate) struct WaitingBody {
     body: Body,
     connection: Arc<ConnectionState>,
     shutdown: Shutdown,
@@ -49,7 +49,7 @@ pub(super) struct WaitingBody {
 }
 
 impl WaitingBody {
-    pub(super) fn new(
+    pub(crate) fn new(
         body: Body,
         connection: Arc<ConnectionState>,
         shutdown: Shutdown,

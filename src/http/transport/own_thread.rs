@@ -16,7 +16,7 @@ const THREADS_MAX: usize = 16;
 const THREAD_NAME: &str = "spinney-work";
 
 /// Threads for work that can take long.
-pub(super) struct Threads {
+pub(crate) struct Threads {
     permits: Arc<Semaphore>,
     /// Each thread has a receiver until it has dropped its work.
     running: watch::Sender<()>,
@@ -24,7 +24,7 @@ pub(super) struct Threads {
 
 /// Error for work that has not begun, because the system has refused a thread.
 #[derive(Debug)]
-pub(super) struct NoThread(io::Error);
+pub(crate) struct NoThread(io::Error);
 
 impl fmt::Display for NoThread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,12 +37,12 @@ impl fmt::Display for NoThread {
 }
 
 impl Threads {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { permits: Arc::new(Semaphore::new(THREADS_MAX)), running: watch::Sender::new(()) }
     }
 
     /// Runs `work` on a thread of its own, and returns its result.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, NoThread> {
@@ -56,7 +56,7 @@ impl Threads {
     }
 
     /// Starts `work` on a thread of its own. The caller has to limit the number of these threads.
-    pub(super) fn start(&self, work: impl FnOnce() + Send + 'static) -> Result<(), NoThread> {
+    pub(crate) fn start(&self, work: impl FnOnce() + Send + 'static) -> Result<(), NoThread> {
         let running = self.running.subscribe();
         let started = spawn(THREAD_NAME, move || {
             work();
@@ -66,14 +66,14 @@ impl Threads {
     }
 
     /// Waits until no work is running, so that no thread has a handle of the store.
-    pub(super) async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         self.running.closed().await;
     }
 }
 
 /// Runs short `work` on a thread of its own. At the system's limit of threads, this thread runs it: the server has to
 /// report its health and to verify passwords then, too. The caller has to limit the number of these threads.
-pub(super) async fn run_on_own_thread<T: Send + 'static>(work: impl Fn() -> T + Clone + Send + 'static) -> T {
+pub(crate) async fn run_on_own_thread<T: Send + 'static>(work: impl Fn() -> T + Clone + Send + 'static) -> T {
     run_on(thread::Builder::new().name(THREAD_NAME.to_owned()), work).await
 }
 

@@ -30,14 +30,14 @@ use super::limits::Limits;
 use super::listener::{AcceptedConnection, Protocol};
 use super::memory::{Pool, Urgent};
 use super::pacing::PacedBody;
-use super::passwords::Client;
 use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
 use super::waiting::{WaitingBody, Waits};
+use crate::http::passwords::Client;
 
 /// Handler of the requests of all connections.
-pub(super) trait Handler: Send + Sync + 'static {
+pub(crate) trait Handler: Send + Sync + 'static {
     /// Handles one request.
     fn handle(&self, request: Request<Body>, load: Load) -> impl Future<Output = ApiResponse> + Send;
 
@@ -56,21 +56,21 @@ pub(super) trait Handler: Send + Sync + 'static {
 /// Shutdown flag for response bodies. A body needs no waker for it: when the server stops, the task of the
 /// connection wakes and polls the body.
 #[derive(Clone)]
-pub(super) struct Shutdown(watch::Receiver<bool>);
+pub(crate) struct Shutdown(watch::Receiver<bool>);
 
 impl Shutdown {
-    pub(super) fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
 }
 
 /// State that all connections of a server share.
-pub(super) struct ServerContext<H> {
-    pub(super) handler: Arc<H>,
-    pub(super) limits: Arc<Limits>,
+pub(crate) struct ServerContext<H> {
+    pub(crate) handler: Arc<H>,
+    pub(crate) limits: Arc<Limits>,
     /// Memory for large heads.
-    pub(super) heads: Pool,
-    pub(super) stopped: watch::Receiver<bool>,
+    pub(crate) heads: Pool,
+    pub(crate) stopped: watch::Receiver<bool>,
 }
 
 impl<H> Clone for ServerContext<H> {
@@ -86,12 +86,12 @@ impl<H> Clone for ServerContext<H> {
 }
 
 /// Waits until the server stops, or until the handle that could stop it is dropped.
-pub(super) async fn wait_for_stop(stopped: &mut watch::Receiver<bool>) {
+pub(crate) async fn wait_for_stop(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|is_stopped| *is_stopped).await;
 }
 
 /// Serves a connection until it ends.
-pub(super) async fn serve<H: Handler>(
+pub(crate) async fn serve<H: Handler>(
     connection: AcceptedConnection,
     context: ServerContext<H>,
     busy_poll: Option<Arc<BusyPoll>>,

@@ -34,7 +34,7 @@ use super::response::ApiResponse;
 use super::waiting::Waits;
 
 /// Maximum size of a head or a body that needs no reservation. Connections have buffers of this size anyway.
-pub(super) const SMALL_BYTES_MAX: usize = 16 << 10;
+pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// Maximum size of a complete response that needs no reservation. `/metrics` is smaller, so it always works.
 const SMALL_RESPONSE_BYTES_MAX: u64 = 64 << 10;
@@ -43,17 +43,17 @@ const SMALL_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 const STREAM_BYTES: usize = 128 << 10;
 
 /// Memory per byte of a head or a form: the decoded value, its copy, the command, and its entry in the log.
-pub(super) const FORM_EXPANSION: usize = 4;
+pub(crate) const FORM_EXPANSION: usize = 4;
 
 /// Memory per byte of JSON. In the worst case, each 14 bytes become an operation, a node and a change.
-pub(super) const JSON_EXPANSION: usize = 32;
+pub(crate) const JSON_EXPANSION: usize = 32;
 
 /// Bytes per permit. A semaphore hands out at most `u32::MAX` permits at a time.
 const PERMIT_BYTES: usize = 1 << 10;
 
 /// Error for a request whose pool is empty.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BuffersFull;
+pub(crate) struct BuffersFull;
 
 impl fmt::Display for BuffersFull {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -66,18 +66,18 @@ impl std::error::Error for BuffersFull {}
 /// Response extension for a response that keeps much of a tight pool. Its client has one [`Limits::write_timeout`] for
 /// all of it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Urgent;
+pub(crate) struct Urgent;
 
 /// A share of [`Limits::buffer_bytes`]. Clones are handles of the same pool.
 #[derive(Clone, Debug)]
-pub(super) struct Pool {
+pub(crate) struct Pool {
     free: Arc<Semaphore>,
     permits: u32,
 }
 
 /// Memory of a pool, until this is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Reservation(Option<OwnedSemaphorePermit>);
+pub(crate) struct Reservation(Option<OwnedSemaphorePermit>);
 
 impl Pool {
     fn new(limits: &Limits, eighths: usize) -> Self {
@@ -87,12 +87,12 @@ impl Pool {
     }
 
     /// Creates the pool for the heads of all connections of a server.
-    pub(super) fn for_heads(limits: &Limits) -> Self {
+    pub(crate) fn for_heads(limits: &Limits) -> Self {
         Self::new(limits, 1)
     }
 
     /// Enlarges `reservation` to `bytes`, without waiting.
-    pub(super) fn grow(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), BuffersFull> {
+    pub(crate) fn grow(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), BuffersFull> {
         let held = reservation.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = self.permits_for(bytes).saturating_sub(u32::try_from(held).unwrap_or(u32::MAX));
         let more = Arc::clone(&self.free).try_acquire_many_owned(missing).map_err(|_| BuffersFull)?;
@@ -104,7 +104,7 @@ impl Pool {
     }
 
     /// Whether more than half of the pool is reserved.
-    pub(super) fn is_tight(&self) -> bool {
+    pub(crate) fn is_tight(&self) -> bool {
         self.free.available_permits() < (self.permits as usize).div_ceil(2)
     }
 
@@ -131,7 +131,7 @@ impl Pool {
 
 /// Pools for the bodies and the responses of one handler. Clones are handles of the same pools.
 #[derive(Clone, Debug)]
-pub(super) struct MemoryBudget {
+pub(crate) struct MemoryBudget {
     bodies: Pool,
     commands: Pool,
     responses: Pool,
@@ -143,7 +143,7 @@ pub(super) struct MemoryBudget {
 /// Reservations of a request, from [`MemoryBudget::meter`]. They are empty until the body is read.
 #[derive(Debug)]
 #[must_use = "pass it to `admit`"]
-pub(super) struct Account(Option<Arc<Mutex<Reserved>>>);
+pub(crate) struct Account(Option<Arc<Mutex<Reserved>>>);
 
 #[derive(Debug, Default)]
 struct Reserved {
@@ -152,7 +152,7 @@ struct Reserved {
 }
 
 impl MemoryBudget {
-    pub(super) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             bodies: Pool::new(limits, 2),
             commands: Pool::new(limits, 2),
@@ -163,7 +163,7 @@ impl MemoryBudget {
 
     /// Lets a large `body` reserve its size when it is first read, and `expansion` times that at its end. If either
     /// fails, its error is [`BuffersFull`].
-    pub(super) fn meter(&self, body: &mut Body, expansion: usize) -> Account {
+    pub(crate) fn meter(&self, body: &mut Body, expansion: usize) -> Account {
         if is_small(body) {
             return Account(None);
         }
@@ -188,7 +188,7 @@ impl MemoryBudget {
     /// # Errors
     ///
     /// The pool is empty. The response to a write that may have been applied is never refused.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         method: &Method,
         account: Account,
@@ -220,13 +220,13 @@ impl MemoryBudget {
     }
 
     /// Returns the bytes that are reserved for bodies and responses.
-    pub(super) fn reserved_bytes(&self) -> usize {
+    pub(crate) fn reserved_bytes(&self) -> usize {
         [&self.bodies, &self.commands, &self.responses].into_iter().map(Pool::reserved_bytes).sum()
     }
 }
 
 /// Whether a request body is known to need no reservation.
-pub(super) fn is_small(body: &Body) -> bool {
+pub(crate) fn is_small(body: &Body) -> bool {
     body.size_hint().upper().is_some_and(|length| length <= SMALL_BYTES_MAX as u64)
 }
 

@@ -55,18 +55,18 @@ pub(crate) struct Listener {
 }
 
 /// A listener that is registered with a runtime.
-pub(super) struct BoundListener {
+pub(crate) struct BoundListener {
     socket: tokio::net::TcpListener,
     protocol: Protocol,
 }
 
-/// An accepted connection. It counts towards [`Limits::connections`](super::Limits::connections) until it is
+/// An accepted connection. It counts towards [`Limits::connections`](crate::http::Limits::connections) until it is
 /// dropped.
-pub(super) struct AcceptedConnection {
-    pub(super) stream: std::net::TcpStream,
-    pub(super) address: IpAddr,
-    pub(super) protocol: Protocol,
-    pub(super) _permit: OwnedSemaphorePermit,
+pub(crate) struct AcceptedConnection {
+    pub(crate) stream: std::net::TcpStream,
+    pub(crate) address: IpAddr,
+    pub(crate) protocol: Protocol,
+    pub(crate) _permit: OwnedSemaphorePermit,
 }
 
 /// Sets the backlog of `listener` to the maximum of the system. With the 128 of the standard library, a burst
@@ -77,12 +77,12 @@ pub(crate) fn widen_backlog(listener: &TcpListener) {
 }
 
 impl Listener {
-    pub(super) fn address(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
     /// Returns the URLs of this listener, whose address is `address`.
-    pub(super) fn urls(&self, address: SocketAddr) -> Vec<String> {
+    pub(crate) fn urls(&self, address: SocketAddr) -> Vec<String> {
         let schemes: &[&str] = match self.protocol {
             Protocol::Tcp => &["http"],
             #[cfg(feature = "tls")]
@@ -94,7 +94,7 @@ impl Listener {
     }
 
     /// Registers the socket with the current runtime.
-    pub(super) fn bind(self) -> io::Result<BoundListener> {
+    pub(crate) fn bind(self) -> io::Result<BoundListener> {
         let Self { socket, protocol } = self;
         widen_backlog(&socket);
         socket.set_nonblocking(true)?;
@@ -105,7 +105,7 @@ impl Listener {
 #[cfg(test)]
 impl AcceptedConnection {
     /// Creates a connection without TLS and with a permit of its own.
-    pub(super) fn for_test(stream: std::net::TcpStream) -> Self {
+    pub(crate) fn for_test(stream: std::net::TcpStream) -> Self {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore has a permit");
         Self {
             stream,
@@ -117,7 +117,7 @@ impl AcceptedConnection {
 }
 
 /// Accepts connections at all listeners until the server stops, and assigns them to workers.
-pub(super) async fn accept_all<H>(
+pub(crate) async fn accept_all<H>(
     listeners: Vec<BoundListener>,
     context: ServerContext<H>,
     workers: WorkerPool,

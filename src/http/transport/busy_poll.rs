@@ -28,18 +28,18 @@ const RETRY_RESPONSES: u32 = 64;
 
 /// Clients that are active at the time of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Load {
+pub(crate) enum Load {
     /// Only this one, and the thread belongs to the server. So the handler may block it for a sync.
     SingleClient,
     Shared,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ConnectionId(u64);
+pub(crate) struct ConnectionId(u64);
 
 /// State that the threads of one server share.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(crate) struct Shared {
     connections: AtomicU64,
     /// Id of the connection with the last request that was checked.
     last: AtomicU64,
@@ -48,7 +48,7 @@ pub(super) struct Shared {
 /// Busy polling of one thread. Only that thread writes the counters, so they need no read-modify-write
 /// operations.
 #[derive(Debug)]
-pub(super) struct BusyPoll {
+pub(crate) struct BusyPoll {
     shared: Arc<Shared>,
     /// Number of requests in a row from one connection.
     streak: AtomicU32,
@@ -60,7 +60,7 @@ pub(super) struct BusyPoll {
 }
 
 impl BusyPoll {
-    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
         Self {
             shared: Arc::clone(shared),
             streak: AtomicU32::new(0),
@@ -70,12 +70,12 @@ impl BusyPoll {
         }
     }
 
-    pub(super) fn new_connection(&self) -> ConnectionId {
+    pub(crate) fn new_connection(&self) -> ConnectionId {
         ConnectionId(self.shared.connections.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Records a request.
-    pub(super) fn on_request(&self, ConnectionId(connection): ConnectionId) -> Load {
+    pub(crate) fn on_request(&self, ConnectionId(connection): ConnectionId) -> Load {
         let unchecked = self.unchecked.load(Ordering::Relaxed);
         if unchecked > 0 {
             self.unchecked.store(unchecked - 1, Ordering::Relaxed);
@@ -94,12 +94,12 @@ impl BusyPoll {
     }
 
     /// Records a response to a single client, which may send the next request soon.
-    pub(super) fn on_response(&self) {
+    pub(crate) fn on_response(&self) {
         self.responded.notify_one();
     }
 
     /// Polls for the next request after each response. Runs as a task of the thread, until it is cancelled.
-    pub(super) async fn poll_requests(&self) {
+    pub(crate) async fn poll_requests(&self) {
         let (mut seen, mut fruitless, mut skipped) = (0, 0, 0);
         loop {
             self.responded.notified().await;

@@ -1,0 +1,22 @@
+//! Sockets, connections and their limits. Nothing here knows a route.
+
+pub(super) mod busy_poll;
+pub(super) mod certificate_user;
+pub(super) mod client_stream;
+pub(super) mod connection;
+pub(super) mod hosts;
+pub(super) mod limits;
+pub(super) mod listener;
+pub(super) mod memory;
+pub(super) mod own_thread;
+mod pacing;
+pub(super) mod pieces;
+pub(super) mod request_body;
+mod request_line;
+pub(super) mod response;
+#[cfg(feature = "tls")]
+pub(super) mod tls;
+pub(super) mod waiting;
+mod wake_batch;
+pub(super) mod workers;
+mod write_timeout;
