@@ -26,32 +26,16 @@
 //
 // The router calls the handlers. The handlers share the state in `context`, which knows neither.
 
-mod auth;
-mod context;
-mod cors;
-mod encode;
-mod error;
-mod keys;
-mod members;
+mod api;
 mod metrics;
-mod passwords;
 #[cfg(feature = "cli")]
 mod proxy;
-mod route;
-mod router;
 mod server;
-mod settings;
-mod snapshot;
 #[cfg(feature = "cli")]
 mod startup;
-mod stats;
-mod status;
-mod store_metrics;
-mod transaction;
 mod transport;
-mod turns;
 
-pub use cors::Cors;
+pub use api::cors::Cors;
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};

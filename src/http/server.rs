@@ -13,9 +13,9 @@ use tokio::runtime::{self, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::context::{ApiContext, ServerInfo};
-use super::cors::Cors;
-use super::router::ApiRouter;
+use super::api::context::{ApiContext, ServerInfo};
+use super::api::cors::Cors;
+use super::api::router::ApiRouter;
 use super::transport::busy_poll::{BusyPoll, Load};
 use super::transport::connection::{Handler, ServerContext};
 use super::transport::hosts::HostWhitelist;

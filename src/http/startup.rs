@@ -20,12 +20,12 @@ use axum::http::{Method, Request, StatusCode};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use super::error::ApiError;
+use super::api::error::ApiError;
+use super::api::route::{Report, Route};
+use super::api::router::ApiRouter;
+use super::api::status;
 use super::metrics::{self, MetricsText, RequestMetrics};
-use super::route::{Report, Route};
-use super::router::ApiRouter;
 use super::server::{Running, Server, start_threads, threads};
-use super::status;
 use super::transport::busy_poll::Load;
 use super::transport::connection::Handler;
 use super::transport::hosts::HostWhitelist;

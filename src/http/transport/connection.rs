@@ -34,7 +34,6 @@ use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
 use super::waiting::{WaitingBody, Waits};
-use crate::http::passwords::Client;
 
 /// Handler of the requests of all connections.
 pub(crate) trait Handler: Send + Sync + 'static {
@@ -51,6 +50,13 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn threads_ended(&self) -> impl Future<Output = ()> + Send {
         async {}
     }
+}
+
+/// Request extension with the sender of a request. The router of another application has none.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    pub(crate) address: IpAddr,
+    pub(crate) connection: Arc<ConnectionState>,
 }
 
 /// Shutdown flag for response bodies. A body needs no waker for it: when the server stops, the task of the

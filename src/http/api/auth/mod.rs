@@ -5,14 +5,16 @@
 //!   /v2/auth/… ─► users, roles, enable ─► registry ─► the store, in a directory that no client can access
 //! ```
 //! Users and roles are JSON values in the store, so they are replicated and part of backups. Passwords are
-//! stored as Argon2 hashes; [`passwords`](super::passwords) verifies them.
+//! stored as Argon2 hashes; [`passwords`](crate::http::api::auth::passwords) verifies them.
 
 mod access;
 mod enable;
 mod failure;
+pub(crate) mod passwords;
 mod record;
 mod registry;
 mod roles;
+mod turns;
 mod users;
 
 use axum::body::Body;
@@ -20,9 +22,9 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
 use super::context::ApiContext;
-use super::transport::request_body::BodyError;
-use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::compat::json_reader::{FromJson, JsonValue};
+use crate::http::transport::request_body::BodyError;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 pub(super) use access::{WriteRights, is_root, may_access};
 use failure::Failure;
 

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use super::context::ApiContext;
 use super::members::{MemberEntry, Membership, rejected_connections};
-use super::metrics::{self, MetricsText, RequestCount};
-use super::transport::response::ApiResponse;
+use crate::http::metrics::{self, MetricsText, RequestCount};
+use crate::http::transport::response::ApiResponse;
 #[cfg(feature = "tls")]
-use super::transport::tls::Tls;
+use crate::http::transport::tls::Tls;
 use crate::store::Status;
 
 /// Handles a request to `/metrics`.

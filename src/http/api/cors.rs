@@ -65,7 +65,7 @@ impl Cors {
     }
 
     /// Whether a request is allowed. Pages of other origins may only read, unless their origin is listed.
-    pub(super) fn allows(&self, request: &Parts) -> bool {
+    pub(crate) fn allows(&self, request: &Parts) -> bool {
         let (Self::Origins(_), Some(page)) = (self, request.headers.get(ORIGIN)) else { return true };
         let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
         is_read || self.is_listed(page) || is_own_origin(page, &request.headers)
@@ -73,13 +73,13 @@ impl Cors {
 
     /// Whether a request comes from a page of another origin that is not listed. Browsers add the certificates of
     /// their users to such requests, too.
-    pub(super) fn is_from_unlisted_page(&self, request: &HeaderMap) -> bool {
+    pub(crate) fn is_from_unlisted_page(&self, request: &HeaderMap) -> bool {
         let is_listed = |page| *self != Self::Any && self.is_listed(page);
         request.get(ORIGIN).is_some_and(|page| !is_listed(page) && !is_own_origin(page, request))
     }
 
     /// Adds the CORS headers to a response, if the page may use the API.
-    pub(super) fn apply(&self, request: &HeaderMap, response: &mut HeaderMap) {
+    pub(crate) fn apply(&self, request: &HeaderMap, response: &mut HeaderMap) {
         let origin = match self {
             Self::Any => ANY,
             Self::Origins(_) => {

@@ -10,9 +10,9 @@ use super::context::ApiContext;
 use super::members::Membership;
 use super::route::Report;
 use super::stats::ClusterStats;
-use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::compat::json_writer;
 use crate::error::Error;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::Timestamp;
 use crate::store::Store;
 
@@ -23,7 +23,7 @@ const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles a request for a report.
-pub(super) async fn handle(context: &ApiContext, method: &Method, report: Report) -> ApiResponse {
+pub(crate) async fn handle(context: &ApiContext, method: &Method, report: Report) -> ApiResponse {
     let allowed = if report == Report::Machines { "GET,HEAD" } else { "GET" };
     if let Some(response) = response::unless_allowed(method, allowed) {
         return response;
@@ -49,7 +49,7 @@ async fn health(context: &ApiContext) -> ApiResponse {
 }
 
 /// Creates the response to `/health` of a member that is not healthy.
-pub(super) fn unhealthy(reason: &str) -> ApiResponse {
+pub(crate) fn unhealthy(reason: &str) -> ApiResponse {
     let mut out = br#"{"health":"false","reason":"#.to_vec();
     json_writer::string(&mut out, reason.as_bytes());
     out.extend_from_slice(b"}\n");

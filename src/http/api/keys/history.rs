@@ -16,10 +16,10 @@ use super::request::{KeysRequest, parse_key};
 use super::{parse, success};
 use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
-use crate::http::context::ApiContext;
-use crate::http::error::ApiError;
+use crate::http::api::context::ApiContext;
+use crate::http::api::error::ApiError;
+use crate::http::api::{auth, encode};
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::{auth, encode};
 use crate::model::ids::Index;
 use crate::model::key::Key;
 

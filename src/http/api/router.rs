@@ -8,27 +8,27 @@ use axum::http::{Method, Request, Response, StatusCode};
 use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
-use super::transport::busy_poll::Load;
-use super::transport::certificate_user::CertificateUser;
-use super::transport::connection::Handler;
-use super::transport::hosts::HostWhitelist;
-use super::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
-use super::transport::request_body;
-use super::transport::response::{self, ApiResponse};
 use super::{auth, keys, members, settings, snapshot, status, store_metrics, transaction};
 use crate::compat::url;
+use crate::http::transport::busy_poll::Load;
+use crate::http::transport::certificate_user::CertificateUser;
+use crate::http::transport::connection::Handler;
+use crate::http::transport::hosts::HostWhitelist;
+use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
+use crate::http::transport::request_body;
+use crate::http::transport::response::{self, ApiResponse};
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
 /// Handler of all requests to the API.
-pub(super) struct ApiRouter {
+pub(crate) struct ApiRouter {
     context: ApiContext,
     cors: Cors,
     hosts: HostWhitelist,
 }
 
 impl ApiRouter {
-    pub(super) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
+    pub(crate) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
         Self { context, cors, hosts }
     }
 }

@@ -7,15 +7,15 @@ use std::vec;
 use axum::body::Bytes;
 use parking_lot::Mutex;
 
-use super::transport::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
 use crate::compat::{json_writer, key_encoding};
+use crate::http::transport::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
 
 /// Cache of the last change in JSON. All watches of a key send one shared copy.
 #[derive(Default)]
-pub(super) struct EncodedEventCache(Mutex<Option<(Arc<Change>, Bytes)>>);
+pub(crate) struct EncodedEventCache(Mutex<Option<(Arc<Change>, Bytes)>>);
 
 impl EncodedEventCache {
     /// Returns the whole JSON of a change. `None` if its values are large: a slow watch would keep a copy.

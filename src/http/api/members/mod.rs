@@ -10,11 +10,11 @@ use axum::http::{Method, StatusCode};
 
 use super::auth;
 use super::context::ApiContext;
-use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::compat::json_reader::{FromJson as _, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 use crate::compat::peer_urls::peer_urls;
 use crate::error::Error;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
 use data::{MemberChange, change_members};

@@ -6,7 +6,7 @@ use crate::compat::url;
 
 /// Target of a request. A slice is the rest of the decoded path.
 #[derive(Debug)]
-pub(super) enum Route<'a> {
+pub(crate) enum Route<'a> {
     Keys(&'a [u8]),
     Members(&'a [u8]),
     Auth(&'a [u8]),
@@ -27,7 +27,7 @@ pub(super) enum Route<'a> {
 
 /// A report of [`status`](super::status).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Report {
+pub(crate) enum Report {
     Machines,
     OwnStats,
     StoreStats,
@@ -39,7 +39,7 @@ pub(super) enum Report {
 
 impl<'a> Route<'a> {
     /// Finds the route of a decoded path.
-    pub(super) fn of(method: &Method, path: &'a [u8]) -> Self {
+    pub(crate) fn of(method: &Method, path: &'a [u8]) -> Self {
         if path == b"*" {
             return Self::Asterisk;
         }
@@ -78,11 +78,11 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Whether [`Cors::Any`](super::Cors::Any) applies to this route. All other routes are closed to pages of other
+    /// Whether [`Cors::Any`](crate::http::Cors::Any) applies to this route. All other routes are closed to pages of other
     /// sites that are not listed by name.
     ///
     /// This list exists for compatibility with etcd and with earlier versions. Do not add a new route to it.
-    pub(super) fn is_open_to_all_pages(&self) -> bool {
+    pub(crate) fn is_open_to_all_pages(&self) -> bool {
         use Report::{Health, LeaderStats, Machines, MemberStatus, OwnStats, StoreStats, Version};
         matches!(
             self,
@@ -105,7 +105,7 @@ impl<'a> Route<'a> {
     }
 
     /// Whether a response has indexes of keys, so that a new store has to be initialized first.
-    pub(super) fn shows_indexes(&self) -> bool {
+    pub(crate) fn shows_indexes(&self) -> bool {
         matches!(
             self,
             Self::Keys(_) | Self::History(_) | Self::Revert(_) | Self::Snapshot | Self::Transaction

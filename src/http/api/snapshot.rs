@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::auth;
 use super::context::ApiContext;
 use super::error::ApiError;
-use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 
 /// Maximum number of pieces in the channel. Each has up to 256 KiB.
 const PIECES_MAX: usize = 4;

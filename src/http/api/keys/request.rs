@@ -6,7 +6,7 @@ use super::listing::Scope;
 use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::http::error::ApiError;
+use crate::http::api::error::ApiError;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::tree::{Command, Condition, CreateInOrder, Delete, Put, PutMode, Value};

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::vec;
 
 use crate::compat::key_encoding;
-use crate::http::encode::{begin_node, end_node, field};
+use crate::http::api::encode::{begin_node, end_node, field};
 use crate::http::transport::pieces::{Encoder, Output, Pieces};
 use crate::model::ids::Timestamp;
 use crate::node::Node;

@@ -8,7 +8,7 @@ use super::record::{ROOT, User, names};
 use super::registry::{RecordKind, Registry, Versioned, contended, is_stale};
 use super::{ATTEMPTS_MAX, json_line, read_json};
 use crate::error::Error;
-use crate::http::context::ApiContext;
+use crate::http::api::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse};
 
 pub(super) fn list(context: &ApiContext) -> Result<ApiResponse, Failure> {

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 
 use crate::error::Error;
-use crate::http::error::ApiError;
+use crate::http::api::error::ApiError;
 use crate::http::transport::response::{self, ApiResponse};
 
 /// Error of a request about users or roles.

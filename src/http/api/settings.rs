@@ -10,7 +10,7 @@ use super::auth;
 use super::context::ApiContext;
 use super::error::ApiError;
 use super::keys::parse_key;
-use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::settings::{self, Applied};
 
 #[derive(Serialize)]

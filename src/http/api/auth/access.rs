@@ -6,10 +6,10 @@ use axum::http::{HeaderMap, Method};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use super::passwords::Stored;
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{Registry, Versioned};
-use crate::http::context::ApiContext;
-use crate::http::passwords::Stored;
+use crate::http::api::context::ApiContext;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 
 /// Credentials of a request, from its `Authorization` header.

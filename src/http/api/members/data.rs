@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::error::Error;
-use crate::http::context::ApiContext;
+use crate::http::api::context::ApiContext;
 use crate::http::transport::response::ApiResponse;
 use crate::model::ids::MemberId;
 #[cfg(feature = "cluster")]

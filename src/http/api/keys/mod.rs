@@ -6,7 +6,7 @@
 //!                                                  └─► watch ─► history ─► open body ─► changes
 //! ```
 //! No handler blocks its thread: a write is awaited, and a watch is a response body that is polled. The
-//! exception is a write for a single client; see [`busy_poll`](super::transport::busy_poll).
+//! exception is a write for a single client; see [`busy_poll`](crate::http::transport::busy_poll).
 
 pub(super) mod history;
 mod listing;
@@ -22,14 +22,14 @@ use tokio::time::Instant;
 use super::context::ApiContext;
 use super::error::{self, ApiError};
 use super::stats::RequestKind;
-use super::transport::busy_poll::Load;
-use super::transport::memory;
-use super::transport::response::{
-    self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM,
-};
-use super::transport::waiting::Waits;
 use super::{auth, encode};
 use crate::compat::form::{self, Parameters};
+use crate::http::transport::busy_poll::Load;
+use crate::http::transport::memory;
+use crate::http::transport::response::{
+    self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM,
+};
+use crate::http::transport::waiting::Waits;
 use crate::model::event::Action;
 use crate::model::ids::Index;
 use crate::store::ReadResult;

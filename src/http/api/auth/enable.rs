@@ -7,7 +7,7 @@ use super::json_line;
 use super::record::{GUEST, ROOT, Role};
 use super::registry::{RecordKind, Registry};
 use crate::error::Error;
-use crate::http::context::ApiContext;
+use crate::http::api::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse};
 
 pub(super) async fn handle(context: &ApiContext, method: &Method) -> Result<ApiResponse, Failure> {

@@ -11,9 +11,9 @@ use http_body::{Body, Frame};
 
 use super::request::WatchParams;
 use crate::compat::key_encoding;
-use crate::http::context::WatchPermit;
-use crate::http::encode::{self, EncodedEventCache, LineEnd};
-use crate::http::error::ApiError;
+use crate::http::api::context::WatchPermit;
+use crate::http::api::encode::{self, EncodedEventCache, LineEnd};
+use crate::http::api::error::ApiError;
 use crate::http::transport::pieces::{PIECE_BYTES, Pieces};
 use crate::http::transport::waiting::connection_aborted;
 use crate::model::event::{Change, Event};

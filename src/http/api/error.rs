@@ -2,58 +2,58 @@
 
 use axum::http::StatusCode;
 
-use super::transport::memory::BuffersFull;
-use super::transport::own_thread::NoThread;
-use super::transport::request_body::BodyError;
-use super::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::compat::json_writer;
 use crate::compat::key_encoding;
 use crate::error::Error;
+use crate::http::transport::memory::BuffersFull;
+use crate::http::transport::own_thread::NoThread;
+use crate::http::transport::request_body::BodyError;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::model::ids::Index;
 use crate::tree::{Condition, Mismatch, TreeError, Value};
 
 /// Error in the JSON of `/v2/keys`, and its status.
 #[derive(Debug)]
-pub(super) struct ApiError {
-    pub(super) status: StatusCode,
-    pub(super) code: u16,
+pub(crate) struct ApiError {
+    pub(crate) status: StatusCode,
+    pub(crate) code: u16,
     /// Details, such as the key. Omitted when empty.
-    pub(super) cause: Vec<u8>,
+    pub(crate) cause: Vec<u8>,
     /// Index of the store; 0 if the request failed before it reached the store.
-    pub(super) index: Index,
+    pub(crate) index: Index,
 }
 
 impl ApiError {
-    pub(super) fn new(code: u16, cause: impl Into<Vec<u8>>, index: Index) -> Self {
+    pub(crate) fn new(code: u16, cause: impl Into<Vec<u8>>, index: Index) -> Self {
         Self { status: status_of(code), code, cause: cause.into(), index }
     }
 
     /// Error of a request that never reached the store.
-    pub(super) fn bad_request(code: u16, cause: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn bad_request(code: u16, cause: impl Into<Vec<u8>>) -> Self {
         Self::new(code, cause, Index::default())
     }
 
-    pub(super) fn unauthorized() -> Self {
+    pub(crate) fn unauthorized() -> Self {
         Self::bad_request(110, "Insufficient credentials")
     }
 
     /// Error of a watch from the index `requested`, when the history begins at `first`.
-    pub(super) fn history_cleared(first: Index, requested: Index, index: Index) -> Self {
+    pub(crate) fn history_cleared(first: Index, requested: Index, index: Index) -> Self {
         Self::new(401, format!("the requested history has been cleared [{first}/{requested}]"), index)
     }
 
     /// Replaces the status that belongs to the code.
-    pub(super) fn with_status(self, status: StatusCode) -> Self {
+    pub(crate) fn with_status(self, status: StatusCode) -> Self {
         Self { status, ..self }
     }
 
-    pub(super) fn into_response(self) -> ApiResponse {
+    pub(crate) fn into_response(self) -> ApiResponse {
         let mut response = response::json(self.status, self.body());
         response::number(response.headers_mut(), X_ETCD_INDEX, self.index.get());
         response
     }
 
-    pub(super) fn body(&self) -> Vec<u8> {
+    pub(crate) fn body(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(96);
         out.extend_from_slice(b"{\"errorCode\":");
         json_writer::number(&mut out, self.code);
@@ -130,7 +130,7 @@ impl From<Error> for ApiError {
 
 /// Converts the error of a command with a condition. The cause shows the compared values byte for byte, even
 /// if they are not UTF-8.
-pub(super) fn with_condition(error: Error, condition: &Condition) -> ApiError {
+pub(crate) fn with_condition(error: Error, condition: &Condition) -> ApiError {
     let Error::CompareFailed { current: Some(current), index, .. } = &error else {
         return error.into();
     };

@@ -20,9 +20,9 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier, generate_salt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::transport::client_stream::ConnectionState;
-use super::transport::own_thread::run_on_own_thread;
 use super::turns::Turns;
+use crate::http::transport::connection::Client;
+use crate::http::transport::own_thread::run_on_own_thread;
 use crate::model::ids::Index;
 
 /// Maximum number of passwords that are hashed at the same time.
@@ -32,7 +32,7 @@ const HASHING_MAX: usize = 2;
 const CACHED_MAX: usize = 10_000;
 
 /// Hashes and verifies passwords.
-pub(super) struct Passwords {
+pub(crate) struct Passwords {
     /// Random key of the fingerprints. It never leaves this process.
     key: [u8; 32],
     cache: Mutex<Cache>,
@@ -42,20 +42,13 @@ pub(super) struct Passwords {
     hashing_permits: Arc<Semaphore>,
 }
 
-/// Request extension with the sender of a password. The router of another application has none.
-#[derive(Clone, Debug)]
-pub(super) struct Client {
-    pub(super) address: IpAddr,
-    pub(super) connection: Arc<ConnectionState>,
-}
-
 /// Password of a user, as the registry has it.
 #[derive(Clone, Copy)]
-pub(super) struct Stored<'a> {
-    pub(super) user: &'a str,
+pub(crate) struct Stored<'a> {
+    pub(crate) user: &'a str,
     /// Version of the user's record.
-    pub(super) modified: Index,
-    pub(super) hash: &'a str,
+    pub(crate) modified: Index,
+    pub(crate) hash: &'a str,
 }
 
 /// All that tells requests apart before their passwords are verified.
@@ -100,7 +93,7 @@ impl Cache {
 }
 
 impl Passwords {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut key = [0; 32];
         for half in key.chunks_exact_mut(16) {
             half.copy_from_slice(&generate_salt());
@@ -116,7 +109,7 @@ impl Passwords {
     }
 
     /// Hashes a new password.
-    pub(super) async fn hash(&self, password: String) -> String {
+    pub(crate) async fn hash(&self, password: String) -> String {
         self.run_blocking(move || {
             let hash: PasswordHash = Argon2::default()
                 .hash_password(password.as_bytes())
@@ -127,7 +120,7 @@ impl Passwords {
     }
 
     /// Whether `password` is the stored one.
-    pub(super) async fn verify(&self, client: Option<&Client>, stored: Stored<'_>, password: &[u8]) -> bool {
+    pub(crate) async fn verify(&self, client: Option<&Client>, stored: Stored<'_>, password: &[u8]) -> bool {
         let argon2 = || {
             let (hash, password) = (stored.hash.to_owned(), password.to_vec());
             self.run_blocking(move || {

@@ -9,17 +9,17 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::auth::passwords::Passwords;
 use super::encode::EncodedEventCache;
 use super::error::ApiError;
-use super::metrics::RequestMetrics;
-use super::passwords::Passwords;
 use super::stats::Stats;
-use super::transport::limits::Limits;
-use super::transport::memory::MemoryBudget;
-use super::transport::own_thread::{Threads, run_on_own_thread};
-use super::transport::request_body::{self, BodyError};
+use crate::http::metrics::RequestMetrics;
+use crate::http::transport::limits::Limits;
+use crate::http::transport::memory::MemoryBudget;
+use crate::http::transport::own_thread::{Threads, run_on_own_thread};
+use crate::http::transport::request_body::{self, BodyError};
 #[cfg(feature = "tls")]
-use super::transport::tls::Tls;
+use crate::http::transport::tls::Tls;
 use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::store::{Status, Store};
 use crate::tree::Command;
@@ -34,24 +34,24 @@ const BACKUPS_MAX: usize = 4;
 const STATUS_THREADS_MAX: usize = 64;
 
 /// Permit of one waiting watch. Dropping it lets another watch wait.
-pub(super) type WatchPermit = OwnedSemaphorePermit;
+pub(crate) type WatchPermit = OwnedSemaphorePermit;
 
 /// Name and addresses of the server, as `/v2/members` shows them.
 #[derive(Clone, Debug)]
-pub(super) struct ServerInfo {
-    pub(super) name: String,
-    pub(super) client_urls: Vec<String>,
-    pub(super) peer_urls: Vec<String>,
+pub(crate) struct ServerInfo {
+    pub(crate) name: String,
+    pub(crate) client_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
     /// Replaces the names of settings in a message by those that the user of this program can set. `None`
     /// keeps the library's names.
-    pub(super) name_settings: Option<fn(&str) -> String>,
+    pub(crate) name_settings: Option<fn(&str) -> String>,
     /// TLS settings of the listeners.
     #[cfg(feature = "tls")]
-    pub(super) tls: Vec<Tls>,
+    pub(crate) tls: Vec<Tls>,
 }
 
 /// State that the request handlers share.
-pub(super) struct ApiContext {
+pub(crate) struct ApiContext {
     store: Store,
     cluster_id: HeaderValue,
     member_id: MemberId,
@@ -72,7 +72,7 @@ pub(super) struct ApiContext {
 }
 
 impl ApiContext {
-    pub(super) fn new(store: Store, info: ServerInfo, limits: Limits) -> Self {
+    pub(crate) fn new(store: Store, info: ServerInfo, limits: Limits) -> Self {
         let Identity { cluster, member: member_id } = store.identity();
         let cluster_id =
             HeaderValue::try_from(short_id(cluster)).expect("hexadecimal digits are valid in a header");
@@ -96,58 +96,58 @@ impl ApiContext {
         }
     }
 
-    pub(super) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
-    pub(super) fn info(&self) -> &ServerInfo {
+    pub(crate) fn info(&self) -> &ServerInfo {
         &self.info
     }
 
-    pub(super) fn limits(&self) -> &Limits {
+    pub(crate) fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    pub(super) fn stats(&self) -> &Stats {
+    pub(crate) fn stats(&self) -> &Stats {
         &self.stats
     }
 
-    pub(super) fn request_metrics(&self) -> &RequestMetrics {
+    pub(crate) fn request_metrics(&self) -> &RequestMetrics {
         &self.request_metrics
     }
 
-    pub(super) fn passwords(&self) -> &Passwords {
+    pub(crate) fn passwords(&self) -> &Passwords {
         &self.passwords
     }
 
-    pub(super) fn memory(&self) -> &MemoryBudget {
+    pub(crate) fn memory(&self) -> &MemoryBudget {
         &self.memory
     }
 
-    pub(super) fn threads(&self) -> &Threads {
+    pub(crate) fn threads(&self) -> &Threads {
         &self.threads
     }
 
-    pub(super) fn event_cache(&self) -> Arc<EncodedEventCache> {
+    pub(crate) fn event_cache(&self) -> Arc<EncodedEventCache> {
         Arc::clone(&self.event_cache)
     }
 
-    pub(super) fn member_id(&self) -> MemberId {
+    pub(crate) fn member_id(&self) -> MemberId {
         self.member_id
     }
 
     /// Log time at which the server was created.
-    pub(super) fn started(&self) -> Timestamp {
+    pub(crate) fn started(&self) -> Timestamp {
         self.started
     }
 
     /// Value of the header `X-Etcd-Cluster-Id`.
-    pub(super) fn cluster_id(&self) -> HeaderValue {
+    pub(crate) fn cluster_id(&self) -> HeaderValue {
         self.cluster_id.clone()
     }
 
     /// Reads the status of the store, with the problems of the server's certificates.
-    pub(super) async fn status(&self) -> Status {
+    pub(crate) async fn status(&self) -> Status {
         #[cfg(feature = "tls")]
         let tls = self.info.tls.clone();
         self.read_state(move |store| {
@@ -166,7 +166,7 @@ impl ApiContext {
     }
 
     /// Calls `read` on another thread, because the store may wait for a sync.
-    pub(super) async fn read_state<T: Send + 'static>(
+    pub(crate) async fn read_state<T: Send + 'static>(
         &self,
         read: impl Fn(&Store) -> T + Clone + Send + 'static,
     ) -> T {
@@ -176,7 +176,7 @@ impl ApiContext {
     }
 
     /// Initializes a new store with [`Command::begin`], so that no client sees index 0.
-    pub(super) async fn wait_until_begun(&self) {
+    pub(crate) async fn wait_until_begun(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             return;
         }
@@ -201,7 +201,7 @@ impl ApiContext {
     /// # Errors
     ///
     /// Status 503 when [`Limits::waits`] watches wait already.
-    pub(super) fn watch_permit(&self) -> Result<WatchPermit, ApiError> {
+    pub(crate) fn watch_permit(&self) -> Result<WatchPermit, ApiError> {
         Arc::clone(&self.watch_permits).try_acquire_owned().map_err(|_| {
             ApiError::bad_request(300, "too many watches are waiting")
                 .with_status(StatusCode::SERVICE_UNAVAILABLE)
@@ -213,7 +213,7 @@ impl ApiContext {
     /// # Errors
     ///
     /// Status 503 when [`BACKUPS_MAX`] backups are being sent.
-    pub(super) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub(crate) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.backup_permits).try_acquire_owned().map_err(|_| {
             ApiError::bad_request(300, format!("{BACKUPS_MAX} backups are being sent already"))
                 .with_status(StatusCode::SERVICE_UNAVAILABLE)
@@ -221,13 +221,13 @@ impl ApiContext {
     }
 
     /// Applies [`ServerInfo::name_settings`] to a message.
-    pub(super) fn name_settings(&self, message: &str) -> String {
+    pub(crate) fn name_settings(&self, message: &str) -> String {
         self.info.name_settings.map_or_else(|| message.to_owned(), |name_settings| name_settings(message))
     }
 
     /// Applies [`ServerInfo::name_settings`] to the cause of an error. With codes below 200, the cause is a key or
     /// a value.
-    pub(super) fn name_settings_in(&self, mut error: ApiError) -> ApiError {
+    pub(crate) fn name_settings_in(&self, mut error: ApiError) -> ApiError {
         if error.code >= 200
             && let Ok(cause) = str::from_utf8(&error.cause)
         {
@@ -237,7 +237,7 @@ impl ApiContext {
     }
 
     /// Reads a whole request body, within the limits of size and time.
-    pub(super) async fn read_body(&self, body: &mut Body) -> Result<Bytes, BodyError> {
+    pub(crate) async fn read_body(&self, body: &mut Body) -> Result<Bytes, BodyError> {
         request_body::read(body, &self.limits).await
     }
 }
