@@ -26,8 +26,10 @@ mod failure;
 mod output;
 mod signals;
 mod terminal;
+mod transfer;
 mod variables;
 
+mod interrupt;
 #[cfg(feature = "cli")]
 mod proxy;
 #[cfg(feature = "cli")]
@@ -49,11 +51,11 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use args::go_flags::{self, ParsedArguments};
 use args::{Arguments, Command, SnapshotCommand, TextFormat, is_client, values};
-#[cfg(feature = "cli")]
-pub(crate) use commands::formats::plain as plain_files;
 use context::CommandContext;
 use failure::{Failure, exit};
 use output::Format;
+#[cfg(feature = "cli")]
+pub(crate) use transfer::formats::plain as plain_files;
 
 /// Runs the program with `arguments`, of which the first is its name, and returns its exit code.
 ///

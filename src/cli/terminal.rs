@@ -96,6 +96,16 @@ fn is_printable(character: char) -> bool {
     }
 }
 
+/// Joins the first names.
+pub(crate) fn list(names: &[String]) -> String {
+    const NAMES_MAX: usize = 10;
+    let mut listed: Vec<_> = names.iter().take(NAMES_MAX).map(|text| name(text)).collect();
+    if names.len() > NAMES_MAX {
+        listed.push("…".into());
+    }
+    listed.join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

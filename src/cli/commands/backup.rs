@@ -3,11 +3,11 @@
 use std::io::{BufReader, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
-use super::backend::not_a_data_directory;
-use super::reject_etcd_directory;
 use crate::cli::args::Backup;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
+use crate::cli::transfer::backend::not_a_data_directory;
+use crate::cli::transfer::reject_etcd_directory;
 use crate::error::Error;
 use crate::store::{BackupInfo, Store};
 use crate::wal::WalError;

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction};
 
-use super::document::{Children, Document};
-use super::formats::{decode, read};
 use crate::cli::args::TextFormat;
+use crate::cli::transfer::document::{Children, Document};
+use crate::cli::transfer::formats::{decode, read};
 
 /// Sections of the file, with the prefix of their flags.
 const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];

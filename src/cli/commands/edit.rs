@@ -10,11 +10,11 @@ use std::process::Command;
 use tempfile::TempPath;
 
 use super::confirm::confirm;
-use super::interrupt;
 use crate::cli::args::Edit;
 use crate::cli::client::{ClientError, Exist, Get, Node, Put};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
+use crate::cli::interrupt;
 use crate::cli::output::after_change;
 use crate::cli::terminal;
 

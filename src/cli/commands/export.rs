@@ -2,16 +2,16 @@
 
 use std::io::{self, Write as _};
 
-use super::backend::{Backend, Found};
-use super::current::{Content, Current};
-use super::document::{Children, Document, FormatError, below, name};
-use super::formats::{self, Metadata, Variables};
 use crate::cli::args::{Export, TextFormat};
 use crate::cli::client::clean_path;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::count;
-use crate::cli::terminal;
+use crate::cli::terminal::{self, list};
+use crate::cli::transfer::backend::{Backend, Found};
+use crate::cli::transfer::current::{Content, Current};
+use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
+use crate::cli::transfer::formats::{self, Metadata, Variables};
 
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
     let key = directory(&export.key)?;
@@ -236,14 +236,4 @@ fn report_users_and_roles(backend: &Backend<'_>) {
             "omitted {kinds}; use `spinney user add`, `role add` and `role grant` to create them elsewhere"
         );
     }
-}
-
-/// Joins the first names.
-pub(super) fn list(names: &[String]) -> String {
-    const NAMES_MAX: usize = 10;
-    let mut listed: Vec<_> = names.iter().take(NAMES_MAX).map(|name| terminal::name(name)).collect();
-    if names.len() > NAMES_MAX {
-        listed.push("…".into());
-    }
-    listed.join(", ")
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::compare::{ServerStatus, differences, different_clusters, full_logs, new_members};
-use super::interrupt;
 use crate::cli::args::ClusterHealth;
 use crate::cli::client::{ClientError, Deadline, Endpoint, Member, Request, Transport};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
+use crate::cli::interrupt;
 
 /// Time in which a healthy member applies what others have applied already.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);

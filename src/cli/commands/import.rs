@@ -6,20 +6,20 @@ use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::path::{self, Path};
 
-use super::apply::{ApplyOptions, IndexChange, apply, check, transactions};
-use super::backend::{Backend, Found};
 use super::confirm::confirm;
-use super::current::{Content as CurrentContent, Current};
-use super::document::{Children, Document, below, name};
 use super::export::{directory, reject_empty_key};
-use super::formats::{self, Content, Doubt, Metadata, Selection};
-use super::import_plan::{ImportPlan, ImportRules, Lifetimes};
-use super::import_report::{left_behind, show_left_behind, show_plan};
 use crate::cli::args::{Import, ImportMode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::output::{after_change, before_change, count};
 use crate::cli::terminal;
+use crate::cli::transfer::apply::{ApplyOptions, IndexChange, apply, check, transactions};
+use crate::cli::transfer::backend::{Backend, Found};
+use crate::cli::transfer::current::{Content as CurrentContent, Current};
+use crate::cli::transfer::document::{Children, Document, below, name};
+use crate::cli::transfer::formats::{self, Content, Doubt, Metadata, Selection};
+use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
+use crate::cli::transfer::report::{left_behind, show_left_behind, show_plan};
 
 /// Content of a file, for [`import_source`].
 pub(super) struct Source<'a> {

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write as _};
 
-use super::export;
 use crate::cli::args::MemberCommand;
 use crate::cli::client::{Member, quoted};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
+use crate::cli::terminal;
 
 pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(), Failure> {
     match command {
@@ -78,7 +78,7 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
             let label =
                 |member: &Member| if member.name.is_empty() { &member.id } else { &member.name }.clone();
             let labels: Vec<_> = members.iter().map(label).collect();
-            message += &format!("\nThe members are: {}", export::list(&labels));
+            message += &format!("\nThe members are: {}", terminal::list(&labels));
         }
         return Err(Failure::plain(message));
     };

@@ -4,11 +4,11 @@ use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-use super::backend::not_a_data_directory;
 use super::confirm::confirm;
 use crate::cli::args::Recover;
 use crate::cli::failure::{Failure, exit, explain};
 use crate::cli::output::{after_change, before_change, count};
+use crate::cli::transfer::backend::not_a_data_directory;
 use crate::store::{BackupInfo, ClusterRecovery, Store};
 
 /// Maximum time to connect to an address of another member.

@@ -2,12 +2,12 @@
 
 use std::io::{self, Write as _};
 
-use super::interrupt;
 use super::write::index;
 use crate::cli::args::Watch;
 use crate::cli::client::Watcher;
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::Failure;
+use crate::cli::interrupt;
 use crate::cli::output;
 
 pub(crate) fn run(context: &CommandContext, watch: &Watch) -> Result<(), Failure> {

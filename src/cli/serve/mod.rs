@@ -28,10 +28,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use crate::cli::args::Serve;
-use crate::cli::commands::reject_etcd_directory;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
 use crate::cli::signals;
+use crate::cli::transfer::reject_etcd_directory;
 use crate::error::Error;
 use crate::http::{Limits, Server, Startup};
 use crate::net::{NetError, Refusal, RejectedConnections, Rejection};

@@ -5,15 +5,15 @@ use std::path::Path;
 
 use super::{open, unreadable};
 use crate::cli::args::{ImportMode, SnapshotRestore};
-use crate::cli::commands::backend::Backend;
-use crate::cli::commands::document::{Children, Document};
 use crate::cli::commands::export::{directory, reject_empty_key};
 use crate::cli::commands::import::{Source, import_source};
-use crate::cli::commands::import_plan::Lifetimes;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::{after_change, count};
 use crate::cli::terminal;
+use crate::cli::transfer::backend::Backend;
+use crate::cli::transfer::document::{Children, Document};
+use crate::cli::transfer::plan::Lifetimes;
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::locks::is_leased;

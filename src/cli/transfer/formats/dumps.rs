@@ -17,10 +17,10 @@ use serde_json::Value;
 use super::json::Fields;
 use super::{Content, Doubt, Metadata};
 use crate::cli::client::Node;
-use crate::cli::commands::document::{Children, Document, FormatError, add, below, check_level, name};
-use crate::cli::commands::export::list;
 use crate::cli::output::count;
 use crate::cli::terminal;
+use crate::cli::terminal::list;
+use crate::cli::transfer::document::{Children, Document, FormatError, add, below, check_level, name};
 
 /// Reads a dump for the directory `key`. Returns `None` if `text` is no dump.
 pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatError>> {

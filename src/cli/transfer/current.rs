@@ -9,21 +9,21 @@ use crate::node;
 
 /// A key with all keys below it.
 #[derive(Debug)]
-pub(super) struct Current {
-    pub(super) key: String,
+pub(crate) struct Current {
+    pub(crate) key: String,
     /// Whether the key is not UTF-8. `key` then has U+FFFD for invalid bytes, and cannot be used in requests.
-    pub(super) is_key_damaged: bool,
-    pub(super) content: Content,
+    pub(crate) is_key_damaged: bool,
+    pub(crate) content: Content,
     /// Index of the change that created the key.
-    pub(super) created: u64,
+    pub(crate) created: u64,
     /// Index of the last change.
-    pub(super) modified: u64,
+    pub(crate) modified: u64,
     /// Remaining TTL in seconds, rounded up; `None` for a key without one.
-    pub(super) ttl: Option<u64>,
+    pub(crate) ttl: Option<u64>,
 }
 
 #[derive(Debug)]
-pub(super) enum Content {
+pub(crate) enum Content {
     Directory(Vec<Current>),
     Value(Vec<u8>),
     /// A value that is not UTF-8, from a server's response, which has U+FFFD for invalid bytes.
@@ -54,7 +54,7 @@ impl From<client::Node> for Current {
 impl Current {
     /// Converts a node of a data directory. `now` is the current log time. `hidden` includes hidden keys, but
     /// not the users and roles.
-    pub(super) fn of(node: &node::Node, now: Timestamp, hidden: bool) -> Self {
+    pub(crate) fn of(node: &node::Node, now: Timestamp, hidden: bool) -> Self {
         let is_included =
             |child: &&node::Node| !child.is_hidden() || hidden && !key_encoding::is_own(child.key());
         let children = node.entries().into_iter().flat_map(|children| children.iter()).filter(is_included);
@@ -76,22 +76,22 @@ impl Current {
         }
     }
 
-    pub(super) fn is_dir(&self) -> bool {
+    pub(crate) fn is_dir(&self) -> bool {
         matches!(self.content, Content::Directory(_))
     }
 
     /// Returns whether the key is a value whose TTL a client has renewed, such as a registration.
-    pub(super) fn is_renewed(&self) -> bool {
+    pub(crate) fn is_renewed(&self) -> bool {
         !self.is_dir() && is_renewed(self.ttl.is_some(), self.created, self.modified)
     }
 
     /// Returns whether the key holds a lock, or waits for it.
-    pub(super) fn is_contender(&self) -> bool {
+    pub(crate) fn is_contender(&self) -> bool {
         is_contender(name(&self.key), self.value())
     }
 
     /// Returns the values and empty directories at and below this node.
-    pub(super) fn leaves(&self) -> Vec<&Self> {
+    pub(crate) fn leaves(&self) -> Vec<&Self> {
         match &self.content {
             Content::Directory(nodes) if !nodes.is_empty() => nodes.iter().flat_map(Self::leaves).collect(),
             _ => vec![self],
@@ -99,7 +99,7 @@ impl Current {
     }
 
     /// Returns the value. It is empty for a directory, and has U+FFFD for bytes that the server did not send.
-    pub(super) fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         match &self.content {
             Content::Directory(_) => b"",
             Content::Value(value) => value,
@@ -108,7 +108,7 @@ impl Current {
     }
 
     /// Returns whether key and value are UTF-8, so that every format can represent them.
-    pub(super) fn is_text(&self) -> bool {
+    pub(crate) fn is_text(&self) -> bool {
         !self.is_key_damaged
             && match &self.content {
                 Content::Directory(_) => true,

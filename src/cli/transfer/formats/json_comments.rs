@@ -1,6 +1,6 @@
 //! Comments and trailing commas in JSON, which .NET, VS Code and TypeScript accept in their settings.
 
-use crate::cli::commands::document::FormatError;
+use crate::cli::transfer::document::FormatError;
 
 /// Returns `text` with spaces in place of its comments and trailing commas. Lines and columns stay, for errors.
 ///

@@ -4,9 +4,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::slice;
 
 use super::backend::{Backend, Refusal};
-use super::import_plan::Step;
-use super::interrupt;
+use super::plan::Step;
 use crate::cli::failure::{Failure, exit};
+use crate::cli::interrupt;
 use crate::cli::output::count;
 use crate::cli::terminal;
 
@@ -25,11 +25,11 @@ const HISTORY_STAYS: &str = "warning: the history of this server was not ended: 
 
 /// Options for applying changes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ApplyOptions {
+pub(crate) struct ApplyOptions {
     /// Whether each change is a request of its own, for servers without transactions.
-    pub(super) one_by_one: bool,
+    pub(crate) one_by_one: bool,
     /// Whether directories are removed together with the hidden keys in them.
-    pub(super) with_hidden: bool,
+    pub(crate) with_hidden: bool,
 }
 
 impl ApplyOptions {
@@ -39,7 +39,7 @@ impl ApplyOptions {
 }
 
 /// Returns the number of transactions for the changes.
-pub(super) fn transactions(mut steps: &[Step], options: ApplyOptions) -> usize {
+pub(crate) fn transactions(mut steps: &[Step], options: ApplyOptions) -> usize {
     let mut pieces = 0;
     while !steps.is_empty() {
         steps = &steps[piece_len(steps, options.bytes_max())..];
@@ -50,7 +50,7 @@ pub(super) fn transactions(mut steps: &[Step], options: ApplyOptions) -> usize {
 
 /// Checks the changes before any of them is made, so that the user sees a problem first, such as the refusal of a
 /// guard. If the changes take several transactions, each one is checked together with those before it.
-pub(super) fn check(backend: &Backend<'_>, steps: &[Step], options: ApplyOptions) -> Result<(), Failure> {
+pub(crate) fn check(backend: &Backend<'_>, steps: &[Step], options: ApplyOptions) -> Result<(), Failure> {
     // The server checks the rest when they are made: the first change after these needs a request of its own.
     let steps = &steps[..steps.iter().take_while(|step| step.fits_json()).count()];
     check_large_values(backend, steps)?;
@@ -107,17 +107,17 @@ fn with_key(refusal: Refusal, steps: &[Step]) -> Refusal {
 
 /// The index of the store before an import, and its minimum afterwards.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct IndexChange {
-    pub(super) from: u64,
-    pub(super) to: Option<u64>,
+pub(crate) struct IndexChange {
+    pub(crate) from: u64,
+    pub(crate) to: Option<u64>,
     /// Whether the file has the index of its store. To the clients of that store, the indexes in the history stand
     /// for other changes.
-    pub(super) ends_history: bool,
+    pub(crate) ends_history: bool,
 }
 
 /// Applies the changes and returns the index afterwards. A transaction fails if another client has changed
 /// one of its keys.
-pub(super) fn apply(
+pub(crate) fn apply(
     backend: &Backend<'_>,
     steps: &[Step],
     options: ApplyOptions,

@@ -4,10 +4,10 @@
 //! against it. This parser keeps values as typed.
 
 use super::{Content, text_of, variables};
-use crate::cli::commands::document::{Children, Document, FormatError, add};
-use crate::cli::commands::export::list;
 use crate::cli::output::count;
 use crate::cli::terminal;
+use crate::cli::terminal::list;
+use crate::cli::transfer::document::{Children, Document, FormatError, add};
 
 /// A line, or several with a value in quotes.
 struct Assignment {

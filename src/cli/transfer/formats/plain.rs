@@ -4,7 +4,7 @@ use clap::ValueEnum as _;
 
 use super::Variables;
 use crate::cli::args::TextFormat;
-pub use crate::cli::commands::document::Document;
+pub use crate::cli::transfer::document::Document;
 
 /// Reads a file as `import` does. `None` for a file without keys.
 ///

@@ -8,7 +8,7 @@ use crate::cli::terminal;
 use crate::model::key::KEY_PARTS_MAX;
 
 /// Children of a directory, by name.
-pub(super) type Children = BTreeMap<String, Document>;
+pub(crate) type Children = BTreeMap<String, Document>;
 
 /// A value, or a directory with all keys below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,31 +22,31 @@ pub enum Document {
 
 /// Error of reading or writing a file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct FormatError {
+pub(crate) struct FormatError {
     reason: String,
     /// Names on the path to the invalid key, from the last one to the first.
     names: Vec<String>,
 }
 
 impl Document {
-    pub(super) fn text(text: impl Into<String>) -> Self {
+    pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Value(text.into().into_bytes())
     }
 
     /// Returns the directory for a list, with the children `0`, `1`, `2` and so on. etcdtool uses the same
     /// names.
-    pub(super) fn list(elements: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn list(elements: impl IntoIterator<Item = Self>) -> Self {
         let numbered = elements.into_iter().enumerate();
         Self::Directory(numbered.map(|(number, element)| (number.to_string(), element)).collect())
     }
 
-    pub(super) fn has_directories(&self) -> bool {
+    pub(crate) fn has_directories(&self) -> bool {
         let Self::Directory(children) = self else { return false };
         children.values().any(|child| matches!(child, Self::Directory(_)))
     }
 
     /// Returns the elements of the list, if the directory has the names of [`Document::list`].
-    pub(super) fn elements(&self) -> Option<Vec<&Self>> {
+    pub(crate) fn elements(&self) -> Option<Vec<&Self>> {
         let Self::Directory(children) = self else { return None };
         if children.is_empty() {
             return None;
@@ -60,7 +60,7 @@ impl Document {
 /// # Errors
 ///
 /// Those of [`add`].
-pub(super) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, FormatError> {
+pub(crate) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, FormatError> {
     // A path continues in an existing directory. A plain name after it would seem to occur twice.
     let (paths, names): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| name.contains('/'));
     let mut children = Children::new();
@@ -75,7 +75,7 @@ pub(super) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, F
 /// # Errors
 ///
 /// The name occurs twice, or is not allowed in a key.
-pub(super) fn add(children: &mut Children, name: String, child: Document) -> Result<(), FormatError> {
+pub(crate) fn add(children: &mut Children, name: String, child: Document) -> Result<(), FormatError> {
     if name.contains('/') {
         let path = name.strip_prefix('/').unwrap_or(&name);
         check_level(path.matches('/').count())?;
@@ -120,12 +120,12 @@ fn directory<'a>(children: &'a mut Children, name: &str) -> Result<&'a mut Child
 }
 
 /// Returns the number of levels that a name adds: one, or more if it is a path.
-pub(super) fn levels(name: &str) -> usize {
+pub(crate) fn levels(name: &str) -> usize {
     name.strip_prefix('/').unwrap_or(name).split('/').count()
 }
 
 /// Rejects a level below the maximum depth of keys.
-pub(super) fn check_level(level: usize) -> Result<(), FormatError> {
+pub(crate) fn check_level(level: usize) -> Result<(), FormatError> {
     if level > KEY_PARTS_MAX {
         return Err(FormatError::new(format_args!(
             "has more than {KEY_PARTS_MAX} levels, the maximum for a key"
@@ -146,34 +146,34 @@ fn check_name(name: &str) -> Result<(), FormatError> {
 }
 
 /// Returns the key of `name` in the directory `key`.
-pub(super) fn below(key: &str, name: &str) -> String {
+pub(crate) fn below(key: &str, name: &str) -> String {
     format!("{}/{name}", key.trim_end_matches('/'))
 }
 
 /// Returns the last part of `key`.
-pub(super) fn name(key: &str) -> &str {
+pub(crate) fn name(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or_default()
 }
 
 impl FormatError {
-    pub(super) fn new(reason: impl fmt::Display) -> Self {
+    pub(crate) fn new(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string(), names: Vec::new() }
     }
 
     /// Appends `hint` to the message.
-    pub(super) fn and(mut self, hint: impl fmt::Display) -> Self {
+    pub(crate) fn and(mut self, hint: impl fmt::Display) -> Self {
         self.reason += &hint.to_string();
         self
     }
 
     /// Adds `name` before the path of the error.
-    pub(super) fn below(mut self, name: &str) -> Self {
+    pub(crate) fn below(mut self, name: &str) -> Self {
         self.names.push(name.to_owned());
         self
     }
 
     /// Returns the message with the full key, if the file has the content of the directory `key`.
-    pub(super) fn at(&self, key: &str) -> String {
+    pub(crate) fn at(&self, key: &str) -> String {
         if self.names.is_empty() {
             return self.reason.clone();
         }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cli::commands::document::FormatError;
+use crate::cli::transfer::document::FormatError;
 
 /// Name of the field in JSON.
 pub(super) const FIELD: &str = "//";
@@ -30,20 +30,20 @@ const END_NOTICE: &str = "# The export ends with \"# end\".";
 /// TTLs, the index of the source, and its keys that the file lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(in crate::cli::commands) struct Metadata {
+pub(crate) struct Metadata {
     /// Index of the source when the keys were read.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::cli::commands) index: Option<u64>,
+    pub(crate) index: Option<u64>,
     /// Remaining TTLs in seconds, by path below the exported directory. Other keys have no TTL.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(in crate::cli::commands) ttl: BTreeMap<String, u64>,
+    pub(crate) ttl: BTreeMap<String, u64>,
     /// Paths of the keys that the file cannot represent, since they are not UTF-8. Invalid bytes are U+FFFD, so a path
     /// may occur twice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(in crate::cli::commands) omitted: Vec<String>,
+    pub(crate) omitted: Vec<String>,
     /// Paths of the keys whose TTL a client of Spinney renews, such as registrations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(in crate::cli::commands) renewed: Vec<String>,
+    pub(crate) renewed: Vec<String>,
 }
 
 /// Parses the value of the field in JSON, or of a comment.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::metadata::{self, Metadata};
 use super::text_of;
-use crate::cli::commands::document::{Children, Document, FormatError, check_level, children_of, levels};
+use crate::cli::transfer::document::{Children, Document, FormatError, check_level, children_of, levels};
 
 /// Parses a file without comments. A field `//` that the user wrote is ignored.
 pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatError> {

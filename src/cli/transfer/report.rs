@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use super::current::Current;
-use super::export::list;
-use super::import_plan::ImportPlan;
+use super::plan::ImportPlan;
 use crate::cli::output::count;
 use crate::cli::terminal;
+use crate::cli::terminal::list;
 
 /// Returns the keys that the file has `omitted` and the target lacks. A key that is not UTF-8 in the target, too, was
 /// copied in another way.
-pub(super) fn left_behind(mut omitted: Vec<String>, current: Option<&Current>) -> Vec<String> {
+pub(crate) fn left_behind(mut omitted: Vec<String>, current: Option<&Current>) -> Vec<String> {
     let mut copied = BTreeMap::<&str, usize>::new();
     for node in current.into_iter().flat_map(Current::leaves).filter(|node| !node.is_text()) {
         *copied.entry(&node.key).or_default() += 1;
@@ -22,7 +22,7 @@ pub(super) fn left_behind(mut omitted: Vec<String>, current: Option<&Current>) -
     omitted
 }
 
-pub(super) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Result<()> {
+pub(crate) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Result<()> {
     if keys.is_empty() {
         return Ok(());
     }
@@ -34,7 +34,7 @@ pub(super) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Res
 }
 
 /// Prints the changes, and the keys that stay though they are not in the file.
-pub(super) fn show_plan(out: &mut impl Write, plan: &ImportPlan, key: &str, prune: bool) -> io::Result<()> {
+pub(crate) fn show_plan(out: &mut impl Write, plan: &ImportPlan, key: &str, prune: bool) -> io::Result<()> {
     plan.show(out)?;
     if !plan.kept.is_empty() {
         let why = if prune { "they have a TTL" } else { "use --prune to remove those without a TTL" };

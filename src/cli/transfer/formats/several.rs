@@ -2,9 +2,9 @@
 
 use std::num::NonZeroUsize;
 
-use crate::cli::commands::document::FormatError;
-use crate::cli::commands::export::list;
 use crate::cli::output::count;
+use crate::cli::terminal::list;
+use crate::cli::transfer::document::FormatError;
 
 /// A document of a file that has more than comments.
 pub(super) struct Part<T> {

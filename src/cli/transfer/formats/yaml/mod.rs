@@ -18,7 +18,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
 use super::several::{Part, choose};
-use crate::cli::commands::document::{Document, FormatError, check_level};
+use crate::cli::transfer::document::{Document, FormatError, check_level};
 use node::{Node, Size};
 pub(super) use writer::write;
 

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::text_of;
-use crate::cli::commands::current::{Content, Current};
-use crate::cli::commands::document::{Children, Document, FormatError, add, name};
-use crate::cli::commands::export::list;
 use crate::cli::output::count;
 use crate::cli::terminal;
+use crate::cli::terminal::list;
+use crate::cli::transfer::current::{Content, Current};
+use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
 use crate::model::key::Key;
 use crate::settings::{is_variable_for, variable_key};
 
@@ -19,13 +19,13 @@ const COMMENT: &str = "# spinney --env-prefix ";
 
 /// The variables for a directory.
 #[derive(Default)]
-pub(in crate::cli::commands) struct Variables {
+pub(crate) struct Variables {
     /// Values by the names of their variables.
     pub(super) values: Children,
     /// Paths of empty values and directories, which have no variable.
-    pub(in crate::cli::commands) empty: Vec<String>,
+    pub(crate) empty: Vec<String>,
     /// Paths of values that `import` would create with another spelling.
-    pub(in crate::cli::commands) respelled: Vec<String>,
+    pub(crate) respelled: Vec<String>,
 }
 
 impl Variables {
@@ -34,7 +34,7 @@ impl Variables {
     /// # Errors
     ///
     /// No variable stands for a key, or one stands for two.
-    pub(in crate::cli::commands) fn of(document: &Document, prefix: &str) -> Result<Self, FormatError> {
+    pub(crate) fn of(document: &Document, prefix: &str) -> Result<Self, FormatError> {
         let mut variables = Self::default();
         if let Document::Directory(children) = document {
             variables.add_directory(children, prefix, &mut Vec::new())?;
@@ -98,7 +98,7 @@ fn part(name: &str) -> String {
 }
 
 /// Returns the usual prefix for the directory `key`: `MY_APP` for `/my-app`. `None` if a shell would not accept it.
-pub(in crate::cli::commands) fn default_prefix(key: &str) -> Option<String> {
+pub(crate) fn default_prefix(key: &str) -> Option<String> {
     let prefix = part(name(key)).replace('.', "_");
     crate::cli::args::env_prefix(&prefix).ok()
 }
@@ -143,7 +143,7 @@ pub(super) fn keys(
 
 /// Gives the keys of variables the names of the `current` keys that they stand for, such as `maxConns` for `maxconns`.
 /// Adds the empty values and directories, so that `--prune` keeps what no variable can express.
-pub(in crate::cli::commands) fn adapt(wanted: &mut Document, current: &Current) {
+pub(crate) fn adapt(wanted: &mut Document, current: &Current) {
     let (Document::Directory(wanted), Content::Directory(nodes)) = (wanted, &current.content) else { return };
     let existing: BTreeSet<_> = nodes.iter().map(|node| name(&node.key)).collect();
     let new = wanted.keys().filter(|name| !existing.contains(name.as_str()));
@@ -174,7 +174,7 @@ fn empty_content(node: &Current) -> Option<Document> {
 mod tests {
     use super::*;
     use crate::cli::args::TextFormat;
-    use crate::cli::commands::formats;
+    use crate::cli::transfer::formats;
 
     fn document(json: &str) -> Document {
         formats::read(json, TextFormat::Json, "/").unwrap().document.unwrap()

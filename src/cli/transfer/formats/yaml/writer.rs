@@ -3,12 +3,12 @@
 use base64::Engine as _;
 
 use super::BASE64;
-use crate::cli::commands::document::Document;
+use crate::cli::transfer::document::Document;
 
 /// Maximum size of a name on the line of its colon. YAML allows 1,024 characters there; a longer name follows a `?`.
 const INLINE_NAME_BYTES_MAX: usize = 1_000;
 
-pub(in crate::cli::commands::formats) fn write(document: &Document, lists: bool) -> String {
+pub(in crate::cli::transfer::formats) fn write(document: &Document, lists: bool) -> String {
     let mut text = String::new();
     match document {
         Document::Directory(children) if !children.is_empty() => block(&mut text, document, lists, 0),

@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 
 use super::several::{Part, choose};
 use super::text_of;
-use crate::cli::commands::document::{Children, Document, FormatError, add};
+use crate::cli::transfer::document::{Children, Document, FormatError, add};
 
 /// Reads the document with this `number`, or the only one.
 pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Document>, FormatError> {

@@ -10,7 +10,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 
 /// The servers that the command names.
-pub(in crate::cli::commands) struct Server<'a> {
+pub(crate) struct Server<'a> {
     pub(super) context: &'a CommandContext,
     pub(super) cluster: Cluster,
 }

@@ -11,7 +11,7 @@ use crate::cli::terminal;
 use crate::locks::is_contender;
 
 /// Remaining TTLs in seconds, by key. Other keys have no TTL.
-pub(super) type Lifetimes = BTreeMap<String, u64>;
+pub(crate) type Lifetimes = BTreeMap<String, u64>;
 
 /// Seconds by which a current TTL may be longer than that in a file of `export --all`: a copied key expires
 /// later than the original, by the time that the copy took.
@@ -22,55 +22,55 @@ const TTL_DEFICIT_MAX: u64 = 1;
 
 /// Rules of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ImportRules {
+pub(crate) struct ImportRules {
     /// Whether keys that are not in the file are removed.
-    pub(super) prune: bool,
+    pub(crate) prune: bool,
     /// Remaining TTLs in a snapshot or in a file of `export --all`. `None` for other files, which have no
     /// TTLs, and may have U+FFFD for invalid bytes.
-    pub(super) lifetimes: Option<Lifetimes>,
+    pub(crate) lifetimes: Option<Lifetimes>,
     /// Whether the target becomes a copy of a running store, from a file of `export --all`. The current TTLs
     /// then change to those in the file, and `prune` also removes keys with a TTL.
-    pub(super) copies_store: bool,
+    pub(crate) copies_store: bool,
     /// Whether renewed keys of the target change as other keys do. In Spinney they belong to leases, and stay.
-    pub(super) changes_renewed: bool,
+    pub(crate) changes_renewed: bool,
     /// Keys of the file that are not written, since their leases may have ended after the export.
-    pub(super) stale: BTreeSet<String>,
+    pub(crate) stale: BTreeSet<String>,
 }
 
 /// Changes of an import, in an order in which they can be applied.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ImportPlan {
-    pub(super) steps: Vec<Step>,
+pub(crate) struct ImportPlan {
+    pub(crate) steps: Vec<Step>,
     /// Keys that are not in the file and are not removed, without the keys below them.
-    pub(super) kept: Vec<String>,
+    pub(crate) kept: Vec<String>,
     /// Keys with the value in the file that expire, since they have a TTL, though the file has none.
-    pub(super) expiring: Vec<String>,
+    pub(crate) expiring: Vec<String>,
     /// Keys that `--prune` does not remove because they are not UTF-8: most formats cannot represent them.
-    pub(super) kept_bytes: Vec<String>,
+    pub(crate) kept_bytes: Vec<String>,
     /// Keys of locks and leases that differ from the file, and are not changed.
-    pub(super) leased: Vec<String>,
+    pub(crate) leased: Vec<String>,
     rules: ImportRules,
 }
 
 /// Change of a key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Step {
-    pub(super) key: String,
-    pub(super) is_dir: bool,
+pub(crate) struct Step {
+    pub(crate) key: String,
+    pub(crate) is_dir: bool,
     /// Current value. `None` for a directory or a missing key.
     before: Option<Vec<u8>>,
     /// New value, empty for a directory. `None` for a removal.
-    pub(super) after: Option<Vec<u8>>,
+    pub(crate) after: Option<Vec<u8>>,
     /// Current TTL in seconds.
     ttl_before: Option<u64>,
     /// New TTL in seconds.
-    pub(super) ttl: Option<u64>,
-    pub(super) guard: Guard,
+    pub(crate) ttl: Option<u64>,
+    pub(crate) guard: Guard,
 }
 
 /// Condition of a change. It fails if another client has changed the key since it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Guard {
+pub(crate) enum Guard {
     /// The key is missing.
     Absent,
     /// The last change of the key has this index.
@@ -82,19 +82,19 @@ pub(super) enum Guard {
 }
 
 impl Step {
-    pub(super) fn is_removal(&self) -> bool {
+    pub(crate) fn is_removal(&self) -> bool {
         self.after.is_none()
     }
 
     /// Whether the change can be in the transaction of a server, which is JSON. A value that is not UTF-8 needs a
     /// request of its own, and so does a new TTL of a directory.
-    pub(super) fn fits_json(&self) -> bool {
+    pub(crate) fn fits_json(&self) -> bool {
         let is_text = self.after.as_ref().is_none_or(|value| str::from_utf8(value).is_ok());
         is_text && self.guard != Guard::Directory
     }
 
     /// Returns the size of the change and its condition in a transaction, in bytes, rounded up.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         2 * self.key.len() + self.after.as_ref().map_or(0, Vec::len) + 24
     }
 }
@@ -105,7 +105,7 @@ impl ImportPlan {
     /// # Errors
     ///
     /// A value has to replace a directory, or the other way round, and the old node may not be removed.
-    pub(super) fn new(
+    pub(crate) fn new(
         key: &str,
         now: Option<&Current>,
         wanted: &Document,
@@ -117,18 +117,18 @@ impl ImportPlan {
     }
 
     /// Returns the number of changes that remove a key.
-    pub(super) fn removals(&self) -> usize {
+    pub(crate) fn removals(&self) -> usize {
         self.steps.iter().filter(|step| step.is_removal()).count()
     }
 
     /// Returns the number of changes that replace a value.
-    pub(super) fn replacements(&self) -> usize {
+    pub(crate) fn replacements(&self) -> usize {
         self.steps.iter().filter(|step| step.before.is_some() && step.after.is_some()).count()
     }
 
     /// Returns the new keys below `key` that are hidden, because a name on their path begins with `_`. There are none in
     /// a copy, where they are hidden in the source, too.
-    pub(super) fn new_hidden_keys(&self, key: &str) -> Vec<String> {
+    pub(crate) fn new_hidden_keys(&self, key: &str) -> Vec<String> {
         let above = key.trim_end_matches('/').len();
         let is_new = |step: &&Step| self.rules.lifetimes.is_none() && step.guard == Guard::Absent;
         let new = self.steps.iter().filter(is_new).map(|step| &step.key);
@@ -290,7 +290,7 @@ impl ImportPlan {
     }
 
     /// Prints the changes as a diff.
-    pub(super) fn show(&self, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn show(&self, out: &mut impl Write) -> io::Result<()> {
         let (red, green) =
             (Style::new().fg_color(Some(AnsiColor::Red.into())), AnsiColor::Green.on_default());
         let seconds = |ttl: &Option<u64>| ttl.map_or_else(String::new, |ttl| format!(" ({ttl} s left)"));
@@ -321,7 +321,7 @@ impl ImportPlan {
 mod tests {
     use super::*;
     use crate::cli::args::TextFormat;
-    use crate::cli::commands::formats;
+    use crate::cli::transfer::formats;
 
     fn file(key: &str, value: &[u8], modified: u64) -> Current {
         let content = Content::Value(value.to_vec());

@@ -5,7 +5,7 @@ use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
 use super::text_of;
-use crate::cli::commands::document::{Document, FormatError, check_level, children_of, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, children_of, levels};
 use crate::model::key::KEY_PARTS_MAX;
 
 pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {

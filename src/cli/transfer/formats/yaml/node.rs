@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::cli::commands::document::{Document, FormatError, check_level, children_of, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, children_of, levels};
 
 /// Name and value in a mapping.
 pub(super) type Field = (String, Node);

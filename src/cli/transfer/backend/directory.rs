@@ -22,7 +22,7 @@ pub(super) fn open(path: &Path) -> Result<Store, Error> {
 
 /// Returns the failure of a command that reads a directory with other files. The message of the error is for commands
 /// that create a store there.
-pub(in crate::cli::commands) fn not_a_data_directory(error: &Error) -> Option<Failure> {
+pub(crate) fn not_a_data_directory(error: &Error) -> Option<Failure> {
     let (path, content) = match error {
         Error::Log(WalError::NotOurs { path, found }) => (path, format!("{found:?}, and no log")),
         Error::Log(WalError::NoLog { path }) => (path, "no log".to_owned()),

@@ -26,29 +26,29 @@ use std::path::Path;
 use super::document::{Document, FormatError};
 use crate::cli::args::TextFormat;
 
-pub(super) use encoding::decode;
-pub(super) use metadata::Metadata;
-pub(super) use variables::{Variables, adapt as adapt_variables, default_prefix};
+pub(crate) use encoding::decode;
+pub(crate) use metadata::Metadata;
+pub(crate) use variables::{Variables, adapt as adapt_variables, default_prefix};
 
 /// Content of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Content {
+pub(crate) struct Content {
     /// `None` if the file is empty or has only comments.
-    pub(super) document: Option<Document>,
+    pub(crate) document: Option<Document>,
     /// TTLs and the index of the source, from `export --all` or a dump of etcd.
-    pub(super) metadata: Option<Metadata>,
+    pub(crate) metadata: Option<Metadata>,
     /// Notes for the user about a recognised dump and omitted keys.
-    pub(super) notes: Vec<String>,
-    pub(super) doubt: Option<Doubt>,
+    pub(crate) notes: Vec<String>,
+    pub(crate) doubt: Option<Doubt>,
     /// The only key or directory that a dump covers, if that is not the whole target of the import.
-    pub(super) scope: Option<String>,
+    pub(crate) scope: Option<String>,
     /// Whether the names come from variables such as `APP__DB__URL`, which do not tell their spelling.
-    pub(super) has_variable_names: bool,
+    pub(crate) has_variable_names: bool,
 }
 
 /// The reason why a file may be incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(crate) enum Doubt {
     /// Keys may be missing.
     Keys(&'static str),
     /// Values may be missing, and keys, too.
@@ -56,16 +56,16 @@ pub(super) enum Doubt {
 }
 
 impl Doubt {
-    pub(super) const NO_KEYS: Self = Self::Keys("it has no keys, as a dump with a mistyped prefix");
+    pub(crate) const NO_KEYS: Self = Self::Keys("it has no keys, as a dump with a mistyped prefix");
 }
 
 /// Flags that choose a part of a file.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Selection<'a> {
+pub(crate) struct Selection<'a> {
     /// Number of the document in a YAML or .properties file.
-    pub(super) document: Option<NonZeroUsize>,
+    pub(crate) document: Option<NonZeroUsize>,
     /// Prefix of the variables in a .env file.
-    pub(super) env_prefix: Option<&'a str>,
+    pub(crate) env_prefix: Option<&'a str>,
 }
 
 /// Parses a whole file for the directory `key`.
@@ -73,12 +73,12 @@ pub(super) struct Selection<'a> {
 /// # Errors
 ///
 /// The reason why the file is invalid, with the line or the key.
-pub(super) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
+pub(crate) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
     read_selected(text, format, key, Selection::default())
 }
 
 /// As [`read`], for a part of the file.
-pub(super) fn read_selected(
+pub(crate) fn read_selected(
     text: &str,
     format: TextFormat,
     key: &str,
@@ -146,7 +146,7 @@ fn read_json(text: &str, key: &str) -> Result<Content, FormatError> {
 /// # Errors
 ///
 /// The format cannot represent a key or its value.
-pub(super) fn write(
+pub(crate) fn write(
     document: &Document,
     metadata: Option<&Metadata>,
     format: TextFormat,
@@ -170,7 +170,7 @@ pub(super) fn write(
 /// # Errors
 ///
 /// The format cannot represent a variable.
-pub(super) fn write_variables(
+pub(crate) fn write_variables(
     variables: &Variables,
     metadata: Option<&Metadata>,
     prefix: &str,
@@ -179,7 +179,7 @@ pub(super) fn write_variables(
 }
 
 /// Returns whether the format can represent values that are not UTF-8.
-pub(super) fn supports_bytes(format: TextFormat) -> bool {
+pub(crate) fn supports_bytes(format: TextFormat) -> bool {
     format == TextFormat::Yaml
 }
 
@@ -188,7 +188,7 @@ pub(super) fn supports_bytes(format: TextFormat) -> bool {
 /// # Errors
 ///
 /// The name has no known extension.
-pub(super) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
+pub(crate) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
     if path == Path::new("-") {
         return Ok(TextFormat::Json);
     }

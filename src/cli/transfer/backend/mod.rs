@@ -8,20 +8,20 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::current::Current;
-use super::import_plan::{Guard, Step};
-use super::reject_etcd_directory;
+use super::plan::{Guard, Step};
 use crate::cli::client::ClientError;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit, explain};
 use crate::cli::terminal;
+use crate::cli::transfer::reject_etcd_directory;
 use crate::error::Error;
 use crate::store::Store;
 use crate::wal::WalError;
-pub(super) use directory::not_a_data_directory;
+pub(crate) use directory::not_a_data_directory;
 use server::Server;
 
 /// A server, or a data directory.
-pub(super) enum Backend<'a> {
+pub(crate) enum Backend<'a> {
     Server(Server<'a>),
     Directory(Store),
     /// A data directory without a store, which [`Backend::create`] creates.
@@ -29,18 +29,18 @@ pub(super) enum Backend<'a> {
 }
 
 /// Result of a read.
-pub(super) struct Found {
+pub(crate) struct Found {
     /// `None` if the key is missing.
-    pub(super) node: Option<Current>,
+    pub(crate) node: Option<Current>,
     /// Index of the store at the time of the read.
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// Whether hidden keys are included.
-    pub(super) has_hidden: bool,
+    pub(crate) has_hidden: bool,
 }
 
 /// The reason why changes were not applied.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     /// The changes are too large for one transaction or one request.
     TooLarge(Failure),
     /// The store has refused one of the values because of its size.
@@ -63,7 +63,7 @@ pub(super) enum Refusal {
 impl<'a> Backend<'a> {
     /// Opens the data directory, or connects to the servers if `data_dir` is `None`. Does not create a
     /// missing directory: see [`Backend::create`].
-    pub(super) fn open(context: &'a CommandContext, data_dir: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn open(context: &'a CommandContext, data_dir: Option<&Path>) -> Result<Self, Failure> {
         if let Some(path) = data_dir
             && (!path.exists() || matches!(Store::verify(path), Err(Error::Log(WalError::NoLog { .. }))))
         {
@@ -74,7 +74,7 @@ impl<'a> Backend<'a> {
     }
 
     /// Creates the data directory if it is missing.
-    pub(super) fn create(&mut self) -> Result<(), Failure> {
+    pub(crate) fn create(&mut self) -> Result<(), Failure> {
         let Self::Missing(path) = self else { return Ok(()) };
         let created = directory::open(path);
         *self = Self::Directory(created.map_err(|error| {
@@ -84,7 +84,7 @@ impl<'a> Backend<'a> {
     }
 
     /// As [`Backend::open`], for reading only. The directory may be on a read-only file system.
-    pub(super) fn open_read_only(
+    pub(crate) fn open_read_only(
         context: &'a CommandContext,
         data_dir: Option<&Path>,
     ) -> Result<Self, Failure> {
@@ -127,7 +127,7 @@ impl<'a> Backend<'a> {
 
     /// Reads the node at `key` with all keys below it. `hidden` includes hidden keys, if the server can list
     /// them.
-    pub(super) fn read(&self, key: &str, hidden: bool) -> Result<Found, Failure> {
+    pub(crate) fn read(&self, key: &str, hidden: bool) -> Result<Found, Failure> {
         match self {
             Self::Server(server) => server.read(key, hidden),
             Self::Directory(store) => directory::read(store, key, hidden),
@@ -136,12 +136,12 @@ impl<'a> Backend<'a> {
     }
 
     /// Returns whether the server is known to be etcd.
-    pub(super) fn is_etcd(&self) -> bool {
+    pub(crate) fn is_etcd(&self) -> bool {
         matches!(self, Self::Server(server) if server.is_etcd())
     }
 
     /// Returns the names of all users, and of all roles except `root`, which always exists.
-    pub(super) fn users_and_roles(&self) -> Result<[Vec<String>; 2], ClientError> {
+    pub(crate) fn users_and_roles(&self) -> Result<[Vec<String>; 2], ClientError> {
         match self {
             Self::Server(server) => server.users_and_roles(),
             Self::Directory(store) => Ok(directory::users_and_roles(store)),
@@ -151,7 +151,7 @@ impl<'a> Backend<'a> {
 
     /// Returns the error that these changes would have now, for example because a guard refuses them.
     /// Nothing is written. If the server cannot check the changes, there is no error.
-    pub(super) fn check(&self, steps: &[Step], with_hidden: bool) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, steps: &[Step], with_hidden: bool) -> Result<(), Refusal> {
         match self {
             Self::Server(server) => server.check(steps, with_hidden),
             // Guards belong to running programs, so a directory has none.
@@ -161,7 +161,7 @@ impl<'a> Backend<'a> {
 
     /// Applies all of these changes or none, and returns the index of the last one. In a transaction, the
     /// index of the store is at least `index` afterwards.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &self,
         steps: &[Step],
         with_hidden: bool,
@@ -178,7 +178,7 @@ impl<'a> Backend<'a> {
 
     /// Writes a hidden key until the index is `to`, and removes it. Each write raises the index by one, also
     /// in etcd. Returns the index.
-    pub(super) fn write_until(&self, to: u64) -> Result<u64, Failure> {
+    pub(crate) fn write_until(&self, to: u64) -> Result<u64, Failure> {
         match self {
             Self::Server(server) => server.write_until(to),
             Self::Directory(_) | Self::Missing(_) => Ok(to),
