@@ -9,8 +9,9 @@ fn root() -> &'static Path {
 
 /// Returns the paths of all pages.
 fn pages() -> Vec<PathBuf> {
-    let mut pages =
-        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|page| root().join(page)).to_vec();
+    let mut pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
+        .map(|page| root().join(page))
+        .to_vec();
     for folder in ["docs", "docs/design"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|file| file.unwrap().path());
         pages.extend(files.filter(|file| file.extension().is_some_and(|extension| extension == "md")));
@@ -57,6 +58,15 @@ fn named_sources_and_tests_exist() {
             let exists = ["", "src", "tests"].iter().any(|folder| root().join(folder).join(path).exists());
             assert!(exists, "{} names {path}", page.display());
         }
+    }
+}
+
+/// A longer page has more than one topic.
+#[test]
+fn pages_are_short() {
+    for page in pages() {
+        let lines = fs::read_to_string(&page).unwrap().lines().count();
+        assert!(lines <= 320, "{} has {lines} lines: split it by topic", page.display());
     }
 }
 

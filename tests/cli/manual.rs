@@ -14,9 +14,14 @@ use crate::support::{comes, directory, wait_until};
 /// Address of the servers in the manual. The test replaces it by one of its own, and keeps the ports.
 const HOST: &str = "127.0.0.1";
 
-/// Returns the transcript of a section of docs/cluster.md. `here` replaces the addresses.
-fn steps(title: &str, here: impl Fn(&str) -> String) -> Vec<Step> {
-    let steps = transcript("docs/cluster.md", title);
+/// Page and title of a section.
+type Section = (&'static str, &'static str);
+
+const START: Section = ("docs/cluster.md", "On one machine");
+
+/// Returns the transcript of a section. `here` replaces the addresses.
+fn steps((page, title): Section, here: impl Fn(&str) -> String) -> Vec<Step> {
+    let steps = transcript(page, title);
     steps.iter().map(|(command, printed)| (here(command), here(printed))).collect()
 }
 
@@ -32,6 +37,16 @@ const OCCASIONAL: [&str; 7] = [
     " resolved after ",
     "saved: ",
 ];
+
+/// Lines of each start and stop of a member. The manual shows them once.
+const ROUTINE: [&str; 5] =
+    [" is open: ", "and serves members on", "serves clients on", "SIGINT: stopping", "stopped at index"];
+
+/// Returns `log` without routine lines, unless the page shows them.
+fn as_shown(log: &str, printed: &str) -> String {
+    let is_routine = |text: &str| ROUTINE.iter().any(|routine| text.contains(routine));
+    log.split_inclusive('\n').filter(|line| is_routine(printed) || !is_routine(line)).collect()
+}
 
 /// Masks the parts of an output that differ between runs: the cluster id, which depends on the addresses, the
 /// leader, and indexes, since each election may add an entry. Removes occasional lines.
@@ -81,10 +96,13 @@ impl Serving {
         Self(command.spawn().unwrap(), log)
     }
 
-    /// Waits until the log is as printed, and shows the difference otherwise.
+    /// Waits until the server has started and its log is as printed, and shows the difference otherwise.
     fn assert_logs(&self, printed: &str) {
-        let _ = comes(|| comparable(&self.said()) == comparable(printed));
-        assert_eq!(comparable(&self.said()), comparable(printed));
+        let has_started = || self.said().contains("serves clients on");
+        let log = || comparable(&as_shown(&self.said(), printed));
+        let _ = comes(|| has_started() && log() == comparable(printed));
+        assert_eq!(log(), comparable(printed));
+        assert!(has_started(), "{}", self.said());
     }
 
     /// Stops the server with SIGINT, as a terminal does.
@@ -134,7 +152,7 @@ impl<'a> Reader<'a> {
                 let mut first = self.servers.remove(0);
                 let before = first.said().len();
                 first.interrupt();
-                assert_eq!(comparable(&first.said()[before..]), comparable(printed));
+                assert_eq!(comparable(&as_shown(&first.said()[before..], printed)), comparable(printed));
             }
             ["spinney", "serve", ..] => {
                 let server = Serving::start(&words[1..], self.directory, &self.variables, self.started);
@@ -171,9 +189,9 @@ impl<'a> Reader<'a> {
         self.unchecked.clear();
     }
 
-    /// Starts the cluster of three members that the page begins with.
+    /// Starts the cluster of three members that the other sections begin with.
     fn start_cluster(&mut self, here: impl Fn(&str) -> String) {
-        let start = steps("Start", here);
+        let start = steps(START, here);
         let (members, _) = start.split_at(4);
         assert!(members[3].0.contains(" --name n3"), "{members:?}");
         members.iter().for_each(|step| self.follow(step));
@@ -188,7 +206,7 @@ fn the_transcripts_about_the_members_of_a_cluster_are_correct() {
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
-    for step in &steps("Add, move and remove members", here) {
+    for step in &steps(("docs/operations.md", "Add, move and remove members"), here) {
         reader.follow(step);
     }
 }
@@ -200,7 +218,7 @@ fn the_transcript_of_an_upgrade_is_correct() {
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
-    steps("Upgrade", here).iter().for_each(|step| reader.follow(step));
+    steps(("docs/operations.md", "Upgrade"), here).iter().for_each(|step| reader.follow(step));
 }
 
 #[test]
@@ -223,9 +241,9 @@ fn change_the_secret(flags: &[&str], variable: Option<(&str, &str)>) {
     let mut reader = Reader::new(directory.path(), &host);
     reader.variables.extend(variable.map(|(name, value)| (name.to_owned(), value.to_owned())));
     reader.start_cluster(here);
-    let commands = steps("Start", here).into_iter().map(|(command, _)| command);
+    let commands = steps(START, here).into_iter().map(|(command, _)| command);
     let commands: Vec<_> = commands.filter(|command| command.starts_with("spinney serve")).take(3).collect();
-    for step in &steps("Change the secret", here) {
+    for step in &steps(("docs/security.md", "Change the secret"), here) {
         reader.follow(step);
         if !step.0.starts_with("mv") && !step.0.starts_with("rm") {
             continue;
@@ -258,7 +276,7 @@ fn the_transcript_of_a_backup_is_correct() {
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
 
-    let steps = steps("Back up and restore", here);
+    let steps = steps(("docs/recovery.md", "Back up and restore"), here);
     assert!(steps.len() >= 9, "{steps:?}");
     for step in &steps {
         if step.0.contains("restore backup.snap --data-dir") {
@@ -275,7 +293,7 @@ fn the_transcript_of_a_backup_is_correct() {
 fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let (directory, host) = (directory(), own_host());
     let here = |text: &str| text.replace(HOST, &host);
-    let steps = steps("Start", here);
+    let steps = [steps(START, here), steps(("docs/operations.md", "Restart a member"), here)].concat();
     assert!(steps.len() >= 12, "{steps:?}");
 
     let mut reader = Reader::new(directory.path(), &host);
@@ -283,13 +301,13 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let Reader { variables, mut servers, .. } = reader;
 
     servers.iter_mut().for_each(Serving::interrupt);
-    let steps = self::steps("When the majority is lost", here);
+    let steps = self::steps(("docs/recovery.md", "When the majority is lost"), here);
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(
         comparable(&recover(command, directory.path())),
         comparable(&printed.replace(ANSWER, QUESTION))
     );
-    let mut words = self::steps("Start", here);
+    let mut words = self::steps(START, here);
     words.retain(|(command, _)| command.contains("serve --name n3"));
     let words: Vec<&str> = words[0].0.split(' ').skip(1).collect();
     let _alone = Serving::start(&words, directory.path(), &variables, servers.len());
@@ -339,7 +357,7 @@ fn the_transcript_of_a_proxy_is_correct() {
         });
         text.replace("localhost:", &format!("{own}:"))
     };
-    let steps = steps("A proxy", here);
+    let steps = steps(("docs/proxy.md", "Start"), here);
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
 
     let named: Vec<_> =
@@ -386,7 +404,7 @@ fn the_transcript_of_the_commands_is_correct() {
 #[test]
 fn the_transcript_of_users_is_correct() {
     let server = Server::spinney(&[]);
-    for (command, printed) in transcript("docs/http-api.md", "Users") {
+    for (command, printed) in transcript("docs/security.md", "Users") {
         let command = command.replace('\'', "");
         let words = command.strip_prefix("spinney ").unwrap().split(' ');
         // On a busy machine, the hash of a password takes longer than usual.
@@ -418,7 +436,8 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
     for command in commands {
         assert!(page("cli.md").contains(&format!("`{command}`")), "docs/cli.md lacks {command}");
     }
-    let pages = ["cli.md", "cluster.md", "migrating-from-etcd.md"].map(page).concat();
+    let pages =
+        ["cli.md", "cluster.md", "security.md", "proxy.md", "migrating-from-etcd.md"].map(page).concat();
     for flag in ["serve", "proxy"]
         .iter()
         .flat_map(|command| flags(&help(&[command])).map(str::to_owned).collect::<Vec<_>>())
