@@ -217,6 +217,7 @@ pub mod internals {
 /// Code examples of the manual, as doctests.
 #[cfg(doctest)]
 mod manual {
+    #[cfg(feature = "http")]
     #[doc = include_str!("../README.md")]
     struct Readme;
     #[cfg(feature = "testing")]

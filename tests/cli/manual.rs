@@ -5,7 +5,10 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::servers::{Server, spinney};
+use spinney::Store;
+
+use crate::history::serve;
+use crate::servers::{Server, clients, spinney};
 use crate::support::addresses::own_host;
 use crate::support::manual::{Step, play, transcript};
 use crate::support::run::{Run as _, ended};
@@ -385,6 +388,28 @@ fn the_transcript_of_a_proxy_is_correct() {
     let output =
         set.args(["--endpoints", &format!("http://{own}:2379"), "--no-sync", "set", "/a", "1"]).run();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "1\n");
+}
+
+#[test]
+fn the_service_in_the_readme_follows_one_edit_and_refuses_the_other() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        workers: u32,
+    }
+
+    let store = Store::in_memory();
+    store.set("/app/workers", 4).unwrap();
+    let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("at least one worker is needed") };
+    let app = store.settings::<App>("/app").check(check).guard().start().wait().unwrap();
+    let (_server, url) = serve(&store);
+    for (command, printed) in transcript("README.md", "A service with live settings") {
+        for mut client in clients() {
+            client.args(["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s"]);
+            let output = client.args(command.split(' ').skip(1)).run();
+            assert_eq!(String::from_utf8([output.stdout, output.stderr].concat()).unwrap(), printed);
+        }
+    }
+    wait_until("the good edit is active", || app.load().workers == 8);
 }
 
 #[test]

@@ -15,13 +15,9 @@ fn curl_prints_what_the_manual_shows() {
     if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
         return eprintln!("skipped: curl is not installed");
     }
-    for (page, title) in [
-        ("README.md", "Use it over HTTP"),
-        ("docs/http-api.md", "With curl"),
-        ("docs/http-api.md", "Transactions"),
-    ] {
+    for title in ["With curl", "Transactions"] {
         let (_running, address) = serve(&Store::in_memory());
-        play(&transcript(page, title), address, |command| {
+        play(&transcript("docs/http-api.md", title), address, |command| {
             let command = command.replace(ADDRESS, &address.to_string());
             let output = Command::new("sh").args(["-c", &command]).run();
             String::from_utf8(output.stdout).unwrap()
