@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
 
-    // Compare-and-swap: the first writer wins. The error of the second one has the present value.
+    // Compare-and-swap: the first writer wins. The error of the second one has the current value.
     store.put("/app/port").value(9091).if_value(9090).send()?;
     match store.put("/app/port").value(9092).if_value(9090).send() {
         Err(Error::CompareFailed { cause, .. }) => println!("cas    refused: {cause}"),

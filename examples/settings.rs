@@ -29,7 +29,7 @@ fn check(app: &App) -> Result<(), String> {
 }
 
 async fn greet(State(app): State<Live<App>>, Path(client): Path<String>) -> String {
-    let app = app.load(); // The settings in force, for this whole request.
+    let app = app.load(); // The active settings, for this whole request.
     format!("{}! Your limit is {:?}.\n", app.greeting, app.limits.get(&client))
 }
 

@@ -57,7 +57,7 @@ fn follow(store: &Store) -> Result<usize, spinney::Error> {
                     written = configure(&service, &mut configurations).max(view.index());
                 }
             }
-            // This watcher missed changes that the history no longer has. The event holds the present
+            // This watcher missed changes that the history no longer has. The event holds the current
             // content.
             Event::Resync(resync) => {
                 if let Some(service) = &resync.node {

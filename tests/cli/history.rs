@@ -155,7 +155,7 @@ fn the_transcript_about_the_state_of_settings_is_correct() {
         states.iter().filter(|state| state.problem.is_some() && state.is_reachable).count() == 2
     });
     let (_server, url) = serve(members.store(1));
-    play("docs/settings.md", "See what each replica has in force", &url, |text| {
+    play("docs/settings.md", "See the active settings of each replica", &url, |text| {
         without_numbers(&text.replace("web-", "n"))
     });
     let (code, _, err) = run(spinney(), &["--no-sync", "--endpoints", &url, "settings", "/none"], "");
