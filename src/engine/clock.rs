@@ -75,7 +75,6 @@ impl Clock {
     }
 
     /// The current instant of this member's monotonic clock, by which its requests have their deadlines.
-    #[cfg(feature = "cluster")]
     pub(crate) fn monotonic(&self) -> Instant {
         self.faults.instant(Instant::now)
     }
@@ -88,13 +87,12 @@ impl Clock {
 
     /// Time since the start, by the monotonic clock.
     fn running(&self) -> Duration {
-        self.faults.instant(Instant::now).saturating_duration_since(self.started)
+        self.monotonic().saturating_duration_since(self.started)
     }
 
-    /// The present moment.
-    #[cfg(feature = "cluster")]
+    /// Reads both clocks.
     pub(crate) fn moment(&self) -> Moment {
-        Moment::read(self.faults)
+        Moment { wall: self.faults.wall(Self::wall), running: self.monotonic() }
     }
 
     /// The current log time.
@@ -143,11 +141,6 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    /// The present moment, by clocks with these faults.
-    pub(crate) fn read(faults: ClockFaults) -> Self {
-        Self { wall: faults.wall(Clock::wall), running: faults.instant(Instant::now) }
-    }
-
     /// Returns the monotonic time since `origin`, and the wall clock.
     pub(crate) fn readings(self, origin: Self) -> (Duration, Timestamp) {
         (self.running.saturating_duration_since(origin.running), self.wall)

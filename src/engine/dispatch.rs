@@ -1,19 +1,25 @@
-//! [`Engine`]: the one type that a store calls, with or without a cluster.
+//! [`Engine`]: the one type that a store calls, whatever the kind of its engine.
+//!
+//! ```text
+//!   read  ──► Shared: tree, watchers
+//!   write ──► admit: process, queue, guards, space ──► EngineKind
+//! ```
 
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::Mutex;
 
 #[cfg(feature = "cluster")]
 use super::ClusterEngine;
-use super::admission::{Admission, Reservation, Ticket};
-use super::clock::{ClockFaults, Moment};
+use super::admission::{Reservation, Ticket};
+use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
 use super::result::pending::{Answer, Outcome, Pending};
+use super::shared::{Deadline, Help, Shared};
 use super::{BackupFacts, LogStats, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::model::ids::{Index, Timestamp};
@@ -31,10 +37,10 @@ use crate::watch::{Watch, WatchRequest};
 #[cfg(feature = "cluster")]
 const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Engine of a store, with or without a cluster. Each call goes to the engine in `kind`, after a check that
-/// the process is the one that opened the store.
+/// Engine of a store. Clones are handles of the same engine.
 #[derive(Clone)]
 pub(crate) struct Engine {
+    shared: Arc<Shared>,
     kind: EngineKind,
     /// The process that opened the store. A fork has neither its threads nor its file lock, so it must not
     /// write.
@@ -47,21 +53,6 @@ pub(crate) struct Engine {
     guards: Arc<Guards>,
     /// Keys of the records that the settings of this store write.
     settings_records: Arc<Mutex<BTreeSet<String>>>,
-}
-
-/// Moment by which a request has its result, counted from the call. `None` without a cluster, where a write waits
-/// for nothing but the disk.
-pub(crate) type Deadline = Option<Instant>;
-
-/// Work that the thread of a caller may do when it submits a write. It saves a hand-over to another thread.
-#[derive(Clone, Copy)]
-pub(super) enum Help {
-    None,
-    /// It may run the driver of a member.
-    Driver,
-    /// It may also write and sync by itself, in a store without a cluster.
-    #[cfg(feature = "http")]
-    QuickWrite,
 }
 
 /// A view, and the content that a transaction would leave in it.
@@ -82,18 +73,18 @@ enum EngineKind {
 
 impl From<Arc<StandaloneEngine>> for Engine {
     fn from(engine: Arc<StandaloneEngine>) -> Self {
-        Self::new(EngineKind::Standalone(engine))
+        Self::new(Arc::clone(&engine.shared), EngineKind::Standalone(engine))
     }
 }
 
 #[cfg(feature = "cluster")]
 impl From<Arc<ClusterEngine>> for Engine {
     fn from(engine: Arc<ClusterEngine>) -> Self {
-        Self::new(EngineKind::Cluster(engine))
+        Self::new(Arc::clone(&engine.shared), EngineKind::Cluster(engine))
     }
 }
 
-/// Makes a call that both engines have.
+/// Makes a call that every kind of engine has.
 macro_rules! dispatch {
     ($self:expr, $engine:ident => $call:expr) => {
         match &$self.kind {
@@ -105,8 +96,9 @@ macro_rules! dispatch {
 }
 
 impl Engine {
-    fn new(kind: EngineKind) -> Self {
+    fn new(shared: Arc<Shared>, kind: EngineKind) -> Self {
         Self {
+            shared,
             kind,
             process: Process::current(),
             warning: None,
@@ -139,10 +131,6 @@ impl Engine {
         self.warning.as_deref()
     }
 
-    fn admission(&self) -> &Admission {
-        dispatch!(self, engine => &engine.admission)
-    }
-
     /// Returns the deadline of a request that begins now.
     pub(crate) fn deadline(&self) -> Deadline {
         match &self.kind {
@@ -152,19 +140,10 @@ impl Engine {
         }
     }
 
-    /// Whether `deadline` has passed.
-    #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "a store alone has no deadlines"))]
     pub(crate) fn has_passed(&self, deadline: Deadline) -> bool {
-        match &self.kind {
-            EngineKind::Standalone(_) => false,
-            #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => deadline.is_some_and(|deadline| engine.until(deadline).is_zero()),
-        }
+        deadline.is_some_and(|deadline| self.shared.until(deadline).is_zero())
     }
 
-    /// # Errors
-    ///
-    /// [`Error::Forked`] in a fork of the process that opened the store.
     fn check_process(&self) -> Result<(), Error> {
         if self.process.is_current() { Ok(()) } else { Err(Error::Forked) }
     }
@@ -214,7 +193,7 @@ impl Engine {
         let tree = self.tree();
         let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
         drop(tree);
-        let memory = self.admission().reserve_preview(&before, &transaction)?;
+        let memory = self.shared.admission.reserve_preview(&before, &transaction)?;
         let after = tree::preview(before.clone(), index, time, transaction)?;
         Ok(Preview { before, after, index, _memory: memory })
     }
@@ -229,28 +208,35 @@ impl Engine {
         }
     }
 
-    /// Writes and waits for the result.
-    pub(crate) fn write(&self, command: Command) -> Answer {
+    /// Checks a write, and reserves its memory. Returns the guards that it concerns. If there are any, the growth of
+    /// the tree is reserved later, when they have agreed.
+    fn admit(
+        &self,
+        command: &Command,
+        is_submitted: bool,
+    ) -> Result<(Vec<Arc<GuardedDirectory>>, Ticket), Error> {
         self.check_process()?;
-        let deadline = self.deadline();
-        let guards = self.guards.concerned(&command, self.state());
-        if guards.is_empty() {
-            self.write_unguarded(command, deadline)
-        } else {
-            self.guards.write(command, guards, deadline)
-        }
+        let Shared { admission, state, .. } = &*self.shared;
+        let queued = if is_submitted { admission.reserve_queue(command)? } else { Reservation::default() };
+        let guards = self.guards.concerned(command, state);
+        let growth =
+            if guards.is_empty() { admission.reserve_growth(command)? } else { Reservation::default() };
+        Ok((guards, Ticket::new(queued, growth)))
     }
 
-    /// Writes without asking the guards, and waits for the result.
-    #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "a store alone has no deadlines"))]
-    pub(super) fn write_unguarded(&self, command: Command, deadline: Deadline) -> Answer {
-        let _growth = self.admission().reserve_growth(&command)?;
+    /// Writes and waits for the result.
+    pub(crate) fn write(&self, command: Command) -> Answer {
+        self.write_until(command, self.deadline())
+    }
+
+    /// Writes as a step of a request that has a deadline already, and waits for the result.
+    pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> Answer {
+        let (guards, _ticket) = self.admit(&command, false)?;
         match &self.kind {
+            _ if !guards.is_empty() => self.guards.write(command, guards, deadline),
             EngineKind::Standalone(engine) => engine.write(command),
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => {
-                engine.write(&command, deadline.unwrap_or_else(|| engine.request_deadline()))
-            }
+            EngineKind::Cluster(engine) => engine.write(&command, deadline),
         }
     }
 
@@ -278,31 +264,21 @@ impl Engine {
     }
 
     fn submit_with<T: Outcome>(&self, command: Command, deadline: Deadline, help: Help) -> Pending<T> {
-        self.try_submit(command, deadline, help).unwrap_or_else(|error| Pending::ready(Err(error)))
-    }
-
-    fn try_submit<T: Outcome>(
-        &self,
-        command: Command,
-        deadline: Deadline,
-        help: Help,
-    ) -> Result<Pending<T>, Error> {
-        self.check_process()?;
-        let queued = self.admission().reserve_queue(&command)?;
-        let guards = self.guards.concerned(&command, self.state());
-        if !guards.is_empty() {
-            return Ok(self.guards.submit(command, guards, queued, deadline));
-        }
-        let ticket = Ticket::new(queued, self.admission().reserve_growth(&command)?);
-        Ok(match (&self.kind, help) {
+        let (guards, ticket) = match self.admit(&command, true) {
+            Ok(admitted) => admitted,
+            Err(error) => return Pending::ready(Err(error)),
+        };
+        let queued = match (&self.kind, help) {
+            _ if !guards.is_empty() => return self.guards.submit(command, guards, ticket, deadline),
             #[cfg(feature = "http")]
-            (EngineKind::Standalone(engine), Help::QuickWrite) => engine.write_or_submit(command, ticket),
+            (EngineKind::Standalone(engine), Help::QuickWrite) => {
+                return engine.write_or_submit(command, ticket);
+            }
             (EngineKind::Standalone(engine), _) => engine.submit(command, ticket),
             #[cfg(feature = "cluster")]
-            (EngineKind::Cluster(engine), _) => {
-                engine.submit(&command, ticket, deadline.unwrap_or_else(|| engine.request_deadline()), help)
-            }
-        })
+            (EngineKind::Cluster(engine), _) => engine.submit(&command, ticket, deadline, help),
+        };
+        Pending::new(queued, &self.shared.callbacks)
     }
 
     /// Starts a linearizable read: once the result is there, the tree has all that was committed before this
@@ -344,7 +320,7 @@ impl Engine {
 
     /// Locks the tree for reading.
     pub(crate) fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
-        dispatch!(self, engine => engine.tree())
+        self.shared.state.tree()
     }
 
     /// The current log time.
@@ -352,21 +328,17 @@ impl Engine {
         dispatch!(self, engine => engine.now())
     }
 
-    /// The present moment, by the clocks of this member.
+    /// Reads both clocks of this member.
     pub(crate) fn moment(&self) -> Moment {
-        match &self.kind {
-            EngineKind::Standalone(_) => Moment::read(ClockFaults::NONE),
-            #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.moment(),
-        }
+        self.shared.clock.moment()
     }
 
     pub(crate) fn config(&self) -> &StoreConfig {
-        dispatch!(self, engine => engine.config())
+        &self.shared.config
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        dispatch!(self, engine => engine.identity())
+        self.shared.identity
     }
 
     pub(crate) fn watch(&self, request: WatchRequest) -> Watch {
@@ -375,7 +347,7 @@ impl Engine {
 
     /// The tree and its watchers.
     pub(crate) fn state(&self) -> &StateMachine {
-        dispatch!(self, engine => engine.state())
+        &self.shared.state
     }
 
     /// Number of requests that wait for their result.

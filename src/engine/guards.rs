@@ -28,12 +28,12 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::{Mutex, ReentrantMutex, RwLock};
 
 use super::Engine;
-use super::admission::{Reservation, Ticket};
-use super::dispatch::{Deadline, Preview};
+use super::admission::Ticket;
+use super::dispatch::Preview;
 use super::result::callbacks::Callbacks;
-use super::result::oneshot::Oneshot;
-use super::result::pending::{self, Answer, Outcome, Pending, WriteResult};
+use super::result::pending::{self, Answer, Outcome, Pending, Queued, WriteResult};
 use super::result::responder::Responder;
+use super::shared::Deadline;
 use crate::error::Error;
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -168,16 +168,16 @@ impl Guards {
         pending::wait(&*self.queue(write, Ticket::default())?)
     }
 
-    /// Queues a write for the guard thread. `queued` is the reservation of its memory.
+    /// Queues a write for the guard thread.
     pub(super) fn submit<T: Outcome>(
         &self,
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
-        queued: Reservation,
+        ticket: Ticket,
         deadline: Deadline,
     ) -> Pending<T> {
         let write = move |engine: &Engine| write(engine, command, &directories, deadline);
-        self.pending(self.queue(write, Ticket::new(queued, Reservation::default())))
+        Pending::new(self.queue(write, ticket), &self.callbacks)
     }
 
     /// Queues a write whose command depends on the present content. No other write to a guarded directory runs at
@@ -203,21 +203,10 @@ impl Guards {
             }
             Err(Error::Busy)
         };
-        self.pending(self.queue(write, Ticket::default()))
+        Pending::new(self.queue(write, Ticket::default()), &self.callbacks)
     }
 
-    fn pending<T: Outcome>(&self, queued: Result<Arc<Oneshot<Answer>>, Error>) -> Pending<T> {
-        match queued {
-            Ok(result) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
-            Err(error) => Pending::ready(Err(error)),
-        }
-    }
-
-    fn queue(
-        &self,
-        write: impl FnOnce(&Engine) -> Answer + Send + 'static,
-        ticket: Ticket,
-    ) -> Result<Arc<Oneshot<Answer>>, Error> {
+    fn queue(&self, write: impl FnOnce(&Engine) -> Answer + Send + 'static, ticket: Ticket) -> Queued {
         let worker = self.worker.lock();
         let Worker { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
         if writer.turn.is_owned_by_current_thread() {
@@ -292,7 +281,7 @@ fn write(
     let directories: Vec<_> =
         directories.iter().filter(|directory| directory.check.is_some()).cloned().collect();
     if directories.is_empty() {
-        return engine.write_unguarded(command, deadline);
+        return engine.write_until(command, deadline);
     }
     let is_transaction = command.transaction().is_some();
     let (transaction, index) = match command {
@@ -301,7 +290,7 @@ fn write(
         Command::Put(put) => (one(Operation::Put(put)), None),
         Command::Delete(delete) => (one(Operation::Delete(delete)), None),
         Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
-        Command::Expire => return engine.write_unguarded(Command::Expire, deadline),
+        Command::Expire => return engine.write_until(Command::Expire, deadline),
     };
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
@@ -327,7 +316,7 @@ fn write(
             Some(to) => Command::AdvanceIndex(AdvanceIndex { transaction, to }),
             None => Command::Transaction(transaction),
         };
-        match engine.write_unguarded(command, deadline) {
+        match engine.write_until(command, deadline) {
             // A condition of the caller can have the same key. The next try returns its error.
             Err(Error::CompareFailed { key, .. })
                 if directories.iter().zip(&view.contents).any(|(directory, before)| {

@@ -43,6 +43,7 @@ mod dispatch;
 mod guards;
 mod offline;
 mod result;
+mod shared;
 mod standalone;
 mod stats;
 mod sync_primitives;
@@ -58,19 +59,17 @@ pub(crate) use cluster::{ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus
 pub use cluster::{Flow, Follower, Latency, Traffic};
 pub use config::Durability;
 pub(crate) use config::StoreConfig;
-pub(crate) use dispatch::{Deadline, Engine};
+pub(crate) use dispatch::Engine;
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
 pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
+pub(crate) use shared::Deadline;
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
 
 /// Approximate memory of a queued write besides its payload. More than the size of its entry in the log, so a
 /// batch that is chosen by this weight fits into a record.
 const QUEUED_WRITE_BYTES: usize = 300;
-
-/// Problem of a store that has reached `tree_bytes`.
-const TREE_FULL: &str = "the tree is full (setting `tree_bytes`): only deletes are accepted";

@@ -82,7 +82,7 @@ impl ClusterEngine {
     }
 
     fn check_has_data(&self) -> Result<(), Error> {
-        if is_initial_member(self.identity.member) || self.status.applied() != EntryId::default() {
+        if is_initial_member(self.shared.identity.member) || self.status.applied() != EntryId::default() {
             return Ok(());
         }
         Err(Error::NoDataYet { peer_addresses: self.peer_addresses.clone() })

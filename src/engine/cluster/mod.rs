@@ -65,17 +65,15 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::Mutex;
 
-use super::admission::{Admission, Ticket};
-use super::clock::{Clock, Moment, TIMEOUT_MAX};
-use super::dispatch::Help;
-use super::result::callbacks::Callbacks;
+use super::admission::Ticket;
+use super::clock::{Clock, TIMEOUT_MAX};
 use super::result::latch::NextLatch;
-use super::result::pending::{self, Answer, Outcome, Pending};
+use super::result::pending::{self, Answer, Outcome, Pending, Queued};
 use super::result::responder::Responder;
-use super::{BackupFacts, LogStats, StoreConfig, TREE_FULL};
+use super::shared::{Deadline, Help, Shared};
+use super::{BackupFacts, LogStats, StoreConfig};
 use crate::error::Error;
 use crate::model::codec;
 #[cfg(feature = "http")]
@@ -87,8 +85,8 @@ use crate::model::ids::{LogIndex, Term};
 use crate::net::PeerTls;
 use crate::net::{Endpoint, RejectedConnections, wire};
 use crate::raft::{LeaderError, LeaderResponse, Request};
-use crate::replica::{Captured, StateMachine};
-use crate::tree::{Command, Tree};
+use crate::replica::Captured;
+use crate::tree::Command;
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
@@ -111,16 +109,11 @@ enum HandleRequest {
 
 /// Engine of a cluster's member, from opening until [`ClusterEngine::close`].
 pub(crate) struct ClusterEngine {
-    identity: Identity,
-    config: StoreConfig,
-    clock: Clock,
-    state: Arc<StateMachine>,
+    pub(super) shared: Arc<Shared>,
     event_queue: Arc<EventQueue>,
-    pub(super) admission: Arc<Admission>,
     /// Latch for callers that wait for their write. The driver renews it with each batch.
     next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
-    callbacks: Arc<Callbacks>,
     endpoint: Arc<Endpoint>,
     request_timeout: Duration,
     /// Addresses at which the other members reach this one.
@@ -145,7 +138,7 @@ impl ClusterEngine {
     }
 
     /// Writes and waits for the result.
-    pub(super) fn write(&self, command: &Command, deadline: Instant) -> Answer {
+    pub(super) fn write(&self, command: &Command, deadline: Deadline) -> Answer {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
         self.queue_write(command, responder, deadline, Help::Driver)?;
@@ -153,28 +146,19 @@ impl ClusterEngine {
         pending::wait(&result)
     }
 
-    /// Queues a write.
-    pub(super) fn submit<T: Outcome>(
-        &self,
-        command: &Command,
-        ticket: Ticket,
-        deadline: Instant,
-        help: Help,
-    ) -> Pending<T> {
+    pub(super) fn submit(&self, command: &Command, ticket: Ticket, deadline: Deadline, help: Help) -> Queued {
         let (responder, result) = Responder::new();
-        match self.queue_write(command, responder.holding(ticket), deadline, help) {
-            Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
-            Err(error) => Pending::ready(Err(error)),
-        }
+        self.queue_write(command, responder.holding(ticket), deadline, help).map(|()| result)
     }
 
     fn queue_write(
         &self,
         command: &Command,
         responder: Responder<Answer>,
-        deadline: Instant,
+        deadline: Deadline,
         help: Help,
     ) -> Result<(), Error> {
+        let deadline = deadline.unwrap_or_else(|| self.request_deadline());
         self.check_versions(command.protocol_version())?;
         let request = PendingRequest::Write { command: codec::encode_shared(command), responder };
         let request = HandleRequest::Submit { request, deadline };
@@ -206,10 +190,8 @@ impl ClusterEngine {
     /// before this call, and the caller may read the tree.
     pub(super) fn start_linearizable_read<T: Outcome>(&self, deadline: Instant) -> Pending<T> {
         let (responder, result) = Responder::new();
-        match self.send(HandleRequest::Submit { request: PendingRequest::Read { responder }, deadline }) {
-            Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
-            Err(error) => Pending::ready(Err(error)),
-        }
+        let sent = self.send(HandleRequest::Submit { request: PendingRequest::Read { responder }, deadline });
+        Pending::new(sent.map(|()| result), &self.shared.callbacks)
     }
 
     /// Waits until [`ClusterEngine::start_linearizable_read`] is done.
@@ -239,32 +221,13 @@ impl ClusterEngine {
         if self.event_queue.push(DriverEvent::Request(request)) { Ok(()) } else { Err(Error::Closed) }
     }
 
-    /// Locks the tree for reading.
-    pub(crate) fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
-        self.state.tree()
-    }
-
     /// The current log time as this member knows it. Never before the newest entry that it applied.
     pub(crate) fn now(&self) -> Timestamp {
-        self.status.log_time(&self.clock).max(self.tree().time())
-    }
-
-    /// The present moment, by this member's clocks.
-    pub(crate) fn moment(&self) -> Moment {
-        self.clock.moment()
-    }
-
-    pub(crate) fn config(&self) -> &StoreConfig {
-        &self.config
+        self.status.log_time(&self.shared.clock).max(self.shared.state.tree().time())
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        self.identity
-    }
-
-    /// The tree and its watchers.
-    pub(crate) fn state(&self) -> &StateMachine {
-        &self.state
+        self.shared.identity
     }
 
     /// Number of requests that wait for their result.
@@ -279,7 +242,7 @@ impl ClusterEngine {
 
     pub(crate) fn watch(&self, request: WatchRequest) -> Watch {
         // The catch-up thread always runs in a cluster, and finds slow watchers by itself.
-        let (watch, _) = self.state.begin_watch(request);
+        let (watch, _) = self.shared.state.begin_watch(request);
         watch
     }
 
@@ -294,8 +257,8 @@ impl ClusterEngine {
             syncs: cluster.syncs,
             commits: cluster.commits,
         };
-        let mut problems = cluster.problems(self.identity.member);
-        problems.extend(self.why_tree_full());
+        let mut problems = cluster.problems(self.shared.identity.member);
+        problems.extend(self.shared.why_tree_full());
         #[cfg(feature = "tls")]
         problems.extend(self.peer_tls().and_then(PeerTls::certificate_problem));
         let is_open = !self.threads.lock().is_empty();
@@ -306,12 +269,7 @@ impl ClusterEngine {
     /// Reason why a write that needs room would fail at present, as far as this member knows.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
-        self.status.get().why_read_only().or_else(|| self.why_tree_full())
-    }
-
-    fn why_tree_full(&self) -> Option<String> {
-        let is_full = self.state.tree_bytes() >= self.config.tree_bytes;
-        is_full.then(|| TREE_FULL.to_owned())
+        self.status.get().why_read_only().or_else(|| self.shared.why_tree_full())
     }
 
     /// Position and term of the last applied entry.
@@ -380,7 +338,7 @@ impl ClusterEngine {
 
     /// The instant at which a timeout that begins now is over, by this member's clock.
     pub(crate) fn deadline(&self, timeout: Duration) -> Instant {
-        self.clock.monotonic() + timeout.min(TIMEOUT_MAX)
+        self.shared.clock.monotonic() + timeout.min(TIMEOUT_MAX)
     }
 
     /// The deadline of a request that begins now.
@@ -390,7 +348,7 @@ impl ClusterEngine {
 
     /// Time until `deadline`; zero if it has passed.
     pub(crate) fn until(&self, deadline: Instant) -> Duration {
-        deadline.saturating_duration_since(self.clock.monotonic())
+        self.shared.until(deadline)
     }
 
     /// Pauses before a retry. Returns false if `deadline` has passed.
@@ -424,11 +382,11 @@ impl ClusterEngine {
         if let Some(tick_thread) = threads.next() {
             let _ = tick_thread.join();
         }
-        self.state.close();
+        self.shared.state.close();
         for thread in threads {
             let _ = thread.join();
         }
-        self.callbacks.close();
+        self.shared.callbacks.close();
     }
 }
 

@@ -1,7 +1,6 @@
 //! Results of requests: how one reaches a thread, a task or a callback.
 
 pub(super) mod callbacks;
-mod future;
 pub(super) mod latch;
 pub(super) mod oneshot;
 pub(super) mod pending;

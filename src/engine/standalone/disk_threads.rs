@@ -62,7 +62,7 @@ impl StandaloneEngine {
             let receiver = receiver.clone();
             self.start_thread("spinney-log", move |engine| engine.run_jobs(&receiver))?;
         }
-        if self.config.durability == Durability::Process {
+        if self.shared.config.durability == Durability::Process {
             self.start_thread("spinney-sync", move |engine| engine.sync_with_delay(&written, &closing))?;
         }
         Ok(())

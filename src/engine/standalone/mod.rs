@@ -15,21 +15,20 @@ use std::time::Instant;
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
 
-use super::admission::{Admission, Ticket};
-use super::clock::Clock;
-use super::result::callbacks::Callbacks;
+use super::QUEUED_WRITE_BYTES;
+use super::admission::Ticket;
 use super::result::latch::NextLatch;
-use super::result::pending::{self, Answer, Outcome, Pending};
+use super::result::pending::{self, Answer, Queued};
+#[cfg(feature = "http")]
+use super::result::pending::{Outcome, Pending};
+use super::shared::Shared;
 use super::sync_primitives;
-use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::error::Error;
 use crate::model::ids::Timestamp;
 #[cfg(feature = "http")]
 use crate::model::ids::{LogIndex, Term};
 use crate::os::threads::spawn;
-use crate::replica::StateMachine;
 use crate::tree::{Command, Tree};
-use crate::wal::Identity;
 use crate::watch::{CatchUp, Watch, WatchRequest};
 pub(super) use status::PublishedStatus;
 use write_batch::{QueuedWrite, Writer};
@@ -41,11 +40,7 @@ const BATCH_WRITES_MAX: usize = 1024;
 
 /// Engine of a store without a cluster, from opening until [`StandaloneEngine::close`].
 pub(crate) struct StandaloneEngine {
-    pub(super) identity: Identity,
-    pub(super) config: StoreConfig,
-    pub(super) admission: Arc<Admission>,
-    pub(super) clock: Clock,
-    pub(super) state: Arc<StateMachine>,
+    pub(super) shared: Arc<Shared>,
     pub(super) queue: WriteQueue<Writer, QueuedWrite>,
     /// Latch for callers that wait for a queued write.
     pub(super) next_latch: NextLatch,
@@ -59,7 +54,6 @@ pub(crate) struct StandaloneEngine {
     pub(super) term: AtomicU64,
     /// Whether the last batch took so little time that an async runtime's thread may write by itself.
     pub(super) is_quick: AtomicBool,
-    pub(super) callbacks: Arc<Callbacks>,
     pub(super) threads: Mutex<Vec<JoinHandle<()>>>,
     /// Thread that writes what is in the queue.
     pub(super) worker: Mutex<Option<JoinHandle<()>>>,
@@ -91,14 +85,11 @@ impl StandaloneEngine {
         pending::wait(&result)
     }
 
-    /// Queues a write.
-    pub(super) fn submit<T: Outcome>(&self, command: Command, ticket: Ticket) -> Pending<T> {
+    pub(super) fn submit(&self, command: Command, ticket: Ticket) -> Queued {
         let mut write = QueuedWrite::new(command);
         let result = write.respond(None, ticket);
-        match self.push(write) {
-            Ok(()) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
-            Err(Closed) => Pending::ready(Err(Error::Closed)),
-        }
+        self.push(write)?;
+        Ok(result)
     }
 
     /// Writes on this thread if there are no concurrent writes and the last batch was quick. Otherwise the
@@ -112,10 +103,10 @@ impl StandaloneEngine {
         {
             return match self.write_here(writer, QueuedWrite::new(command), ticket) {
                 Ok(answer) => Pending::ready(answer),
-                Err(result) => Pending::new(result, Some(Arc::clone(&self.callbacks))),
+                Err(result) => Pending::new(Ok(result), &self.shared.callbacks),
             };
         }
-        self.submit(command, ticket)
+        Pending::new(self.submit(command, ticket), &self.shared.callbacks)
     }
 
     fn push(&self, write: QueuedWrite) -> Result<(), Closed> {
@@ -125,25 +116,12 @@ impl StandaloneEngine {
 
     /// Locks the tree for reading.
     pub(crate) fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
-        self.state.tree()
+        self.shared.state.tree()
     }
 
     /// The current log time.
     pub(crate) fn now(&self) -> Timestamp {
-        self.clock.now()
-    }
-
-    pub(crate) fn config(&self) -> &StoreConfig {
-        &self.config
-    }
-
-    pub(crate) fn identity(&self) -> Identity {
-        self.identity
-    }
-
-    /// The tree and its watchers.
-    pub(crate) fn state(&self) -> &StateMachine {
-        &self.state
+        self.shared.clock.now()
     }
 
     /// Number of queued writes.
@@ -152,7 +130,7 @@ impl StandaloneEngine {
     }
 
     pub(crate) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {
-        let (watch, catch_up) = self.state.begin_watch(request);
+        let (watch, catch_up) = self.shared.state.begin_watch(request);
         self.start_catch_up(catch_up);
         watch
     }
@@ -171,7 +149,7 @@ impl StandaloneEngine {
     fn next_expiry(&self) -> Option<Instant> {
         let wake = self.tree().next_wake()?;
         let after = Timestamp::new(self.expire_after.load(Ordering::Relaxed));
-        Some(self.clock.instant_of(wake.max(after)))
+        Some(self.shared.clock.instant_of(wake.max(after)))
     }
 
     /// Writes one batch from the queue. If the queue is empty, expires the keys that are due.
@@ -179,13 +157,13 @@ impl StandaloneEngine {
         let mut writer = self.queue.lock_writer();
         self.wait_for_log_space(&mut writer);
         let mut batch = std::mem::take(&mut writer.batch);
-        let bytes_max = BATCH_BYTES_MAX.min(self.config.segment_bytes as usize / 4);
+        let bytes_max = BATCH_BYTES_MAX.min(self.shared.config.segment_bytes as usize / 4);
         self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, &mut batch);
         self.next_latch.renew();
         writer.batch = batch;
         if !writer.batch.is_empty() {
             self.write_batch(&mut writer);
-        } else if self.state.is_anything_due(self.now()) {
+        } else if self.shared.state.is_anything_due(self.now()) {
             self.expire(&mut writer);
         }
     }
@@ -200,9 +178,9 @@ impl StandaloneEngine {
     /// Starts the thread that serves slow watchers, if `catch_up` asks for it.
     pub(super) fn start_catch_up(&self, catch_up: CatchUp) {
         if catch_up == CatchUp::Start {
-            let run = |engine: &Arc<Self>| engine.state.run_catch_up();
+            let run = |engine: &Arc<Self>| engine.shared.state.run_catch_up();
             if self.start_thread("spinney-watch", run).is_err() {
-                self.state.catch_up_not_started();
+                self.shared.state.catch_up_not_started();
             }
         }
     }
@@ -237,9 +215,9 @@ impl StandaloneEngine {
         if let Some(worker) = self.worker.lock().take() {
             let _ = worker.join();
         }
-        self.callbacks.close();
+        self.shared.callbacks.close();
         // After the last write: watchers have received all events.
-        self.state.close();
+        self.shared.state.close();
         self.stop_disk_threads();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             let _ = thread.join();

@@ -11,9 +11,9 @@ use parking_lot::{Condvar, Mutex};
 use super::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
-use crate::engine::admission::Admission;
 use crate::engine::clock::Clock;
 use crate::engine::result::latch::NextLatch;
+use crate::engine::shared::Shared;
 use crate::engine::{Durability, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::model::entry::{EntryId, Membership};
@@ -112,11 +112,7 @@ impl StandaloneEngine {
         let clock = Clock::start(recovered.known.time());
         let replica = Replica::new(identity, recovered, wal, replica_config(&config), random());
         let engine = Arc::new_cyclic(|weak_self| Self {
-            identity,
-            admission: Admission::new(replica.state(), &config),
-            config,
-            clock,
-            state: Arc::clone(replica.state()),
+            shared: Shared::new(identity, config, clock, replica.state()),
             queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),
             next_latch: NextLatch::default(),
             published: PublishedStatus::default(),
@@ -125,7 +121,6 @@ impl StandaloneEngine {
             applied: AtomicU64::new(0),
             term: AtomicU64::new(0),
             is_quick: AtomicBool::new(true),
-            callbacks: Arc::default(),
             threads: Mutex::default(),
             worker: Mutex::default(),
             weak_self: weak_self.clone(),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::StandaloneEngine;
 use super::write_batch::Writer;
-use crate::engine::{LogStats, TREE_FULL};
+use crate::engine::LogStats;
 use crate::error::explain;
 use crate::raft::Role;
 
@@ -56,7 +56,7 @@ impl StandaloneEngine {
     /// State of the log, if there is one, and the problems that keep writes from working.
     pub(crate) fn log_status(&self) -> LogStatus {
         let published = &self.published;
-        let busy_for = published.busy_for(self.clock.log_reading().running);
+        let busy_for = published.busy_for(self.shared.clock.log_reading().running);
         if !published.is_syncing.load(Ordering::Acquire)
             && let Some(writer) = self.queue.lock_writer_within(STEP_TIMEOUT.saturating_sub(busy_for))
         {
@@ -112,9 +112,7 @@ impl StandaloneEngine {
         } else {
             problems.extend(replica.why_log_full().map(|why| format!("only deletes are accepted: {why}")));
         }
-        if self.state.tree_bytes() >= self.config.tree_bytes {
-            problems.push(TREE_FULL.to_owned());
-        }
+        problems.extend(self.shared.why_tree_full());
         (stats, problems)
     }
 }

@@ -160,7 +160,7 @@ impl ApplyObserver for Turn<'_> {
 
     fn changed(&mut self, next_wake: Option<Timestamp>) {
         if let Some(timer) = next_wake {
-            self.engine.queue.set_timer(self.engine.clock.instant_of(timer));
+            self.engine.queue.set_timer(self.engine.shared.clock.instant_of(timer));
         }
     }
 
@@ -203,7 +203,7 @@ impl Writer {
 
     /// Reads the clock, before a call that a batch does not begin. [`StandaloneEngine::finish`] must follow.
     pub(super) fn read_clock(&mut self, engine: &StandaloneEngine) {
-        self.now = engine.clock.log_reading();
+        self.now = engine.shared.clock.log_reading();
         engine.published.note_busy(self.now.running);
     }
 
@@ -230,7 +230,7 @@ impl StandaloneEngine {
 
     /// Writes the batch with one sync.
     pub(super) fn write_batch(&self, writer: &mut Writer) {
-        let is_synced = self.config.durability == Durability::Disk && writer.replica.has_log();
+        let is_synced = self.shared.config.durability == Durability::Disk && writer.replica.has_log();
         let began = is_synced.then(Clock::instant);
         let begun = self.begin_term(writer);
         let Writer { batch, callers, .. } = writer;
@@ -270,7 +270,7 @@ impl StandaloneEngine {
         }
         if writer.failure.is_some() {
             self.postpone_expiry(Timestamp::new(u64::MAX));
-        } else if self.state.is_anything_due(self.now()) {
+        } else if self.shared.state.is_anything_due(self.now()) {
             self.postpone_expiry(self.now().after(EXPIRY_PAUSE));
         }
     }

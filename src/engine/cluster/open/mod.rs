@@ -11,7 +11,6 @@ use std::sync::Arc;
 use crossbeam_channel::{bounded, unbounded};
 use parking_lot::Mutex;
 
-use super::super::admission::Admission;
 use super::super::clock::Clock;
 use super::super::{StoreConfig, SyncTimes};
 use super::ClusterEngine;
@@ -26,7 +25,7 @@ use super::pending_requests::PendingRequests;
 use super::replication_stats::StatsRecorder;
 use super::status::{ClusterStatus, PeerStatus, SharedStatus};
 use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
-use crate::engine::result::callbacks::Callbacks;
+use crate::engine::shared::Shared;
 use crate::engine::standalone::open::{FIRST_MEMBER, random};
 use crate::error::Error;
 use crate::model::entry::{LogPosition, MemberAddresses, Membership};
@@ -270,7 +269,7 @@ fn start(
     let peer_check =
         peer_check.map(|check| check.start(&status, &mut threads)).transpose().map_err(no_thread)?;
     let peer_addresses = addresses.peer_addresses.clone();
-    let (state, admission) = (Arc::clone(replica.state()), Admission::new(replica.state(), &config));
+    let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
     let mut driver = Box::new(Driver {
         replica,
@@ -281,7 +280,7 @@ fn start(
         workers,
         tick_thread,
         requests: PendingRequests::new(cluster.request_timeout),
-        forwarded: ForwardedWrites::new(&admission),
+        forwarded: ForwardedWrites::new(&shared.admission),
         status: Arc::clone(&status),
         join: JoinState::new(addresses, cluster, unused_identity, peer_check),
         probe: probe_stop,
@@ -309,15 +308,10 @@ fn start(
     let run = move || run_ticks(driver, &queue, &wake);
     threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);
     Ok(Arc::new(ClusterEngine {
-        identity,
-        config,
-        clock,
-        state,
+        shared,
         event_queue,
-        admission,
         next_latch,
         status,
-        callbacks: Arc::new(Callbacks::default()),
         endpoint,
         request_timeout: cluster.request_timeout,
         peer_addresses,

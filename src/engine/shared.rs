@@ -1,0 +1,69 @@
+//! State that every kind of engine has. The [`Engine`](super::Engine) reads it without asking for the kind.
+//!
+//! None of it needs a replica or a log: a tree that is kept current in any way can be read, watched and guarded.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::admission::Admission;
+use super::clock::Clock;
+use super::config::StoreConfig;
+use super::result::callbacks::Callbacks;
+use crate::replica::StateMachine;
+use crate::wal::Identity;
+
+/// Instant of [`Clock::monotonic`] by which a request has its result. `None` without a cluster, where a write waits
+/// for nothing but the disk.
+pub(crate) type Deadline = Option<Instant>;
+
+/// Work that the thread of a caller may do when it submits a write. It saves a hand-over to another thread.
+#[derive(Clone, Copy)]
+pub(super) enum Help {
+    None,
+    /// It may run the driver of a member.
+    Driver,
+    /// It may also write and sync by itself, in a store without a cluster.
+    #[cfg(feature = "http")]
+    QuickWrite,
+}
+
+/// Identity, config and state of a store.
+pub(super) struct Shared {
+    pub(super) identity: Identity,
+    pub(super) config: StoreConfig,
+    pub(super) clock: Clock,
+    pub(super) state: Arc<StateMachine>,
+    pub(super) admission: Arc<Admission>,
+    /// The engine closes them after its last result.
+    pub(super) callbacks: Arc<Callbacks>,
+}
+
+impl Shared {
+    pub(super) fn new(
+        identity: Identity,
+        config: StoreConfig,
+        clock: Clock,
+        state: &Arc<StateMachine>,
+    ) -> Arc<Self> {
+        let admission = Admission::new(state, &config);
+        Arc::new(Self {
+            identity,
+            config,
+            clock,
+            state: Arc::clone(state),
+            admission,
+            callbacks: Arc::default(),
+        })
+    }
+
+    /// Time until `deadline`; zero if it has passed.
+    pub(super) fn until(&self, deadline: Instant) -> Duration {
+        deadline.saturating_duration_since(self.clock.monotonic())
+    }
+
+    /// Returns a problem if the tree has reached `tree_bytes`.
+    pub(super) fn why_tree_full(&self) -> Option<String> {
+        let is_full = self.state.tree_bytes() >= self.config.tree_bytes;
+        is_full.then(|| "the tree is full (setting `tree_bytes`): only deletes are accepted".to_owned())
+    }
+}
