@@ -1,6 +1,8 @@
 //! Rolling restarts and upgrades while clients write.
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
+use std::process::Command;
 
 use super::cluster::{Cluster, spinney, url};
 use super::counters::{self, COUNTERS};
@@ -18,7 +20,7 @@ fn writes_are_applied_once_during_a_rolling_restart() {
 
 /// Upgrades the members, goes back to the earlier version, and upgrades them again.
 ///
-/// Needs the variable `SPINNEY_OLD_PROGRAM` with the path of an earlier version, which `.ci/run` builds.
+/// Needs the variable `SPINNEY_OLD_PROGRAM` with the path of an earlier version, as `.ci/run upgrades` sets it.
 #[test]
 #[ignore = "long"]
 fn writes_are_applied_once_during_a_rolling_upgrade_and_the_way_back() {
@@ -27,13 +29,13 @@ fn writes_are_applied_once_during_a_rolling_upgrade_and_the_way_back() {
         return;
     };
     let cluster = Cluster::of_version(old.as_ref());
-    // New clusters of that version start at index 0.
+    // New clusters of version 0.1 start at index 0.
     (0..watchers::FIRST_INDEX).for_each(|n| assert!(cluster.set(0, "/before", &n.to_string())));
     restart_each(cluster, &[None, Some(old.into()), None]);
 }
 
-/// Needs `SPINNEY_OLD_PROGRAM`, as the test before. Members of an earlier version would stop at a command that they do not
-/// know.
+/// Needs `SPINNEY_OLD_PROGRAM`, as the test before. Members of version 0.1 would stop at the command that skips indexes,
+/// so the import closes a small gap with writes, and reports a large one. Members of later versions know the command.
 #[test]
 #[ignore = "long"]
 fn an_import_raises_the_index_during_an_upgrade() {
@@ -62,12 +64,22 @@ fn an_import_raises_the_index_during_an_upgrade() {
     upgrade(&mut cluster, 0);
     let (code, out, err) = import(&cluster, 500);
     assert!(code == 0 && out.ends_with("the index is 500\n"), "{out}{err}");
-    let (code, _, err) = import(&cluster, 1_000_000);
-    assert!(code == 4 && err.contains("upgrade all members"), "{err}");
+    let (code, out, err) = import(&cluster, 1_000_000);
+    if is_first_version(&old) {
+        assert!(code == 4 && err.contains("upgrade all members"), "{out}{err}");
+    } else {
+        assert!(code == 0 && out.ends_with("the index is 1000000\n"), "{out}{err}");
+    }
     upgrade(&mut cluster, 1);
     upgrade(&mut cluster, 2);
-    let (code, out, err) = import(&cluster, 1_000_001);
-    assert!(code == 0 && out.ends_with("the index is 1000001\n"), "{out}{err}");
+    let (code, out, err) = import(&cluster, 2_000_000);
+    assert!(code == 0 && out.ends_with("the index is 2000000\n"), "{out}{err}");
+}
+
+/// Whether `program` is version 0.1, which has no command `history`. Version 0.2 also prints 0.1.0 for `--version`.
+fn is_first_version(program: &OsStr) -> bool {
+    let (code, ..) = run(Command::new(program), &["history", "--help"], "");
+    code != 0
 }
 
 /// Restarts the members one after the other with each of the programs. `None` is this version.
