@@ -102,12 +102,12 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(server: SocketAddr) -> Result<Self> {
-        Self::with_room(server, 16 << 10)
+        Self::with_space(server, 16 << 10)
     }
 
     /// Connects with a small buffer, for clients that get only short responses.
     pub(crate) fn small(server: SocketAddr) -> Result<Self> {
-        Self::with_room(server, 512)
+        Self::with_space(server, 512)
     }
 
     /// Sets the read timeout.
@@ -115,11 +115,11 @@ impl Connection {
         Ok(self.stream.set_read_timeout(Some(patience))?)
     }
 
-    fn with_room(server: SocketAddr, bytes: usize) -> Result<Self> {
+    fn with_space(server: SocketAddr, bytes: usize) -> Result<Self> {
         let stream = TcpStream::connect(server)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { stream, incoming: Incoming::with_room(bytes) })
+        Ok(Self { stream, incoming: Incoming::with_space(bytes) })
     }
 
     /// Sends `request`. Returns the status of the complete response.
@@ -257,7 +257,7 @@ struct Head {
 }
 
 impl Incoming {
-    fn with_room(bytes: usize) -> Self {
+    fn with_space(bytes: usize) -> Self {
         Self { buffer: vec![0; bytes], filled: 0, head: None }
     }
 

@@ -29,7 +29,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let Ok(mut wal) = recovery.into_wal(SETTINGS) else { return };
     assert_eq!((wal.last(), wal.identity()), (last, identity));
     let next = entry(last.term.get().max(1), last.index.get() + 1);
-    wal.append(&LogAppend { entries: vec![next.clone()], ..LogAppend::default() }).expect("there is room");
+    wal.append(&LogAppend { entries: vec![next.clone()], ..LogAppend::default() }).expect("there is space");
     wal.close().expect("the disk does not fail");
     let recovery = Recovery::scan(arc(&disk)).expect("what was written on is a log");
     let again = self::entries(&recovery);
@@ -93,10 +93,10 @@ fn log(kind: u64) -> SimulatedDisk {
     let mut wal = Wal::create(arc(&disk), SETTINGS, identity, None).expect("the disk is empty");
     let hard_state =
         Some(HardState { term: Term::new(1), vote: Some(MemberId::new(1)), ..HardState::default() });
-    wal.append(&LogAppend { hard_state, ..LogAppend::default() }).expect("there is room");
+    wal.append(&LogAppend { hard_state, ..LogAppend::default() }).expect("there is space");
     for index in 1..=kind * 12 {
         wal.append(&LogAppend { entries: vec![entry(1, index)], ..LogAppend::default() })
-            .expect("there is room");
+            .expect("there is space");
         if index % 5 > 0 {
             wal.sync().expect("the disk does not fail");
         }
@@ -104,9 +104,9 @@ fn log(kind: u64) -> SimulatedDisk {
     if kind == 2 {
         let truncate_from = Some(LogIndex::new(20));
         wal.append(&LogAppend { truncate_from, entries: vec![entry(2, 20)], ..LogAppend::default() })
-            .expect("there is room");
+            .expect("there is space");
         let snapshot = Some(EntryId { term: Term::new(1), index: LogIndex::new(10) });
-        wal.append(&LogAppend { snapshot, ..LogAppend::default() }).expect("there is room");
+        wal.append(&LogAppend { snapshot, ..LogAppend::default() }).expect("there is space");
     }
     if kind < 3 {
         wal.close().expect("the disk does not fail");

@@ -8,7 +8,7 @@ use spinney::internals::codec;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::open_on;
 use spinney::internals::wal::{
-    Disk, SimulatedDisk, SnapshotHeader, SnapshotKind, SnapshotWriter, Wal, WalConfig, save_snapshot,
+    Disk, SimulatedDisk, SnapshotHeader, SnapshotKind, SnapshotWriter, Wal, WalConfig, write_snapshot,
 };
 use spinney::{ClusterId, Identity, LogIndex, MemberId, Store, Term};
 
@@ -30,10 +30,10 @@ fn content(bytes: &[u8]) {
     let Ok(info) = Store::verify_backup(&backup(&header, bytes)[..]) else { return };
     let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::new());
     let header = SnapshotHeader { kind: SnapshotKind::Snapshot, ..header };
-    save_snapshot(&disk, &header, |writer| writer.write_all(bytes)).expect("the disk has room");
+    write_snapshot(&disk, &header, |writer| writer.write_all(bytes)).expect("the disk has space");
     let settings = WalConfig { segment_bytes: 64 << 10, salt_seed: 1 };
     let wal = Wal::create(Arc::clone(&disk), settings, header.identity, Some(header.last));
-    wal.and_then(Wal::close).expect("the disk has room");
+    wal.and_then(Wal::close).expect("the disk has space");
     let sizes = Store::builder().segment_bytes(64 << 10).log_bytes(64 << 10);
     let sizes = sizes.value_bytes(1 << 10).transaction_bytes(1 << 10);
     let store = open_on(disk, sizes).expect("what can be verified can be opened");

@@ -119,8 +119,8 @@ impl Engine {
 
     /// Free space and size of the disk in bytes, if the system reports them.
     #[cfg(feature = "http")]
-    pub(crate) fn disk_room(&self) -> Option<(u64, u64)> {
-        self.disk.as_ref()?.upgrade()?.room()
+    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+        self.disk.as_ref()?.upgrade()?.space()
     }
 
     pub(crate) fn settings_records(&self) -> &Arc<Mutex<BTreeSet<String>>> {

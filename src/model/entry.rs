@@ -70,7 +70,7 @@ pub enum Payload {
 pub struct Membership {
     /// Members that vote, and whose durable copies count towards a majority.
     pub voters: BTreeSet<MemberId>,
-    /// Voters before the present change. Empty unless the configuration is joint.
+    /// Voters before the current change. Empty unless the configuration is joint.
     pub outgoing: BTreeSet<MemberId>,
     /// Members that receive the log but do not vote.
     pub learners: BTreeSet<MemberId>,

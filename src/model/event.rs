@@ -187,7 +187,7 @@ impl fmt::Debug for Change {
 pub enum Event {
     /// A change that matches the watch.
     Change(Arc<Change>),
-    /// The watch has missed changes that are no longer in the history. The event contains the present
+    /// The watch has missed changes that are no longer in the history. The event contains the current
     /// content, and later events continue from it.
     Resync(Arc<Resync>),
 }
@@ -212,7 +212,7 @@ impl Event {
     }
 }
 
-/// Present content of a watched key, after changes were missed. See the example of [`Event`].
+/// Current content of a watched key, after changes were missed. See the example of [`Event`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resync {

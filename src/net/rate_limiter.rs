@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-/// Limits the number of bytes a second, with bursts of a tenth of a second.
+/// Limits the number of bytes per second, with bursts of a tenth of a second.
 ///
 /// A message may be larger than a burst. It is sent at once, and the next one waits for longer.
 #[derive(Debug)]

@@ -174,7 +174,7 @@ struct Input {
 }
 
 impl Input {
-    /// Takes out the first `taken` bytes, and makes space for the next frame, which needs `wanted` bytes. The
+    /// Takes out the first `taken` bytes, and frees space for the next frame, which needs `wanted` bytes. The
     /// buffer at most doubles, so that memory grows with the bytes that were received, not with a length that
     /// a peer only announces.
     fn take(&mut self, taken: usize, wanted: usize) -> Vec<u8> {

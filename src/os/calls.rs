@@ -249,7 +249,7 @@ mod linux {
         }
 
         /// Free space and size of the file system in bytes.
-        pub(crate) fn room(&self) -> Option<(u64, u64)> {
+        pub(crate) fn space(&self) -> Option<(u64, u64)> {
             let system = system_of(&self.0)?;
             // The types of the fields differ between architectures.
             let block = u128::try_from(system.f_bsize).ok()?;
@@ -460,7 +460,7 @@ mod portable {
 
         /// The standard library cannot report the space of a file system.
         #[allow(clippy::unused_self, reason = "on Linux it is asked")]
-        pub(crate) fn room(&self) -> Option<(u64, u64)> {
+        pub(crate) fn space(&self) -> Option<(u64, u64)> {
             None
         }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::quorum::{VoteResult, tally};
 use super::random::Random;
-use super::{Lease, LogRoom, Message, Output, Raft, RaftConfig, State};
+use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, State};
 use crate::model::entry::{EntryId, HardState};
 use crate::model::ids::{BootId, MemberId, Term, Timestamp};
 
@@ -167,7 +167,7 @@ impl Raft {
     /// Whether this member does not campaign yet because its log is full. If no other member campaigns for
     /// [`TIMEOUTS_WHILE_FULL`], it does: deletes and reads need a leader.
     fn defers_campaign(&mut self) -> bool {
-        let is_deferred = self.room_of(self.id) == LogRoom::Full
+        let is_deferred = self.space_of(self.id) == LogSpace::Full
             && !self.memberships.current().is_alone(self.id)
             && self.election.timeouts_deferred < TIMEOUTS_WHILE_FULL;
         self.election.timeouts_deferred += u32::from(is_deferred);

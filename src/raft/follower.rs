@@ -13,9 +13,9 @@ pub(super) struct HeartbeatReply {
 }
 
 /// Creates the answer that the entry at `prev` is missing.
-pub(super) fn missing(prev: LogIndex, hint: EntryId, heartbeat: HeartbeatReply, room: u64) -> Message {
+pub(super) fn missing(prev: LogIndex, hint: EntryId, heartbeat: HeartbeatReply, space: u64) -> Message {
     let HeartbeatReply { round, lease_until } = heartbeat;
-    Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, room }
+    Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, space }
 }
 
 /// Checks that a leader of `term` can have sent these entries.
@@ -73,7 +73,7 @@ impl Raft {
         }
         if !self.log.has(prev) {
             let hint = self.log.newest_common(prev);
-            return self.answer(leader, missing(prev.index, hint, heartbeat, self.room()), true, outputs);
+            return self.answer(leader, missing(prev.index, hint, heartbeat, self.space()), true, outputs);
         }
         let upto = entries.last().map_or(prev, |entry| entry.id).index;
         let has_entries = !entries.is_empty();
@@ -135,7 +135,7 @@ impl Raft {
         let durable = self.writes.durable();
         let matched = if waits_for_sync { upto } else { upto.min(durable) };
         let outcome = AppendOutcome::Matched(matched);
-        let answer = Message::AppendAnswer { outcome, round, lease_until, room: self.room() };
+        let answer = Message::AppendAnswer { outcome, round, lease_until, space: self.space() };
         self.answer(leader, answer, matched <= durable, outputs);
     }
 
@@ -152,7 +152,7 @@ impl Raft {
     /// Returns how many more bytes of entries this member can take. Committed entries that are not applied
     /// count. Uncommitted ones do not, because the leader limits them, and committing them may take more
     /// entries.
-    fn room(&self) -> u64 {
+    fn space(&self) -> u64 {
         self.config.uncommitted_bytes.saturating_sub(self.proposals.backlog)
     }
 }

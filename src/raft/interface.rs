@@ -92,27 +92,27 @@ pub enum Input {
         /// Consecutive entries, at least one. Empty if the log cannot be read.
         entries: Vec<Entry>,
     },
-    /// The owner has no more inputs at present. The core now sends the commit index, which it delays so that
+    /// The owner has no more inputs now. The core now sends the commit index, which it delays so that
     /// it can go with new entries. An early `Flush` costs messages, and without any, heartbeats bring the
     /// index.
     Flush,
     /// Bytes of entries that were passed to the owner and are not applied. Not needed from an owner that
     /// applies them at once.
     Backlog(u64),
-    /// Room in the log of a member, this one or another.
-    Room {
+    /// Space in the log of a member, this one or another.
+    Space {
         /// The member.
         member: MemberId,
-        /// The room in its log.
-        room: LogRoom,
+        /// The space in its log.
+        space: LogSpace,
     },
-    /// This member has saved a snapshot. It covers the entries up to this one, and is durable.
-    Saved(EntryId),
+    /// This member has written a snapshot. It covers the entries up to this one, and is durable.
+    SnapshotWritten(EntryId),
     /// The owner has dropped the entries up to this position from its log: see
     /// [`Raft::releasable`](super::Raft::releasable).
     Released(LogIndex),
     /// The owner cannot read the part that [`Output::SendChunk`] asks for. The core offers the member a newer
-    /// snapshot at once, or the same one later, when the owner has saved it again.
+    /// snapshot at once, or the same one later, when the owner has written it again.
     ChunkFailed {
         /// Member that has requested the part.
         member: MemberId,
@@ -133,17 +133,17 @@ pub enum Input {
         membership: Membership,
         /// Log time of that entry.
         time: Timestamp,
-        /// Number of the last proposal of this member's present boot that the snapshot contains.
+        /// Number of the last proposal of this member's current boot that the snapshot contains.
         applied_sequence: u64,
     },
 }
 
-/// Room in the log of a member.
+/// Space in the log of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum LogRoom {
+pub enum LogSpace {
     /// For deletes at most. The member leads only if no other voter can.
     Full,
-    /// For data as soon as the disk has made room, such as by a snapshot.
+    /// For data as soon as the disk has freed space, such as by a snapshot.
     Soon,
     /// For data.
     #[default]
@@ -258,7 +258,7 @@ pub enum Output {
     /// an unfinished snapshot.
     ///
     /// The owner answers with [`Input::ChunkStored`], and after the last part with [`Input::SnapshotStored`].
-    /// If the snapshot is damaged or has no room, it answers `ChunkStored` with offset 0. The transfer then
+    /// If the snapshot is damaged or has no space, it answers `ChunkStored` with offset 0. The transfer then
     /// starts again at the leader's next offer.
     StoreChunk {
         /// Last entry that the snapshot covers.

@@ -32,7 +32,7 @@ pub(super) struct StateBefore {
     hard_state: HardState,
     committed: LogIndex,
     applied: EntryId,
-    saved: EntryId,
+    last_snapshot: EntryId,
     durable: LogIndex,
     next_write: u64,
     is_leader: bool,
@@ -46,9 +46,12 @@ impl Raft {
         assert!(before <= applied, "the snapshot is ahead of the tree");
         assert!(applied <= self.committed, "an uncommitted entry is applied");
         assert!(self.committed <= last, "the commit index is beyond the log");
-        assert!(applied <= durable.max(self.saved.index), "an entry is applied before it is durable here");
+        assert!(
+            applied <= durable.max(self.last_snapshot.index),
+            "an entry is applied before it is durable here"
+        );
         assert!(durable <= last, "the durable index is beyond the log");
-        debug_assert!(before <= self.saved.index && self.saved.index <= applied);
+        debug_assert!(before <= self.last_snapshot.index && self.last_snapshot.index <= applied);
         debug_assert!(self.log.last().term <= self.hard_state.term, "the log has an entry of a later term");
         debug_assert!(self.memberships.index() <= last);
         self.log.check_invariants();
@@ -73,7 +76,7 @@ impl Raft {
             hard_state: self.hard_state,
             committed: self.committed,
             applied: self.applied,
-            saved: self.saved,
+            last_snapshot: self.last_snapshot,
             durable: self.writes.durable(),
             next_write: self.writes.next_sequence(),
             is_leader: matches!(self.state, State::Leader(_)),
@@ -89,7 +92,7 @@ impl Raft {
             assert!(is_kept && !self.is_unwritten, "{what} before the term and the vote are durable");
         };
         let log = |upto: LogIndex, what| {
-            let durable = self.writes.durable_after(after).max(self.saved.index);
+            let durable = self.writes.durable_after(after).max(self.last_snapshot.index);
             assert!(upto <= durable, "{what} up to {upto}, but only {durable} will be durable");
         };
         match message {
@@ -129,8 +132,9 @@ impl StateBefore {
             raft.applied.index > self.applied.index || raft.applied == self.applied,
             "an entry is applied twice"
         );
-        assert!(raft.saved.index >= self.saved.index, "the snapshot goes back");
-        let (had, has) = (self.durable.max(self.saved.index), raft.writes.durable().max(raft.saved.index));
+        assert!(raft.last_snapshot.index >= self.last_snapshot.index, "the snapshot goes back");
+        let (had, has) =
+            (self.durable.max(self.last_snapshot.index), raft.writes.durable().max(raft.last_snapshot.index));
         assert!(has >= had.min(self.committed), "committed entries are no longer durable");
         assert!(!self.is_stopped || raft.is_stopped, "a stopped member takes part again");
         let mut truncates = false;

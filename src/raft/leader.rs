@@ -66,11 +66,11 @@ impl Raft {
     ) {
         let mut payloads = payloads.peekable();
         while payloads.peek().is_some() {
-            let mut room = self.config.message_bytes;
+            let mut space = self.config.message_bytes;
             let mut is_first = true;
             let batch = std::iter::from_fn(|| {
-                let next = payloads.next_if(|(_, payload)| is_first || weight(payload) <= room)?;
-                room = room.saturating_sub(weight(&next.1));
+                let next = payloads.next_if(|(_, payload)| is_first || weight(payload) <= space)?;
+                space = space.saturating_sub(weight(&next.1));
                 is_first = false;
                 Some(next)
             });

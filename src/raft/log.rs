@@ -126,11 +126,11 @@ impl Log {
 
     /// Returns entries from `first` on, up to `bytes` bytes but at least one. `first` must be in memory.
     pub(super) fn batch(&self, first: LogIndex, bytes: u64) -> Vec<Entry> {
-        let mut room = bytes;
+        let mut space = bytes;
         let fits = |entry: &&Entry| {
             let weight = weight(&entry.payload);
-            let fits = weight <= room || entry.id.index == first;
-            room = room.saturating_sub(weight);
+            let fits = weight <= space || entry.id.index == first;
+            space = space.saturating_sub(weight);
             fits
         };
         self.from(first).take_while(fits).cloned().collect()

@@ -5,7 +5,7 @@
 //!                                  needs both majorities               appended by the leader
 //! ```
 //! A change of the voters always takes these two steps. Any other change takes one. The next change can start
-//! when the present one is complete. A new member starts as a learner, and can become a voter when it has
+//! when the current one is complete. A new member starts as a learner, and can become a voter when it has
 //! caught up. It cannot replace a member of the same name that still answers the leader.
 
 use std::collections::BTreeSet;

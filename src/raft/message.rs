@@ -95,7 +95,7 @@ pub enum Message {
         /// before. 0 means no lease.
         lease_until: Timestamp,
         /// Bytes of further entries that the follower can take.
-        room: u64,
+        space: u64,
     },
     /// Proposals of a follower's callers, in order.
     Forward {
@@ -113,7 +113,7 @@ pub enum Message {
         #[serde(skip)]
         deadline: Option<Timestamp>,
     },
-    /// Reports that the leader has not accepted all proposals of a [`Message::Forward`]: it has no room, or
+    /// Reports that the leader has not accepted all proposals of a [`Message::Forward`]: it has no space, or
     /// one before them is missing.
     ForwardAnswer {
         /// Boot id of the question.

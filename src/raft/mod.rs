@@ -90,7 +90,7 @@ pub use commit::is_initial_member;
 pub use config::{BadSetting, Lease, RaftConfig};
 use election::Election;
 pub use interface::{
-    DeadlineClock, InitialState, Input, LogRoom, Output, Proposal, ProposalError, Role, StopReason,
+    DeadlineClock, InitialState, Input, LogSpace, Output, Proposal, ProposalError, Role, StopReason,
 };
 use leader::Leader;
 use leader_requests::LeaderRequests;
@@ -132,8 +132,8 @@ pub struct Raft {
     /// Commit index: `applied <= committed <= last`.
     committed: LogIndex,
     applied: EntryId,
-    /// Last entry that this member's newest snapshot covers. `saved <= applied`.
-    saved: EntryId,
+    /// Last entry that this member's newest snapshot covers. `last_snapshot <= applied`.
+    last_snapshot: EntryId,
     memberships: MembershipHistory,
     state: State,
     /// Known leader of this term.
@@ -143,8 +143,8 @@ pub struct Raft {
     reads: Reads,
     requests: LeaderRequests,
     receiving: Option<Receiving>,
-    /// Room in the logs of members, without those that have [enough](LogRoom::Enough).
-    rooms: BTreeMap<MemberId, LogRoom>,
+    /// Space in the logs of members, without those that have [enough](LogSpace::Enough).
+    spaces: BTreeMap<MemberId, LogSpace>,
     /// Check that an initial member with an empty disk makes before it takes part.
     bootstrap_check: Option<BootstrapCheck>,
     /// Whether this member takes no part any more.
@@ -221,7 +221,7 @@ impl Raft {
             writes: PendingSyncs::new(last.index),
             committed,
             applied,
-            saved: before,
+            last_snapshot: before,
             memberships,
             state: State::Follower,
             leader: None,
@@ -229,7 +229,7 @@ impl Raft {
             reads: Reads::default(),
             requests: LeaderRequests::default(),
             receiving: None,
-            rooms: BTreeMap::new(),
+            spaces: BTreeMap::new(),
             bootstrap_check,
             is_stopped: false,
         }
@@ -255,10 +255,10 @@ impl Raft {
             Input::OtherClusterFound => self.stop(Some(StopReason::OtherCluster), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::Backlog(bytes) => self.proposals.backlog = bytes,
-            Input::Room { member, room } => self.note_room(member, room),
+            Input::Space { member, space } => self.note_space(member, space),
             Input::Flush => self.send_commit_index(now, outputs),
-            Input::Saved(snapshot) => self.snapshot_saved(snapshot, outputs),
-            Input::Released(upto) => self.log.release(upto.min(self.saved.index)),
+            Input::SnapshotWritten(snapshot) => self.snapshot_written(snapshot, outputs),
+            Input::Released(upto) => self.log.release(upto.min(self.last_snapshot.index)),
             Input::ChunkFailed { member } => self.chunk_failed(member, outputs),
             Input::ChunkStored { snapshot, offset } => self.chunk_stored(snapshot, offset, outputs),
             Input::SnapshotStored { snapshot, membership, time, applied_sequence } => {
@@ -333,7 +333,7 @@ impl Raft {
         self.message_sender().send_after(self.writes.newest(), to, message, outputs);
     }
 
-    /// Whether the present term and vote are durable.
+    /// Whether the current term and vote are durable.
     fn is_hard_state_durable(&self) -> bool {
         !self.is_unwritten && self.writes.is_durable(self.hard_state_write)
     }

@@ -27,7 +27,7 @@ pub(super) struct Progress {
     inflight: VecDeque<(LogIndex, u64)>,
     inflight_bytes: u64,
     /// Bytes of entries that the member can take, by its last answer.
-    pub(super) room: u64,
+    pub(super) space: u64,
     /// First entry that is being read from the log for this member.
     pub(super) loading: Option<LogIndex>,
     /// Ticks since the member answered in this term, or since the term began.
@@ -82,7 +82,7 @@ impl Progress {
             mode: Mode::Probe { is_waiting: false },
             inflight: VecDeque::new(),
             inflight_bytes: 0,
-            room: u64::MAX,
+            space: u64::MAX,
             loading: None,
             ticks_since_reply: 0,
             round: 0,
@@ -113,9 +113,9 @@ impl Progress {
         match self.mode {
             Mode::Probe { is_waiting } => !is_waiting,
             Mode::Replicate => {
-                // One message may always be in flight, unless the member has no room at all.
-                let bytes_max = config.inflight_bytes.min(self.room);
-                let is_free = self.inflight.is_empty() && self.room > 0;
+                // One message may always be in flight, unless the member has no space at all.
+                let bytes_max = config.inflight_bytes.min(self.space);
+                let is_free = self.inflight.is_empty() && self.space > 0;
                 let is_below =
                     self.inflight_bytes < bytes_max && self.inflight.len() < config.inflight_messages;
                 self.loading.is_none() && (is_free || is_below)

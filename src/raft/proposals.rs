@@ -35,9 +35,9 @@ pub(super) struct Proposals {
     /// Proposals after that one, in order.
     waiting: VecDeque<Proposal>,
     bytes: u64,
-    /// Number of waiting proposals that were sent to the present leader.
+    /// Number of waiting proposals that were sent to the current leader.
     sent: usize,
-    /// Ticks until proposals are sent again, because the leader had no room.
+    /// Ticks until proposals are sent again, because the leader had no space.
     backoff: u32,
     /// Ticks since a proposal was applied or sent, if this member does not lead.
     idle: u32,
@@ -122,11 +122,11 @@ impl Proposals {
     /// Returns proposals that are not sent yet, up to `bytes` bytes but at least one, and the number of the
     /// first.
     fn unsent(&self, bytes: u64) -> (u64, Vec<Proposal>) {
-        let mut room = bytes;
+        let mut space = bytes;
         let unsent = self.waiting.range(self.sent..).enumerate().take_while(|(nth, proposal)| {
             let bytes = weight(std::slice::from_ref(proposal));
-            let fits = *nth == 0 || bytes <= room;
-            room = room.saturating_sub(bytes);
+            let fits = *nth == 0 || bytes <= space;
+            space = space.saturating_sub(bytes);
             fits
         });
         (self.applied_sequence + self.sent as u64 + 1, unsent.map(|(_, proposal)| proposal.clone()).collect())
@@ -212,7 +212,7 @@ impl Raft {
         if !self.takes_proposals() || !self.is_booted() {
             return;
         }
-        let (first, proposals) = self.proposals.unsent(self.uncommitted_room());
+        let (first, proposals) = self.proposals.unsent(self.uncommitted_space());
         self.proposals.sent += proposals.len();
         let proposal_id = self.proposal_id_of(self.id, self.proposals.boot);
         let numbered = proposals.into_iter().zip(first..);
@@ -275,18 +275,18 @@ impl Raft {
         if first > next || is_late || !self.takes_proposals() {
             return self.message_sender().send(from, Message::ForwardAnswer { boot, next: known }, outputs);
         }
-        let mut room = self.uncommitted_room();
+        let mut space = self.uncommitted_space();
         let is_idle = self.log.bytes_after(self.committed) == 0;
         let proposal_id = self.proposal_id_of(from, boot);
         let mut taken = Vec::new();
         let mut is_full = false;
         for (Command(command), number) in commands.into_iter().zip(first..).skip_while(|(_, n)| *n < next) {
             let bytes = PROPOSAL_BYTES + command.len() as u64;
-            is_full = bytes > room && !(is_idle && taken.is_empty());
+            is_full = bytes > space && !(is_idle && taken.is_empty());
             if is_full {
                 break;
             }
-            room = room.saturating_sub(bytes);
+            space = space.saturating_sub(bytes);
             taken.push((proposal_id(number), Payload::Command(command)));
         }
         let next = next + taken.len() as u64;
@@ -332,7 +332,7 @@ impl Raft {
     }
 
     /// Returns how many more bytes of proposals a leader accepts before it commits.
-    fn uncommitted_room(&self) -> u64 {
+    fn uncommitted_space(&self) -> u64 {
         self.config.uncommitted_bytes.saturating_sub(self.log.bytes_after(self.committed))
     }
 
@@ -340,7 +340,7 @@ impl Raft {
     /// catch up.
     fn takes_proposals(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        let is_full = self.uncommitted_room() == 0;
+        let is_full = self.uncommitted_space() == 0;
         leader.transfer.is_none() && !is_full
     }
 

@@ -42,9 +42,9 @@ impl Raft {
                     self.handle_append(from, prev, entries, committed, matched, heartbeat, outputs);
                 }
             }
-            Message::AppendAnswer { outcome, round, lease_until, room } => {
+            Message::AppendAnswer { outcome, round, lease_until, space } => {
                 let heartbeat = follower::HeartbeatReply { round, lease_until };
-                self.count_append(now, from, outcome, heartbeat, room, outputs);
+                self.count_append(now, from, outcome, heartbeat, space, outputs);
             }
             Message::Forward { boot, first, applied_sequence, commands, deadline } => {
                 self.handle_forward(now, from, boot, first, applied_sequence, commands, deadline, outputs);

@@ -25,7 +25,7 @@ struct AppendContext<'a> {
     round: u64,
     clock: Timestamp,
     /// Newest snapshot that can be sent.
-    saved: EntryId,
+    last_snapshot: EntryId,
 }
 
 impl Raft {
@@ -40,7 +40,7 @@ impl Raft {
             committed: self.committed,
             round: leader.rounds.newest(),
             clock: now,
-            saved: self.saved,
+            last_snapshot: self.last_snapshot,
         };
         Some((leader, context))
     }
@@ -89,7 +89,7 @@ impl Raft {
         from: MemberId,
         outcome: AppendOutcome,
         heartbeat: HeartbeatReply,
-        room: u64,
+        space: u64,
         outputs: &mut Vec<Output>,
     ) {
         let last = self.log.last().index;
@@ -102,7 +102,7 @@ impl Raft {
         progress.ticks_since_reply = 0;
         progress.round = progress.round.max(heartbeat.round);
         progress.lease_until = progress.lease_until.max(heartbeat.lease_until);
-        progress.room = room;
+        progress.space = space;
         let has_advanced = match outcome {
             AppendOutcome::Matched(index) if index > last => {
                 return outputs.push(Output::Fault {
@@ -296,8 +296,8 @@ impl AppendContext<'_> {
 
     /// Offers a snapshot to a member whose log ends before this one begins.
     fn offer_snapshot(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
-        progress.begin_snapshot(self.saved);
-        self.sender.send(peer, Message::SnapshotOffer { snapshot: self.saved }, outputs);
+        progress.begin_snapshot(self.last_snapshot);
+        self.sender.send(peer, Message::SnapshotOffer { snapshot: self.last_snapshot }, outputs);
     }
 
     /// Offers the newest snapshot again if the last transfer has stalled. Allows the next probe.

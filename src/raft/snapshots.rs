@@ -43,11 +43,11 @@ enum Step {
 }
 
 impl Raft {
-    /// Marks a snapshot that this member has saved itself. It covers the entries up to `snapshot`.
-    pub(super) fn snapshot_saved(&mut self, snapshot: EntryId, outputs: &mut Vec<Output>) {
-        let is_newer = snapshot.index > self.saved.index && snapshot.index <= self.applied.index;
+    /// Marks a snapshot that this member has written itself. It covers the entries up to `snapshot`.
+    pub(super) fn snapshot_written(&mut self, snapshot: EntryId, outputs: &mut Vec<Output>) {
+        let is_newer = snapshot.index > self.last_snapshot.index && snapshot.index <= self.applied.index;
         if is_newer && self.log.has(snapshot) && !self.is_stopped {
-            self.saved = snapshot;
+            self.last_snapshot = snapshot;
             self.persist(LogAppend { snapshot: Some(snapshot), ..LogAppend::default() }, outputs);
         }
     }
@@ -60,14 +60,14 @@ impl Raft {
     /// not.
     #[must_use]
     pub fn releasable(&self, is_full: bool) -> LogIndex {
-        let State::Leader(leader) = &self.state else { return self.saved.index };
+        let State::Leader(leader) = &self.state else { return self.last_snapshot.index };
         let needed = leader.peers.values().filter_map(|peer| match peer.mode {
             Mode::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
             Mode::Snapshot { snapshot, .. } => Some(snapshot.index),
             _ if is_full => None,
             _ => Some(peer.matched),
         });
-        needed.min().map_or(self.saved.index, |needed| needed.min(self.saved.index))
+        needed.min().map_or(self.last_snapshot.index, |needed| needed.min(self.last_snapshot.index))
     }
 
     /// Returns the snapshots that are being sent. The owner keeps their files, even if there are newer ones.
@@ -100,10 +100,10 @@ impl Raft {
         }
     }
 
-    /// Offers a newer snapshot, because the owner cannot read the present one. The same snapshot is not
+    /// Offers a newer snapshot, because the owner cannot read the current one. The same snapshot is not
     /// offered again at once, or requests and failures would follow each other without a pause.
     pub(super) fn chunk_failed(&mut self, member: MemberId, outputs: &mut Vec<Output>) {
-        let (sender, newest) = (self.message_sender(), self.saved);
+        let (sender, newest) = (self.message_sender(), self.last_snapshot);
         let State::Leader(leader) = &mut self.state else { return };
         if let Some(progress) = leader.peers.get_mut(&member)
             && matches!(progress.mode, Mode::Snapshot { snapshot, .. } if snapshot != newest)
@@ -172,7 +172,7 @@ impl Raft {
             Some(receiving) if receiving.snapshot == snapshot => {
                 receiving.offset = offset;
                 if offset == 0 {
-                    // There was no room, or the snapshot was damaged. It starts again at the leader's next
+                    // There was no space, or the snapshot was damaged. It starts again at the leader's next
                     // offer, not at once, or it would be sent again and again at full speed.
                     receiving.step = Step::Requesting;
                 } else if receiving.step != Step::Checking {
@@ -211,7 +211,7 @@ impl Raft {
         self.applied = snapshot;
         self.memberships.forget_before(snapshot.index);
         self.persist(LogAppend { truncate_from, snapshot: Some(snapshot), ..LogAppend::default() }, outputs);
-        self.saved = snapshot;
+        self.last_snapshot = snapshot;
         self.proposals.note_applied_upto(applied_sequence);
         self.reads.applied(snapshot.index, outputs);
         if let Some(leader) = self.leader {
@@ -227,15 +227,15 @@ impl Raft {
         membership: Membership,
         time: Timestamp,
     ) -> Option<LogIndex> {
-        let first_unsaved = self.saved.index.next();
+        let first_uncovered = self.last_snapshot.index.next();
         if self.log.has(snapshot) {
             self.log.release(snapshot.index);
             self.memberships.install(snapshot.index, membership);
             return None;
         }
-        let had_entries = self.log.last().index >= first_unsaved;
+        let had_entries = self.log.last().index >= first_uncovered;
         self.log.reset(snapshot, time);
         self.memberships = super::MembershipHistory::new([(snapshot.index, membership)].into());
-        had_entries.then_some(first_unsaved)
+        had_entries.then_some(first_uncovered)
     }
 }

@@ -160,7 +160,7 @@ fn from_other(message: Message) -> Input {
 fn matched(index: u64) -> Input {
     let outcome = AppendOutcome::Matched(LogIndex::new(index));
     let lease_until = Timestamp::default();
-    from_other(Message::AppendAnswer { outcome, round: 0, lease_until, room: u64::MAX })
+    from_other(Message::AppendAnswer { outcome, round: 0, lease_until, space: u64::MAX })
 }
 
 #[test]

@@ -3,14 +3,14 @@
 //! The leader accepts no proposals, waits until the successor has its whole log, and tells it to campaign at
 //! once. If the successor does not win within an election timeout, the leader continues.
 //!
-//! A leader with a full log transfers leadership only if a majority of the members has room without it, so
+//! A leader with a full log transfers leadership only if a majority of the members has space without it, so
 //! that the next leader can commit data. Otherwise it continues to lead: deletes need a leader, and they make
-//! room. When it has room again, leadership stays where it is.
+//! space. When it has space again, leadership stays where it is.
 
 use super::leader::Leader;
 use super::progress::Progress;
 use super::quorum::is_quorum;
-use super::{LeaderError, LogRoom, Message, Output, Raft, State};
+use super::{LeaderError, LogSpace, Message, Output, Raft, State};
 use crate::model::entry::EntryId;
 use crate::model::ids::MemberId;
 
@@ -32,7 +32,7 @@ impl Raft {
         to: Option<MemberId>,
         outputs: &mut Vec<Output>,
     ) -> Result<MemberId, LeaderError> {
-        let is_full = |member| self.room_of(member) == LogRoom::Full;
+        let is_full = |member| self.space_of(member) == LogSpace::Full;
         let would_hand_back = to.is_some_and(is_full) && !is_full(self.id);
         let to = to.or_else(|| self.best_successor()).ok_or(LeaderError::NoSuchMember)?;
         let is_voter = self.memberships.current().voters.contains(&to);
@@ -51,7 +51,7 @@ impl Raft {
         Ok(to)
     }
 
-    /// The reachable voter with the most room in its log, and among equals the one that has most of the
+    /// The reachable voter with the most space in its log, and among equals the one that has most of the
     /// entries.
     fn best_successor(&self) -> Option<MemberId> {
         let State::Leader(leader) = &self.state else { return None };
@@ -59,20 +59,20 @@ impl Raft {
         let is_candidate = |(member, _): &(&MemberId, _)| voters.contains(member);
         let candidates = leader.peers.iter().filter(is_candidate);
         let active = candidates.filter(|(_, peer)| peer.is_active(&self.config));
-        let rank = |(member, peer): &(&MemberId, &Progress)| (self.room_of(**member), peer.matched);
+        let rank = |(member, peer): &(&MemberId, &Progress)| (self.space_of(**member), peer.matched);
         active.max_by_key(rank).map(|(member, _)| *member)
     }
 
-    /// The successor of a leader with a full log: a voter that has room and all committed entries. There is
-    /// none if a majority of the members lacks room without this leader.
-    fn successor_with_room(&self) -> Option<MemberId> {
+    /// The successor of a leader with a full log: a voter that has space and all committed entries. There is
+    /// none if a majority of the members lacks space without this leader.
+    fn successor_with_space(&self) -> Option<MemberId> {
         let State::Leader(leader) = &self.state else { return None };
-        let successor = self.best_successor().filter(|member| self.room_of(*member) == LogRoom::Enough)?;
-        let has_room = |member| {
-            member != self.id && self.is_reached(leader, member) && self.room_of(member) == LogRoom::Enough
+        let successor = self.best_successor().filter(|member| self.space_of(*member) == LogSpace::Enough)?;
+        let has_space = |member| {
+            member != self.id && self.is_reached(leader, member) && self.space_of(member) == LogSpace::Enough
         };
         let is_prepared = leader.peers.get(&successor).is_some_and(|peer| peer.matched >= self.committed);
-        (is_prepared && is_quorum(self.memberships.current(), has_room)).then_some(successor)
+        (is_prepared && is_quorum(self.memberships.current(), has_space)).then_some(successor)
     }
 
     /// Whether `member` is this leader, or has answered it lately.
@@ -80,39 +80,39 @@ impl Raft {
         member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
     }
 
-    pub(super) fn note_room(&mut self, member: MemberId, room: LogRoom) {
-        if room == LogRoom::Enough {
-            self.rooms.remove(&member);
+    pub(super) fn note_space(&mut self, member: MemberId, space: LogSpace) {
+        if space == LogSpace::Enough {
+            self.spaces.remove(&member);
         } else {
-            self.rooms.insert(member, room);
+            self.spaces.insert(member, space);
         }
     }
 
-    /// Room in the log of `member`, as far as this member knows.
+    /// Space in the log of `member`, as far as this member knows.
     #[must_use]
-    pub fn room_of(&self, member: MemberId) -> LogRoom {
-        self.rooms.get(&member).copied().unwrap_or_default()
+    pub fn space_of(&self, member: MemberId) -> LogSpace {
+        self.spaces.get(&member).copied().unwrap_or_default()
     }
 
     /// Whether this leader is transferring leadership, or would do so if its log were full.
     #[must_use]
     pub fn can_hand_over(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        leader.transfer.is_some() || leader.transfer_pause == 0 && self.successor_with_room().is_some()
+        leader.transfer.is_some() || leader.transfer_pause == 0 && self.successor_with_space().is_some()
     }
 
     /// Whether full logs of other members keep this leader from committing data: it reaches a majority, but
-    /// no majority with room.
+    /// no majority with space.
     #[must_use]
-    pub fn lacks_room_quorum(&self) -> bool {
+    pub fn lacks_space_quorum(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        if self.rooms.is_empty() {
+        if self.spaces.is_empty() {
             return false;
         }
         let is_reached = |member| self.is_reached(leader, member);
-        let has_room = |member| member == self.id || self.room_of(member) != LogRoom::Full;
+        let has_space = |member| member == self.id || self.space_of(member) != LogSpace::Full;
         let membership = self.memberships.current();
-        !is_quorum(membership, |member| is_reached(member) && has_room(member))
+        !is_quorum(membership, |member| is_reached(member) && has_space(member))
             && is_quorum(membership, is_reached)
     }
 
@@ -131,7 +131,7 @@ impl Raft {
 
     pub(super) fn tick_transfer(&mut self, outputs: &mut Vec<Output>) {
         self.check_disk_stall(outputs);
-        self.check_room(outputs);
+        self.check_space(outputs);
         let timeout = self.config.election_ticks_max;
         let heartbeat = self.config.heartbeat_ticks;
         let State::Leader(leader) = &mut self.state else { return };
@@ -163,15 +163,16 @@ impl Raft {
         }
     }
 
-    /// Transfers leadership if the log of this leader is full and enough other members have room.
-    fn check_room(&mut self, outputs: &mut Vec<Output>) {
+    /// Transfers leadership if the log of this leader is full and enough other members have space.
+    fn check_space(&mut self, outputs: &mut Vec<Output>) {
         let pause = self.config.election_ticks_max.saturating_mul(TIMEOUTS_BETWEEN_TRANSFERS);
         let State::Leader(leader) = &mut self.state else { return };
         leader.transfer_pause = leader.transfer_pause.saturating_sub(1);
-        if leader.transfer.is_some() || leader.transfer_pause > 0 || self.room_of(self.id) != LogRoom::Full {
+        if leader.transfer.is_some() || leader.transfer_pause > 0 || self.space_of(self.id) != LogSpace::Full
+        {
             return;
         }
-        if let Some(successor) = self.successor_with_room()
+        if let Some(successor) = self.successor_with_space()
             && self.start_transfer(Some(successor), outputs).is_ok()
             && let State::Leader(leader) = &mut self.state
         {

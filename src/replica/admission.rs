@@ -1,20 +1,20 @@
 //! Admission control: which writes the replica accepts, delays or refuses when the log or the disk is full.
 //!
 //! Log segments and snapshots are prepared on other threads, and a step never waits for them. Proposals
-//! without room yet are blocked until there is room. Proposals for which there will be none are refused.
+//! without space yet are blocked until there is space. Proposals for which there will be none are refused.
 //!
 //! ```text
-//!   a proposal, a Forward ──► Ready: accepted · NotYet: blocked until a flush finds room · None: refused
+//!   a proposal, a Forward ──► Ready: accepted · NotYet: blocked until a flush finds space · None: refused
 //!   an Append             ──► Ready: accepted · else: handled as lost, and the leader learns of it
 //! ```
-//! A full log accepts deletes only. Its leader transfers leadership to a member with room, and holds other
-//! writes until then. If too few members have room, the leader refuses them, and reports the reason to all
+//! A full log accepts deletes only. Its leader transfers leadership to a member with space, and holds other
+//! writes until then. If too few members have space, the leader refuses them, and reports the reason to all
 //! members.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::log_room::LogSpace;
+use super::log_space::Availability;
 use super::step::answer;
 use super::{Answer, Outputs, Replica};
 use crate::model::codec;
@@ -30,7 +30,7 @@ const ENTRY_BYTES: usize = 80;
 /// Proposals, each with the token of its caller, if one waits.
 type Proposed = Vec<(Option<u64>, raft::Proposal)>;
 
-/// Proposals that wait for room, in the order of their arrival.
+/// Proposals that wait for space, in the order of their arrival.
 #[derive(Debug, Default)]
 pub(super) struct BlockedProposals {
     waiting: VecDeque<Blocked>,
@@ -64,7 +64,7 @@ impl BlockedProposals {
 }
 
 impl Replica {
-    /// Handles a message, with as many of its entries or commands as there is room for. The others are
+    /// Handles a message, with as many of its entries or commands as there is space for. The others are
     /// handled as if they were lost, so they come again.
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
         let mut reserve = Reserve::Ordinary;
@@ -79,15 +79,15 @@ impl Replica {
                 halve(commands);
             }
             let bytes = size_of_all(commands);
-            match self.room_behind_others(bytes) {
-                LogSpace::Ready => {}
-                LogSpace::NotYet => {
+            match self.space_behind_others(bytes) {
+                Availability::Ready => {}
+                Availability::NotYet => {
                     if self.may_block(bytes) {
                         self.blocked.push(Blocked::Forwarded(envelope), bytes);
                     }
                     return;
                 }
-                LogSpace::None(why) => {
+                Availability::None(why) => {
                     reserve = Reserve::Freeing;
                     self.withdraw_data(commands);
                     // The message with the entries reports the reason to the member that forwarded the
@@ -97,7 +97,7 @@ impl Replica {
             }
         }
         let mut missing_bytes = 0;
-        while !self.has_room(&envelope.message, reserve) {
+        while !self.has_space(&envelope.message, reserve) {
             let brought = match &mut envelope.message {
                 Message::Append { entries, .. } => {
                     missing_bytes = entries.first().map_or(0, size_of);
@@ -113,16 +113,16 @@ impl Replica {
             }
         }
         if let Message::Append { .. } = envelope.message {
-            self.report_room(now, missing_bytes, outputs);
+            self.report_space(now, missing_bytes, outputs);
         }
         self.step_raft(now, raft::Input::Receive(envelope), outputs);
     }
 
-    /// Tells leaders whether there is room for a single entry. Otherwise a leader would send the same entry
+    /// Tells leaders whether there is space for a single entry. Otherwise a leader would send the same entry
     /// again after every answer. `short_of` is the size of the entry that did not fit, or 0.
-    fn report_room(&mut self, now: Timestamp, missing_bytes: usize, outputs: &mut dyn Outputs) {
+    fn report_space(&mut self, now: Timestamp, missing_bytes: usize, outputs: &mut dyn Outputs) {
         let was_short = self.missing_bytes > 0;
-        if missing_bytes > 0 || !was_short || self.has_room_to_follow(self.missing_bytes) {
+        if missing_bytes > 0 || !was_short || self.has_space_to_follow(self.missing_bytes) {
             self.missing_bytes = missing_bytes;
         }
         let is_short = self.missing_bytes > 0;
@@ -132,7 +132,7 @@ impl Replica {
         }
     }
 
-    /// Replaces each forwarded command that needs room by one that does nothing. The log must not lack the
+    /// Replaces each forwarded command that needs space by one that does nothing. The log must not lack the
     /// number of a proposal, and the member that forwarded it learns in this way that it was refused.
     fn withdraw_data(&self, commands: &mut [raft::Command]) {
         for command in commands.iter_mut().filter(|command| !is_freeing(&command.0)) {
@@ -140,80 +140,82 @@ impl Replica {
         }
     }
 
-    fn has_room(&mut self, message: &Message, reserve: Reserve) -> bool {
+    fn has_space(&mut self, message: &Message, reserve: Reserve) -> bool {
         match message {
             Message::Append { entries, .. } if !entries.is_empty() => {
                 let estimate = entries.iter().map(size_of).sum();
-                self.has_room_to_follow(estimate)
+                self.has_space_to_follow(estimate)
                     // The estimate is too high for many small entries, and a message may be as large as a
                     // record.
-                    || self.has_room_to_follow(codec::encoded_len(entries) + ENTRY_BYTES)
+                    || self.has_space_to_follow(codec::encoded_len(entries) + ENTRY_BYTES)
             }
             Message::Forward { commands, .. } => {
                 let bytes = commands.iter().map(|command| command.0.len() + ENTRY_BYTES).sum();
                 match reserve {
-                    Reserve::Ordinary => matches!(self.room(bytes, reserve), LogSpace::Ready),
-                    Reserve::Freeing => self.has_room_to_free(bytes),
+                    Reserve::Ordinary => matches!(self.space(bytes, reserve), Availability::Ready),
+                    Reserve::Freeing => self.has_space_to_free(bytes),
                 }
             }
             _ => true,
         }
     }
 
-    /// Whether there is room for data after all proposals that are held: in the log of the leader, and in
+    /// Whether there is space for data after all proposals that are held: in the log of the leader, and in
     /// that of this member, which has to apply the data.
-    fn room_behind_others(&mut self, bytes: usize) -> LogSpace {
+    fn space_behind_others(&mut self, bytes: usize) -> Availability {
         if self.failure.is_some() || self.raft.is_stopped() {
             // The core refuses it.
-            return LogSpace::Ready;
+            return Availability::Ready;
         }
         if !self.blocked.is_empty() {
-            return LogSpace::NotYet;
+            return Availability::NotYet;
         }
         let leads = self.raft.role() == Role::Leader;
-        match self.room(bytes, Reserve::Ordinary) {
-            LogSpace::NotYet if !self.has_waited_for_long() => LogSpace::NotYet,
-            LogSpace::NotYet => self.why_read_only().map_or(LogSpace::NotYet, LogSpace::None),
-            // No log has room for this, however much is free.
-            LogSpace::None(why) if bytes > self.record_bytes_max() => LogSpace::None(why),
-            LogSpace::None(why) if leads => {
+        match self.space(bytes, Reserve::Ordinary) {
+            Availability::NotYet if !self.has_waited_for_long() => Availability::NotYet,
+            Availability::NotYet => self.why_read_only().map_or(Availability::NotYet, Availability::None),
+            // No log has space for this, however much is free.
+            Availability::None(why) if bytes > self.record_bytes_max() => Availability::None(why),
+            Availability::None(why) if leads => {
                 self.note_refusal(bytes);
                 // The next leader gets the proposal.
-                if self.raft.can_hand_over() { LogSpace::NotYet } else { LogSpace::None(why) }
+                if self.raft.can_hand_over() { Availability::NotYet } else { Availability::None(why) }
             }
-            LogSpace::Ready if leads => self.why_no_quorum().map_or(LogSpace::Ready, LogSpace::None),
+            Availability::Ready if leads => {
+                self.why_no_quorum().map_or(Availability::Ready, Availability::None)
+            }
             // A follower with a full disk accepts data while it can still follow the leader.
-            _ => self.why_read_only().map_or(LogSpace::Ready, LogSpace::None),
+            _ => self.why_read_only().map_or(Availability::Ready, Availability::None),
         }
     }
 
-    /// Whether proposals wait for room. A later one waits behind them.
+    /// Whether proposals wait for space. A later one waits behind them.
     pub(crate) fn is_blocked(&self) -> bool {
         !self.blocked.is_empty()
     }
 
-    /// Proposes commands together, or one by one if the log has no room for all of them.
+    /// Proposes commands together, or one by one if the log has no space for all of them.
     pub(super) fn propose(&mut self, now: Timestamp, all: Proposed, outputs: &mut dyn Outputs) {
         let bytes =
             all.iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum::<usize>() + ENTRY_BYTES;
         let is_wanted = all.iter().any(|(token, _)| token.is_some());
-        let room =
-            if is_wanted { self.room_behind_others(bytes) } else { self.room(bytes, Reserve::Freeing) };
-        match room {
-            LogSpace::Ready => self.propose_now(now, all, outputs),
+        let space =
+            if is_wanted { self.space_behind_others(bytes) } else { self.space(bytes, Reserve::Freeing) };
+        match space {
+            Availability::Ready => self.propose_now(now, all, outputs),
             // The next tick proposes the expiry again.
-            LogSpace::NotYet if !is_wanted => {}
-            LogSpace::NotYet if self.may_block(bytes) => self.blocked.push(Blocked::Proposed(all), bytes),
-            LogSpace::NotYet => {
+            Availability::NotYet if !is_wanted => {}
+            Availability::NotYet if self.may_block(bytes) => self.blocked.push(Blocked::Proposed(all), bytes),
+            Availability::NotYet => {
                 for (token, _) in all {
                     answer(token, Answer::Refused(ProposalError::Busy), outputs);
                 }
             }
-            LogSpace::None(why) => match &all[..] {
-                [(_, proposal)] if is_freeing(&proposal.command) && self.has_room_to_free(bytes) => {
+            Availability::None(why) => match &all[..] {
+                [(_, proposal)] if is_freeing(&proposal.command) && self.has_space_to_free(bytes) => {
                     self.propose_now(now, all, outputs);
                 }
-                [(token, _)] => answer(*token, Answer::NoRoom(why), outputs),
+                [(token, _)] => answer(*token, Answer::NoSpace(why), outputs),
                 _ => all.into_iter().for_each(|one| self.propose(now, vec![one], outputs)),
             },
         }
@@ -239,7 +241,7 @@ impl Replica {
         self.blocked.is_empty() || (self.blocked.bytes + bytes) as u64 <= self.config.raft.uncommitted_bytes
     }
 
-    /// Continues with the blocked proposals, as far as there is room now.
+    /// Continues with the blocked proposals, as far as there is space now.
     pub(super) fn retry_blocked(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             match waiting {
@@ -274,7 +276,7 @@ impl Replica {
     }
 }
 
-/// Whether an encoded command of the tree only frees room.
+/// Whether an encoded command of the tree only frees space.
 fn is_freeing(command: &[u8]) -> bool {
     codec::decode::<tree::Command>(command).is_ok_and(|command| command.is_freeing())
 }

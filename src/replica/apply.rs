@@ -52,7 +52,7 @@ pub trait ApplyObserver {
     fn done(&mut self, caller: u64, result: Result<&[Effect], TreeError>);
 }
 
-/// The present batch and its results. Empty between calls, and kept to reuse its memory.
+/// The current batch and its results. Empty between calls, and kept to reuse its memory.
 #[derive(Default)]
 pub(super) struct Applier {
     batch: Vec<DecodedCommand>,

@@ -38,8 +38,8 @@ pub struct BackgroundJob(pub(super) JobKind);
 pub(super) enum JobKind {
     /// Prepare or remove a log segment.
     Spare(SpareJob),
-    /// Save a snapshot.
-    Save(Box<SaveJob>),
+    /// Write a snapshot.
+    WriteSnapshot(Box<SnapshotJob>),
     /// Remove the snapshots before this position, except those in `kept`.
     RemoveOld { disk: Arc<dyn Disk>, before: LogIndex, kept: Vec<LogIndex> },
     /// Check a received snapshot, read it, and give it its final name.
@@ -48,8 +48,8 @@ pub(super) enum JobKind {
     Drop(Box<CheckedSnapshot>),
 }
 
-/// Job that saves a snapshot.
-pub(super) struct SaveJob {
+/// Job that writes a snapshot.
+pub(super) struct SnapshotJob {
     pub(super) disk: Arc<dyn Disk>,
     /// Syncs the log first.
     pub(super) syncer: Option<Syncer>,
@@ -58,21 +58,21 @@ pub(super) struct SaveJob {
     pub(super) is_cancelled: Arc<AtomicBool>,
 }
 
-impl SaveJob {
+impl SnapshotJob {
     /// Returns the last entry that the snapshot covers.
     fn run(self) -> Result<EntryId, WalError> {
         let Self { disk, syncer, header, mut content, is_cancelled } = self;
         syncer.map_or(Ok(()), Syncer::run)?;
-        let save = |content: &SnapshotContent| {
-            wal::save_snapshot(&disk, &header, |writer| content.write(writer, &is_cancelled))
+        let write = |content: &SnapshotContent| {
+            wal::write_snapshot(&disk, &header, |writer| content.write(writer, &is_cancelled))
         };
-        let mut saved = save(&content);
-        if matches!(saved, Err(WalError::NoSpace { .. })) {
-            // The history has the values of deleted keys. With it, no delete would make room on a full disk.
+        let mut written = write(&content);
+        if matches!(written, Err(WalError::NoSpace { .. })) {
+            // The history has the values of deleted keys. With it, no delete would free space on a full disk.
             content.history.clear();
-            saved = save(&content);
+            written = write(&content);
         }
-        saved.map(|_| header.last)
+        written.map(|_| header.last)
     }
 }
 
@@ -82,7 +82,7 @@ pub struct JobResult(pub(super) JobOutcome);
 
 pub(super) enum JobOutcome {
     Spare(Result<(), WalError>),
-    Saved(Result<EntryId, WalError>),
+    SnapshotWritten(Result<EntryId, WalError>),
     /// Old snapshots or memory were released.
     Done,
     /// The received snapshot is valid and has its final name, or an error.
@@ -102,7 +102,7 @@ impl BackgroundJob {
     pub fn name(&self) -> &'static str {
         match self.0 {
             JobKind::Spare(_) => "prepare a segment",
-            JobKind::Save(_) => "save a snapshot",
+            JobKind::WriteSnapshot(_) => "save a snapshot",
             JobKind::RemoveOld { .. } => "remove old snapshots",
             JobKind::Check { .. } => "check a snapshot",
             JobKind::Drop(_) => "drop a snapshot",
@@ -114,7 +114,7 @@ impl BackgroundJob {
     pub fn run(self) -> JobResult {
         JobResult(match self.0 {
             JobKind::Spare(job) => JobOutcome::Spare(job.run()),
-            JobKind::Save(job) => JobOutcome::Saved(job.run()),
+            JobKind::WriteSnapshot(job) => JobOutcome::SnapshotWritten(job.run()),
             JobKind::RemoveOld { disk, before, kept } => {
                 // Files that remain are removed at the next snapshot, or when the disk is opened again.
                 let snapshots = wal::snapshots(&disk).unwrap_or_default().into_iter();
@@ -165,7 +165,7 @@ impl std::fmt::Debug for JobOutcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Spare(result) => f.debug_tuple("Spare").field(result).finish(),
-            Self::Saved(result) => f.debug_tuple("Saved").field(result).finish(),
+            Self::SnapshotWritten(result) => f.debug_tuple("SnapshotWritten").field(result).finish(),
             Self::Done => f.write_str("Done"),
             Self::Checked(snapshot, result) => {
                 f.debug_tuple("Checked").field(snapshot).field(&result.as_ref().err()).finish()

@@ -22,7 +22,7 @@
 //! - A step may wait for a new log segment, because no heartbeat can be late.
 //! - The owner passes results on during the step ([`Outputs::observer`]), and lends the commands that it still
 //!   has in memory, so that they are not decoded again.
-//! - There are no ticks. The room in the log is measured again after each refusal, until there is room.
+//! - There are no ticks. The space in the log is measured again after each refusal, until there is space.
 //!
 //! # Where to find it
 //!
@@ -32,7 +32,7 @@
 //! | How is a replica opened: new cluster, bootstrap, join, or recovery from its disk? | `open` |
 //! | How do committed commands run, and when do watchers learn of them? | `apply`, `state_machine` |
 //! | Which writes are refused or delayed when the log or the disk is full? | `admission` |
-//! | How long may the log become, and which members have room? | `log_room`, `room_watch` |
+//! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
 //! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
 //! | Where does log time come from? | `clock` |
 //! | What is encoded between members? | `wire` |
@@ -48,12 +48,12 @@ mod admission;
 mod apply;
 mod background;
 mod clock;
-mod log_room;
+mod log_space;
 mod open;
 mod pending_syncs;
-mod room_watch;
 pub(crate) mod snapshot_content;
 mod snapshots;
+mod space_watch;
 mod state_machine;
 mod step;
 pub(crate) mod tree_lock;
@@ -67,7 +67,7 @@ use std::time::Duration;
 pub use apply::ApplyObserver;
 pub use background::{BackgroundJob, JobResult, SyncJob};
 pub use clock::ClockReading;
-pub use log_room::LOG_SIZES_MAX;
+pub use log_space::LOG_SIZES_MAX;
 pub use open::{OpenError, StartMode};
 pub(crate) use open::{Recovered, recover};
 pub use state_machine::StateMachine;
@@ -81,7 +81,7 @@ use crate::tree::TreeError;
 use crate::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError};
 use crate::watch::HistoryLimits;
 use snapshot_content::SnapshotContent;
-use wire::RoomReport;
+use wire::SpaceReport;
 
 /// Settings of a replica.
 #[derive(Clone, Debug)]
@@ -159,13 +159,13 @@ pub enum Input {
         /// Request for the leader.
         request: Request,
     },
-    /// Another member reports about the room in its log. Needed for [new reports](Replica::is_new_report)
+    /// Another member reports about the space in its log. Needed for [new reports](Replica::is_new_report)
     /// only.
-    Room {
+    Space {
         /// The member.
         member: MemberId,
         /// Its report.
-        report: RoomReport,
+        report: SpaceReport,
     },
     /// One round of replies of the other initial members: see
     /// [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers). All of them were asked together.
@@ -210,8 +210,8 @@ pub enum Output {
     Applied(Vec<Entry>),
     /// A received snapshot has replaced the tree. This is the last entry that it covers.
     Installed(EntryId),
-    /// This member has saved a snapshot and marked it in the log, or an error has prevented that.
-    Saved(Result<(), String>),
+    /// This member has written a snapshot and marked it in the log, or an error has prevented that.
+    SnapshotWritten(Result<(), String>),
     /// This member takes no part any more.
     Stopped(StopReason),
     /// The log has failed, so nothing more is written. The owner has to open the replica again.
@@ -265,13 +265,13 @@ pub enum Answer {
     FromLeader(Result<LeaderResponse, LeaderError>),
     /// The command or the read was refused. It has no effect.
     Refused(ProposalError),
-    /// The log has no room for the command, for this reason. It has no effect.
-    NoRoom(String),
+    /// The log has no space for the command, for this reason. It has no effect.
+    NoSpace(String),
     /// It is unknown whether the command has run or will run.
     Unknown,
 }
 
-/// Header and content of a snapshot of the present state.
+/// Header and content of a snapshot of the current state.
 pub(crate) type Captured = (SnapshotHeader, SnapshotContent);
 
 /// Replica of one member. The module's documentation describes how to drive it.
@@ -288,11 +288,11 @@ pub struct Replica {
     proposals: waiting_callers::WaitingCallers,
     snapshots: snapshots::Snapshots,
     blocked: admission::BlockedProposals,
-    /// Size of an entry for which the disk has no room. Leaders are told to send none. 0 if there is room.
+    /// Size of an entry for which the disk has no space. Leaders are told to send none. 0 if there is space.
     missing_bytes: usize,
-    room_watch: room_watch::RoomWatch,
-    /// Reports of other members about room in their logs, without those that nothing is wrong.
-    reports: BTreeMap<MemberId, RoomReport>,
+    space_watch: space_watch::SpaceWatch,
+    /// Reports of other members about space in their logs, without those that nothing is wrong.
+    reports: BTreeMap<MemberId, SpaceReport>,
     /// Error after which nothing is written.
     failure: Option<Arc<WalError>>,
     /// Empty between steps. Kept to reuse its memory.
@@ -381,14 +381,14 @@ impl Replica {
 
     /// Returns the last entry that this member's newest snapshot covers.
     #[must_use]
-    pub fn saved(&self) -> EntryId {
-        self.snapshots.saved()
+    pub fn last_snapshot(&self) -> EntryId {
+        self.snapshots.last_snapshot()
     }
 
     /// Whether a snapshot is being taken.
     #[must_use]
-    pub fn is_saving(&self) -> bool {
-        self.snapshots.is_saving()
+    pub fn is_taking_snapshot(&self) -> bool {
+        self.snapshots.is_taking_snapshot()
     }
 
     /// Returns log time, to compare deadlines with. Returns the wall clock while this member does not know
@@ -409,7 +409,7 @@ impl Replica {
         self.clock.learn(reading, time);
     }
 
-    /// Captures the present state for a backup, so that it can be written while the replica continues. A
+    /// Captures the current state for a backup, so that it can be written while the replica continues. A
     /// restored backup is a new cluster, so it has no applied proposals.
     pub(crate) fn capture(&self) -> Captured {
         let content = self.state.capture(AppliedProposals::default(), self.replicated.time);
@@ -430,7 +430,7 @@ impl Replica {
     pub(crate) fn close_log(&mut self) -> Result<(), WalError> {
         let Some(mut wal) = self.wal.take() else { return Ok(()) };
         if self.failure.is_none() && !self.config.is_standalone {
-            // If there is no room, other members report the commit index.
+            // If there is no space, other members report the commit index.
             let _ = wal.append(&LogAppend { committed: self.raft.committed(), ..LogAppend::default() });
         }
         wal.close()

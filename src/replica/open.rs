@@ -130,7 +130,7 @@ impl Replica {
             snapshots: Snapshots::new(snapshot),
             blocked: BlockedProposals::default(),
             missing_bytes: 0,
-            room_watch: Default::default(),
+            space_watch: Default::default(),
             reports: BTreeMap::new(),
             raft,
             clock: LogClock::default(),
@@ -271,8 +271,8 @@ fn load_marked(
     snapshot_content::open(snapshot)
 }
 
-fn remove_other_snapshots(disk: &Arc<dyn Disk>, saved: EntryId) -> Result<(), WalError> {
-    for index in wal::snapshots(disk)?.into_iter().filter(|index| *index != saved.index) {
+fn remove_other_snapshots(disk: &Arc<dyn Disk>, last_snapshot: EntryId) -> Result<(), WalError> {
+    for index in wal::snapshots(disk)?.into_iter().filter(|index| *index != last_snapshot.index) {
         wal::remove_snapshot(disk, index)?;
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::raft::Envelope;
 pub(super) struct PendingSyncs {
     /// Number of the last append.
     appended: u64,
-    /// Number of the last append that the present sync covers.
+    /// Number of the last append that the current sync covers.
     syncing: Option<u64>,
     /// Number of the last durable append.
     durable: u64,

@@ -61,7 +61,7 @@ struct NodeImage<'a> {
     value: Option<Slice<'a>>,
 }
 
-/// Content to save. Later changes of the tree do not affect it.
+/// Content to write. Later changes of the tree do not affect it.
 pub(crate) struct SnapshotContent {
     pub(crate) meta: SnapshotMeta,
     pub(crate) root: Node,

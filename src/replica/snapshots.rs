@@ -1,4 +1,4 @@
-//! Snapshots of a replica: saving, sending, receiving and installing them, and releasing the log that they
+//! Snapshots of a replica: writing, sending, receiving and installing them, and releasing the log that they
 //! replace.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, SaveJob};
+use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, SnapshotJob};
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
 use super::{Answer, Output, Outputs, Replica};
@@ -29,20 +29,20 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// State of all snapshot work.
 pub(super) struct Snapshots {
     /// Last entry that the newest snapshot covers.
-    saved: EntryId,
-    is_saving: bool,
-    /// Whether the file of the newest snapshot seems damaged. It is then saved again from memory.
+    last_snapshot: EntryId,
+    is_taking_snapshot: bool,
+    /// Whether the file of the newest snapshot seems damaged. It is then written again from memory.
     is_damaged: bool,
     /// Members that were sent all of a snapshot.
     sent: BTreeSet<(MemberId, EntryId)>,
     is_preparing: bool,
-    /// Error of the last attempt to save a snapshot.
+    /// Error of the last attempt to write a snapshot.
     error: Option<String>,
     /// Time before which no new attempt starts, by the monotonic clock.
     retry_at: Duration,
     /// The same for a segment.
     retry_segment_at: Duration,
-    /// Present time, by the same clock.
+    /// Current time, by the same clock.
     now: Duration,
     /// Last position whose segments were released.
     released: LogIndex,
@@ -56,10 +56,10 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(saved: EntryId) -> Self {
+    pub(super) fn new(last_snapshot: EntryId) -> Self {
         Self {
-            saved,
-            is_saving: false,
+            last_snapshot,
+            is_taking_snapshot: false,
             is_damaged: false,
             sent: BTreeSet::new(),
             is_preparing: false,
@@ -75,16 +75,16 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn saved(&self) -> EntryId {
-        self.saved
+    pub(super) fn last_snapshot(&self) -> EntryId {
+        self.last_snapshot
     }
 
-    pub(super) fn is_saving(&self) -> bool {
-        self.is_saving
+    pub(super) fn is_taking_snapshot(&self) -> bool {
+        self.is_taking_snapshot
     }
 
-    /// Returns the error of the last attempt to save a snapshot.
-    pub(super) fn save_error(&self) -> Option<&str> {
+    /// Returns the error of the last attempt to write a snapshot.
+    pub(super) fn last_error(&self) -> Option<&str> {
         self.error.as_deref()
     }
 
@@ -122,20 +122,20 @@ impl Replica {
 
     /// Reason why the last snapshot failed.
     #[must_use]
-    pub fn why_unsaved(&self) -> Option<&str> {
-        self.snapshots.save_error()
+    pub fn snapshot_error(&self) -> Option<&str> {
+        self.snapshots.last_error()
     }
 
-    /// Prepares log segments, and saves a snapshot if the log has grown enough.
+    /// Prepares log segments, and writes a snapshot if the log has grown enough.
     pub(super) fn maintain_log(&mut self, outputs: &mut dyn Outputs) {
         if self.failure.is_some() {
             return;
         }
-        self.measure_room_without_ticks();
+        self.measure_space_without_ticks();
         // On a full disk, a new segment could take the space that the snapshot needs. So they take turns.
-        let lacks_room = self.lacks_room();
-        let Snapshots { is_preparing, is_saving, .. } = self.snapshots;
-        if !(is_preparing || lacks_room && is_saving)
+        let lacks_space = self.lacks_space();
+        let Snapshots { is_preparing, is_taking_snapshot, .. } = self.snapshots;
+        if !(is_preparing || lacks_space && is_taking_snapshot)
             && self.snapshots.now >= self.snapshots.retry_segment_at
             && let Some(job) = self.wal.as_mut().and_then(Wal::spare_wanted)
         {
@@ -143,30 +143,30 @@ impl Replica {
             outputs.push(Output::Run(BackgroundJob(JobKind::Spare(job))));
         }
         let applied = self.replicated.applied;
-        let entries = applied.index.get() - self.snapshots.saved.index.get();
+        let entries = applied.index.get() - self.snapshots.last_snapshot.index.get();
         // On a disk smaller than the log may grow, what the log has is all that can be given back.
         let is_due = self.is_snapshot_due()
-            || lacks_room && self.sealed_bytes() > 0
+            || lacks_space && self.sealed_bytes() > 0
             || self.snapshots.error.is_some()
             || entries >= self.config.log_entries && entries >= self.log_growth() / ENTRY_BYTES_MIN;
         if (is_due && entries > 0 || self.snapshots.is_damaged)
-            && !(self.snapshots.is_saving || lacks_room && self.snapshots.is_preparing)
+            && !(self.snapshots.is_taking_snapshot || lacks_space && self.snapshots.is_preparing)
             && self.snapshots.now >= self.snapshots.retry_at
         {
-            self.save(outputs);
+            self.write_snapshot(outputs);
         }
     }
 
-    fn save(&mut self, outputs: &mut dyn Outputs) {
+    fn write_snapshot(&mut self, outputs: &mut dyn Outputs) {
         let content = self.replicated.capture(&self.state);
         let header = self.header(SnapshotKind::Snapshot, &content);
         let Some(wal) = &mut self.wal else { return };
-        self.snapshots.is_saving = true;
+        self.snapshots.is_taking_snapshot = true;
         // If the end of the log were lost, there would be a gap between the log and the snapshot.
         let syncer = self.config.defers_syncs.then(|| wal.syncer());
         let (disk, is_cancelled) = (Arc::clone(wal.disk()), Arc::clone(&self.snapshots.is_cancelled));
-        let job = SaveJob { disk, syncer, header, content, is_cancelled };
-        outputs.push(Output::Run(BackgroundJob(JobKind::Save(Box::new(job)))));
+        let job = SnapshotJob { disk, syncer, header, content, is_cancelled };
+        outputs.push(Output::Run(BackgroundJob(JobKind::WriteSnapshot(Box::new(job)))));
     }
 
     /// Ends a snapshot that is being written, because the replica is about to be closed.
@@ -174,10 +174,10 @@ impl Replica {
         self.snapshots.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Saves a snapshot now, unless one is being saved. [`Output::Saved`] reports the result.
-    pub fn save_now(&mut self, outputs: &mut dyn Outputs) {
-        if !self.snapshots.is_saving {
-            self.save(outputs);
+    /// Writes a snapshot now, unless one is being written. [`Output::SnapshotWritten`] reports the result.
+    pub fn snapshot_now(&mut self, outputs: &mut dyn Outputs) {
+        if !self.snapshots.is_taking_snapshot {
+            self.write_snapshot(outputs);
         }
     }
 
@@ -203,11 +203,12 @@ impl Replica {
                 }
                 None
             }
-            JobOutcome::Saved(result) => {
-                let result = result.and_then(|saved| self.check_room_for_mark().map(|()| saved));
-                self.snapshots.is_saving = false;
+            JobOutcome::SnapshotWritten(result) => {
+                let result =
+                    result.and_then(|last_snapshot| self.check_space_for_mark().map(|()| last_snapshot));
+                self.snapshots.is_taking_snapshot = false;
                 self.snapshots.error = result.as_ref().err().map(ToString::to_string);
-                if self.lacks_room() && !self.config.is_standalone {
+                if self.lacks_space() && !self.config.is_standalone {
                     // Each delete may call for another one.
                     self.snapshots.retry_at = retry_at;
                 }
@@ -217,17 +218,17 @@ impl Replica {
                 }
                 match result {
                     // A newer snapshot may have come from a leader meanwhile.
-                    Ok(saved) if saved.index > self.snapshots.saved.index => {
-                        self.snapshots.saved = saved;
-                        Some(raft::Input::Saved(saved))
+                    Ok(last_snapshot) if last_snapshot.index > self.snapshots.last_snapshot.index => {
+                        self.snapshots.last_snapshot = last_snapshot;
+                        Some(raft::Input::SnapshotWritten(last_snapshot))
                     }
                     Ok(_) => {
-                        outputs.push(Output::Saved(Ok(())));
+                        outputs.push(Output::SnapshotWritten(Ok(())));
                         None
                     }
                     Err(error) => {
                         self.snapshots.retry_at = retry_at;
-                        outputs.push(Output::Saved(Err(error.to_string())));
+                        outputs.push(Output::SnapshotWritten(Err(error.to_string())));
                         // The sync of the log before the snapshot may have failed.
                         let is_log_failure = self.config.defers_syncs
                             && self.wal.as_ref().is_some_and(Wal::is_poisoned)
@@ -253,7 +254,7 @@ impl Replica {
     }
 
     /// Checks that a snapshot can be marked in the log.
-    fn check_room_for_mark(&mut self) -> Result<(), WalError> {
+    fn check_space_for_mark(&mut self) -> Result<(), WalError> {
         let Some(wal) = &mut self.wal else { return Ok(()) };
         wal.try_ensure_space(MARK_BYTES, Reserve::Freeing).map(drop)
     }
@@ -270,11 +271,11 @@ impl Replica {
         );
     }
 
-    /// Removes older snapshots, because the mark of `saved` is durable. Those that are being sent stay.
-    pub(super) fn marked(&mut self, saved: EntryId, outputs: &mut dyn Outputs) {
-        outputs.push(Output::Saved(Ok(())));
+    /// Removes older snapshots, because the mark of `last_snapshot` is durable. Those that are being sent stay.
+    pub(super) fn marked(&mut self, last_snapshot: EntryId, outputs: &mut dyn Outputs) {
+        outputs.push(Output::SnapshotWritten(Ok(())));
         let kept = self.raft.snapshots_under_way().map(|snapshot| snapshot.index).collect();
-        let (disk, before) = (Arc::clone(self.disk()), saved.index);
+        let (disk, before) = (Arc::clone(self.disk()), last_snapshot.index);
         outputs.push(Output::Run(BackgroundJob(JobKind::RemoveOld { disk, before, kept })));
     }
 
@@ -287,8 +288,8 @@ impl Replica {
         let is_full = self.is_log_beyond(2);
         let needed = self.raft.releasable(is_full);
         // The entries after a snapshot in transfer stay for its receiver, but only up to a limit.
-        let saved = self.snapshots.saved.index;
-        let upto = if self.is_log_too_long_to_keep() { saved } else { needed.min(saved) };
+        let last_snapshot = self.snapshots.last_snapshot.index;
+        let upto = if self.is_log_too_long_to_keep() { last_snapshot } else { needed.min(last_snapshot) };
         let wal = self.wal.as_mut()?;
         let before = wal.first_index();
         // Each call waits for a sync of what the log has by then.
@@ -332,7 +333,7 @@ impl Replica {
                 None
             }
             None => {
-                self.snapshots.is_damaged |= snapshot == self.snapshots.saved;
+                self.snapshots.is_damaged |= snapshot == self.snapshots.last_snapshot;
                 Some(raft::Input::ChunkFailed { member })
             }
         }
@@ -379,7 +380,7 @@ impl Replica {
     pub(super) fn install(&mut self, snapshot: EntryId, outputs: &mut dyn Outputs) {
         let checked = self.snapshots.checked.take().filter(|(of, _)| *of == snapshot);
         let (_, checked) = checked.expect("the core installs only a snapshot that is stored");
-        (self.snapshots.saved, self.snapshots.error) = (snapshot, None);
+        (self.snapshots.last_snapshot, self.snapshots.error) = (snapshot, None);
         let CheckedSnapshot { header, meta, loaded } = *checked;
         let history = History::restore(self.config.history, meta.index, loaded.history);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time);

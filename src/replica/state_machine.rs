@@ -139,7 +139,7 @@ impl StateMachine {
         self.tree().next_wake().is_some_and(|wake| wake <= now)
     }
 
-    /// Captures the present state, to save it. The caller makes sure that no change is half published. The
+    /// Captures the current state, to write it. The caller makes sure that no change is half published. The
     /// log time is at least `time`.
     pub(crate) fn capture(&self, applied_proposals: AppliedProposals, time: Timestamp) -> SnapshotContent {
         let tree = self.tree();
@@ -233,7 +233,7 @@ impl AppliedState {
         }
     }
 
-    /// Captures the present state, to save it.
+    /// Captures the current state, to write it.
     pub(super) fn capture(&self, state: &StateMachine) -> SnapshotContent {
         state.capture(self.applied_proposals.clone(), self.time)
     }

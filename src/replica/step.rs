@@ -56,7 +56,7 @@ impl Replica {
             Input::Ask { token, request } => {
                 self.step_raft(now, raft::Input::Ask { token, request }, outputs)
             }
-            Input::Room { member, report } => self.handle_room_report(now, member, report, outputs),
+            Input::Space { member, report } => self.handle_space_report(now, member, report, outputs),
             Input::BootstrapReplies(answers) => {
                 self.step_raft(now, raft::Input::BootstrapReplies(answers), outputs)
             }
@@ -136,7 +136,7 @@ impl Replica {
     }
 
     fn tick(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
-        self.watch_room(now, outputs);
+        self.watch_space(now, outputs);
         self.step_raft(now, raft::Input::Tick, outputs);
         // The leader proposes a command without effect when keys are due, so that all members expire them at
         // the same entry.
@@ -155,8 +155,8 @@ impl Replica {
             outputs.push(Output::Send(envelope));
         }
         self.step_raft(now, raft::Input::Persisted(sequence), outputs);
-        if let Some(saved) = self.writes.take_mark() {
-            self.marked(saved, outputs);
+        if let Some(last_snapshot) = self.writes.take_mark() {
+            self.marked(last_snapshot, outputs);
         }
     }
 
@@ -167,8 +167,8 @@ impl Replica {
         }
         let error = Arc::new(error);
         self.failure = Some(Arc::clone(&error));
-        if self.snapshots.is_saving() || self.writes.has_mark() {
-            outputs.push(Output::Saved(Err(self.snapshots.note_failure(&error))));
+        if self.snapshots.is_taking_snapshot() || self.writes.has_mark() {
+            outputs.push(Output::SnapshotWritten(Err(self.snapshots.note_failure(&error))));
         }
         for token in self.proposals.take_all() {
             answer(Some(token), Answer::Unknown, outputs);
@@ -219,9 +219,9 @@ impl Replica {
         outputs.push(Output::Applied(entries));
         for ((token, entry, is_expired_proposal), result) in callers.into_iter().zip(outcomes) {
             let written = Answer::Written { entry, result };
-            // The leader withdraws a command that it has no room for.
+            // The leader withdraws a command that it has no space for.
             let withdrawn = || match self.why_refused() {
-                Some(why) => Answer::NoRoom(why),
+                Some(why) => Answer::NoSpace(why),
                 None => Answer::Refused(raft::ProposalError::Late),
             };
             let result = if is_expired_proposal { withdrawn() } else { written };

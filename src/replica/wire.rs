@@ -3,7 +3,7 @@
 //! ```text
 //!   version 1   │ envelope │
 //!   version 2   │ envelope │ extras │
-//!   version 3   │ envelope │ extras │ room report │
+//!   version 3   │ envelope │ extras │ space report │
 //! ```
 //! A receiver knows the version by the bytes after the envelope. A sender adds only what the peer's version
 //! knows.
@@ -20,16 +20,16 @@ use crate::raft::{Envelope, Message};
 #[cfg(feature = "cluster")]
 pub(crate) const VERSION_WITH_EXTRAS: u16 = 2;
 
-/// First version of the protocol with a [`RoomReport`].
+/// First version of the protocol with a [`SpaceReport`].
 #[cfg(feature = "cluster")]
-pub(crate) const VERSION_WITH_ROOM_REPORT: u16 = 3;
+pub(crate) const VERSION_WITH_SPACE_REPORT: u16 = 3;
 
-/// Report of a member about room for data.
+/// Report of a member about space for data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoomReport {
-    /// Reason why the log of the sender has no room.
+pub struct SpaceReport {
+    /// Reason why the log of the sender has no space.
     pub full: Option<String>,
-    /// Whether data waits for room in the log of the sender.
+    /// Whether data waits for space in the log of the sender.
     pub is_waiting: bool,
     /// Reason why the sender refuses data as the leader.
     pub refusal: Option<String>,
@@ -44,16 +44,16 @@ pub struct Extras {
     pub log_time: Option<Timestamp>,
     /// `deadline` of a [`Message::Forward`].
     deadline: Option<Timestamp>,
-    /// Report of the sender about room for data. It follows the other fields.
+    /// Report of the sender about space for data. It follows the other fields.
     #[serde(skip)]
-    pub room: Option<RoomReport>,
+    pub space: Option<SpaceReport>,
 }
 
 impl Extras {
     /// Creates the extras for a message that is sent at this clock reading.
     #[must_use]
-    pub fn new(reading: ClockReading, log_time: Option<Timestamp>, room: Option<RoomReport>) -> Self {
-        Self { wall: reading.wall, log_time, deadline: None, room }
+    pub fn new(reading: ClockReading, log_time: Option<Timestamp>, space: Option<SpaceReport>) -> Self {
+        Self { wall: reading.wall, log_time, deadline: None, space }
     }
 }
 
@@ -66,8 +66,8 @@ pub fn encode(envelope: &Envelope, extras: Option<Extras>) -> Vec<u8> {
             extras.deadline = deadline;
         }
         codec::encode_into(&extras, &mut bytes);
-        if let Some(room) = &extras.room {
-            codec::encode_into(room, &mut bytes);
+        if let Some(space) = &extras.space {
+            codec::encode_into(space, &mut bytes);
         }
     }
     bytes
@@ -84,9 +84,9 @@ pub fn decode(bytes: &[u8]) -> Result<(Envelope, Option<Extras>), DecodeError> {
         return Ok((envelope, None));
     }
     let (mut extras, extras_length) = codec::decode_prefix::<Extras>(&bytes[read..])?;
-    let room = &bytes[read + extras_length..];
-    if !room.is_empty() {
-        extras.room = Some(codec::decode(room)?);
+    let space = &bytes[read + extras_length..];
+    if !space.is_empty() {
+        extras.space = Some(codec::decode(space)?);
     }
     if let Message::Forward { deadline, .. } = &mut envelope.message {
         *deadline = extras.deadline;

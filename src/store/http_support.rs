@@ -148,8 +148,8 @@ impl Store {
     }
 
     /// Free space and size of the disk in bytes, if the system reports them.
-    pub(crate) fn disk_room(&self) -> Option<(u64, u64)> {
-        self.engine().disk_room()
+    pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
+        self.engine().disk_space()
     }
 
     /// Maximum size of the log at present, in bytes. A write beyond it waits for a snapshot.

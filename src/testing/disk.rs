@@ -128,8 +128,8 @@ impl Disk for MemberDisk {
         self.0.files.read().as_ref()?.warning()
     }
 
-    fn room(&self) -> Option<(u64, u64)> {
-        self.0.files.read().as_ref()?.room()
+    fn space(&self) -> Option<(u64, u64)> {
+        self.0.files.read().as_ref()?.space()
     }
 }
 

@@ -34,7 +34,7 @@ pub enum Command {
 pub struct Put {
     /// Key of the node.
     pub key: Key,
-    /// Condition on the present node.
+    /// Condition on the current node.
     pub mode: PutMode,
     /// New value of a file. Ignored for a directory.
     pub value: Value,
@@ -46,7 +46,7 @@ pub struct Put {
     pub refresh: bool,
 }
 
-/// Condition of a [`Put`] on the present node.
+/// Condition of a [`Put`] on the current node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PutMode {
     /// The node must not be a directory; it may be missing.

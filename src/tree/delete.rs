@@ -14,14 +14,14 @@ impl Tree {
             if delete.key.is_root() {
                 return Err(TreeError::NotAFile { key: delete.key, index });
             }
-            let present = self.matching_file(&delete.key, condition)?;
-            return Ok(self.remove(&present, Action::CompareAndDelete));
+            let existing = self.matching_file(&delete.key, condition)?;
+            return Ok(self.remove(&existing, Action::CompareAndDelete));
         }
         if delete.key.is_root() {
             return Err(TreeError::RootReadOnly { index });
         }
-        let present = self.get(&delete.key)?.clone();
-        if let Some(children) = present.entries().filter(|_| !delete.recursive) {
+        let existing = self.get(&delete.key)?.clone();
+        if let Some(children) = existing.entries().filter(|_| !delete.recursive) {
             if !delete.dir {
                 return Err(TreeError::NotAFile { key: delete.key, index });
             }
@@ -29,26 +29,26 @@ impl Tree {
                 return Err(TreeError::DirectoryNotEmpty { key: delete.key, index });
             }
         }
-        Ok(self.remove(&present, Action::Delete))
+        Ok(self.remove(&existing, Action::Delete))
     }
 
     /// Removes the node at `path`. It must exist, and its deadline must be reached.
     pub(super) fn expire(&mut self, path: &str) -> Effect {
-        let present = self.get(path).expect("the caller has checked that the node exists").clone();
-        self.remove(&present, Action::Expire)
+        let existing = self.get(path).expect("the caller has checked that the node exists").clone();
+        self.remove(&existing, Action::Expire)
     }
 
-    fn remove(&mut self, present: &Node, action: Action) -> Effect {
+    fn remove(&mut self, existing: &Node, action: Action) -> Effect {
         let index = self.take_index();
-        self.nodes.remove(present.key());
-        let (key, created) = (present.key().clone(), present.created());
+        self.nodes.remove(existing.key());
+        let (key, created) = (existing.key().clone(), existing.created());
         // The change shows the removed node without value, deadline and children.
-        let node = if present.is_dir() {
+        let node = if existing.is_dir() {
             Node::directory(key, created, index, None)
         } else {
             Node::file(key, created, index, None, Box::default())
         };
-        let change = Change::new(action, node, Some(present.without_children()), self.time);
-        Effect { change: Arc::new(change), removed: present.is_dir().then(|| present.clone()) }
+        let change = Change::new(action, node, Some(existing.without_children()), self.time);
+        Effect { change: Arc::new(change), removed: existing.is_dir().then(|| existing.clone()) }
     }
 }

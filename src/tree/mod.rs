@@ -244,7 +244,7 @@ impl Tree {
         if self.due.is_empty() { self.timers.next_wake() } else { Some(self.time) }
     }
 
-    /// Makes [`Tree::next_wake`] more exact for the present time `now`, in at most `budget` small steps.
+    /// Makes [`Tree::next_wake`] more exact for the current time `now`, in at most `budget` small steps.
     /// Returns whether more steps are needed. No node expires here: only [`Tree::apply`] and
     /// [`Tree::expire_due`] do that.
     pub fn refine_timers(&mut self, now: Timestamp, budget: usize) -> bool {

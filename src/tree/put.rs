@@ -24,8 +24,8 @@ impl Tree {
             PutMode::Create => self.create(put),
             PutMode::Update => self.update(put),
             PutMode::Swap(ref condition) => {
-                let present = self.matching_file(&put.key, condition)?;
-                Ok(self.update_file(put, &present, Action::CompareAndSwap))
+                let existing = self.matching_file(&put.key, condition)?;
+                Ok(self.update_file(put, &existing, Action::CompareAndSwap))
             }
         }
     }
@@ -73,9 +73,9 @@ impl Tree {
         if put.key.is_root() {
             return Err(TreeError::RootReadOnly { index });
         }
-        let present = self.get(&put.key)?.clone();
-        if !present.is_dir() {
-            return Ok(self.update_file(put, &present, Action::Update));
+        let existing = self.get(&put.key)?.clone();
+        if !existing.is_dir() {
+            return Ok(self.update_file(put, &existing, Action::Update));
         }
         if !put.value.0.is_empty() {
             return Err(TreeError::NotAFile { key: put.key, index });
@@ -84,8 +84,8 @@ impl Tree {
         let index = self.take_index();
         self.nodes.set_deadline(&put.key, deadline);
         // As in v2, the result has the index of this change, but the directory keeps its `modified` index.
-        let node = Node::directory(put.key, present.created(), index, deadline);
-        Ok(self.effect(Action::Update, node, Some(present.without_children()), put.refresh))
+        let node = Node::directory(put.key, existing.created(), index, deadline);
+        Ok(self.effect(Action::Update, node, Some(existing.without_children()), put.refresh))
     }
 
     /// Returns the file at `key` if it meets `condition`.
@@ -94,30 +94,30 @@ impl Tree {
         if key.is_root() {
             return Err(TreeError::RootReadOnly { index });
         }
-        let present = self.get(key)?;
-        if present.is_dir() {
+        let existing = self.get(key)?;
+        if existing.is_dir() {
             return Err(TreeError::NotAFile { key: key.clone(), index });
         }
-        match mismatch(present, condition) {
-            None => Ok(present.clone()),
+        match mismatch(existing, condition) {
+            None => Ok(existing.clone()),
             Some(mismatch) => {
-                let current = Some(present.clone());
+                let current = Some(existing.clone());
                 Err(TreeError::CompareFailed { key: key.clone(), mismatch, current, index })
             }
         }
     }
 
-    /// Writes a new value and deadline to the file `present`, which keeps its `created` index.
-    fn update_file(&mut self, put: Put, present: &Node, action: Action) -> Effect {
-        let value = if put.refresh { Box::from(present.value()) } else { put.value.0 };
+    /// Writes a new value and deadline to the file `existing`, which keeps its `created` index.
+    fn update_file(&mut self, put: Put, existing: &Node, action: Action) -> Effect {
+        let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };
         let deadline = self.deadline(put.ttl_ms);
         let index = self.take_index();
-        let node = Node::file(present.key().clone(), present.created(), index, deadline, value);
+        let node = Node::file(existing.key().clone(), existing.created(), index, deadline, value);
         self.nodes.replace(node.clone());
-        self.effect(action, node, Some(present.clone()), put.refresh)
+        self.effect(action, node, Some(existing.clone()), put.refresh)
     }
 
-    /// Returns the present node at `key`, if there is one. Returns an error if no node can be written there:
+    /// Returns the existing node at `key`, if there is one. Returns an error if no node can be written there:
     /// for the root, and below a file.
     fn present_node(&self, key: &Key) -> Result<Option<Node>, TreeError> {
         if key.is_root() {
@@ -161,12 +161,12 @@ impl Tree {
     }
 }
 
-/// Returns the difference between `present` and `condition`, if there is one.
-fn mismatch(present: &Node, condition: &Condition) -> Option<Mismatch> {
-    let index = condition.index.filter(|&index| index != present.modified());
-    let value = condition.value.as_ref().filter(|value| *value.0 != *present.value());
+/// Returns the difference between `existing` and `condition`, if there is one.
+fn mismatch(existing: &Node, condition: &Condition) -> Option<Mismatch> {
+    let index = condition.index.filter(|&index| index != existing.modified());
+    let value = condition.value.as_ref().filter(|value| *value.0 != *existing.value());
     (index.is_some() || value.is_some()).then(|| Mismatch {
-        value: value.map(|value| (value.clone(), Value::new(present.value()))),
-        index: index.map(|index| (index, present.modified())),
+        value: value.map(|value| (value.clone(), Value::new(existing.value()))),
+        index: index.map(|index| (index, existing.modified())),
     })
 }

@@ -18,7 +18,7 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
     let mut nodes = Nodes::new(root);
     for Effect { change, removed } in changes {
         let (key, index) = (change.key(), change.index());
-        let present = find(nodes.root(), key).ok().cloned();
+        let current = find(nodes.root(), key).ok().cloned();
         match &change.prev_node {
             // Only the TTL of a directory can change.
             Some(previous) if previous.is_dir() && !change.action.is_removal() => {
@@ -26,12 +26,12 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
             }
             Some(previous) => {
                 let node = if previous.is_dir() { removed.as_ref().ok_or(index)? } else { previous };
-                if present.is_some() {
+                if current.is_some() {
                     nodes.remove(key);
                 }
                 nodes.insert(node.clone(), index);
             }
-            None if present.is_some() => remove_created(&mut nodes, key, index),
+            None if current.is_some() => remove_created(&mut nodes, key, index),
             None => {}
         }
         nodes.discard_edits();

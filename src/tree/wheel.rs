@@ -53,7 +53,7 @@ const IDLE_CAPACITY: usize = 64;
 /// Timer wheel. Each timer is a deadline with an item. The caller supplies the time.
 #[derive(Clone, Debug)]
 pub struct Wheel<T> {
-    /// Present time of the wheel. Timers with earlier deadlines were removed or are overdue.
+    /// Current time of the wheel. Timers with earlier deadlines were removed or are overdue.
     now: u64,
     /// First timer of each list: the slots level by level, then the overdue timers.
     heads: Box<[u32]>,
@@ -232,7 +232,7 @@ impl<T> Wheel<T> {
             let word = words.iter().position(|&slots| slots != 0)?;
             let slot = word * 64 + words[word].trailing_zeros() as usize;
             let shift = SLOT_BITS * level as u32;
-            // The bits above the level are those of the present time.
+            // The bits above the level are those of the current time.
             let above = u64::MAX.checked_shl(shift + SLOT_BITS).unwrap_or(0);
             Some((level * SLOTS + slot, self.now & above | (slot as u64) << shift))
         })

@@ -90,7 +90,7 @@ pub enum WalError {
     WrongLength {
         /// The file.
         path: PathBuf,
-        /// Present length in bytes.
+        /// Current length in bytes.
         found: u64,
         /// Original length in bytes.
         expected: u64,

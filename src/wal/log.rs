@@ -126,8 +126,8 @@ impl Wal {
         let Parts { allocator, state, sealed, active, end, spares, has_end_marker, unrepaired } = parts;
         let active = Active { end, ..Active::new(active) };
         let (files, identity) = (allocator.files.clone(), allocator.identity);
-        let segment_room = allocator.segment_bytes - RECORDS_START;
-        let payload_room = segment_room as usize - OPENING_BYTES_MAX - END_MARKER_BYTES;
+        let segment_space = allocator.segment_bytes - RECORDS_START;
+        let payload_space = segment_space as usize - OPENING_BYTES_MAX - END_MARKER_BYTES;
         Self {
             files,
             identity,
@@ -138,7 +138,7 @@ impl Wal {
             released: (LogIndex::default(), active.position()),
             active,
             unsynced: Vec::new(),
-            payload_bytes_max: payload_room - record::HEADER_BYTES,
+            payload_bytes_max: payload_space - record::HEADER_BYTES,
             has_end_marker,
             buffer: Vec::new(),
             unrepaired,

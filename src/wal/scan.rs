@@ -101,8 +101,8 @@ impl Segments {
         let was_spare = found.is_some_and(|found| {
             let free = found.active.bytes - found.end.offset;
             let is_closed = found.has_end_marker && free as usize >= END_MARKER_BYTES;
-            let room = found.active.bytes - RECORDS_START;
-            is_closed || free > room - room / 8 || found.active.sequence + 1 < *truncated
+            let space = found.active.bytes - RECORDS_START;
+            is_closed || free > space - space / 8 || found.active.sequence + 1 < *truncated
         });
         if was_spare { Ok(()) } else { Err(truncated_segment(files, *truncated, *first)) }
     }

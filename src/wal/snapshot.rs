@@ -405,7 +405,7 @@ pub(super) fn index_of(name: &str) -> Option<LogIndex> {
 /// # Errors
 ///
 /// Errors of `content` and of the disk, such as [`WalError::NoSpace`]. The unfinished file is removed then.
-pub fn save_snapshot(
+pub fn write_snapshot(
     disk: &Arc<dyn Disk>,
     header: &SnapshotHeader,
     content: impl FnOnce(&mut dyn Write) -> io::Result<()>,

@@ -308,9 +308,9 @@ mod tests {
                 }
                 last = index;
             }
-            let mut room = bytes;
+            let mut space = bytes;
             let fitting = everything.iter().rev().take(changes).map_while(|&(index, bytes)| {
-                room = room.checked_sub(bytes)?;
+                space = space.checked_sub(bytes)?;
                 Some(index)
             });
             let mut kept: Vec<u64> = fitting.collect();

@@ -13,7 +13,7 @@
 //! A watcher is *live* until its channel is full: the writer sends each matching change to it. Then it is
 //! *lagging*: the writer skips it, and the catch-up thread sends changes from the history, starting with
 //! `next`, whenever the channel has space. At the end of the history, the watcher is live again. If the
-//! history no longer contains the next change, the watcher gets a `Resync` with the present content of its
+//! history no longer contains the next change, the watcher gets a `Resync` with the current content of its
 //! key. A watch that starts in the past starts as a lagging watcher.
 //!
 //! The path of a change decides which watchers it matches: see [`Filter`](filter::Filter). The deletion of a

@@ -27,7 +27,7 @@ use crate::os::calls::Process;
 /// A slow subscriber never blocks a writer. Events wait in a channel (see
 /// [`WatchBuilder::buffer`](crate::WatchBuilder::buffer)). If it is full, later events come from the store's
 /// history. If the history does not reach back far enough, the subscriber gets an [`Event::Resync`] with the
-/// present content, and then the changes that follow.
+/// current content, and then the changes that follow.
 ///
 /// ```
 /// let store = spinney::Store::in_memory();

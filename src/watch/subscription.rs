@@ -14,7 +14,7 @@ use crate::os::threads::spawn;
 /// Subscription that [`Watch::on_event`] has started. Dropping it ends the watch.
 ///
 /// After the drop has returned, the callback is not running and does not run again. Queued events are
-/// discarded. If the callback itself drops the subscription, the drop does not wait: the present call is the
+/// discarded. If the callback itself drops the subscription, the drop does not wait: the current call is the
 /// last one.
 #[must_use = "dropping it ends the subscription"]
 pub struct Subscription {

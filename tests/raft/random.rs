@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use spinney::internals::BootId;
 use spinney::internals::entry::{Entry, EntryId, Membership, Payload, ProposalId};
 use spinney::internals::raft::{
-    AppendOutcome, Change, Command, Envelope, Input, LeaderError, LeaderResponse, Lease, LogRoom, Message,
+    AppendOutcome, Change, Command, Envelope, Input, LeaderError, LeaderResponse, Lease, LogSpace, Message,
     Output, RaftConfig, Request, Role,
 };
 use spinney::{LogIndex, MemberId, Term, Timestamp};
@@ -129,9 +129,9 @@ fn random_step(cluster: &mut Cluster, (kind, a, b, number): Draw, events: &mut V
             }
         }
         34 => {
-            let rooms = [LogRoom::Full, LogRoom::Soon, LogRoom::Enough];
-            let room = *pick(&rooms, number).unwrap();
-            cluster.step(member, Input::Room { member: other, room }, events);
+            let spaces = [LogSpace::Full, LogSpace::Soon, LogSpace::Enough];
+            let space = *pick(&spaces, number).unwrap();
+            cluster.step(member, Input::Space { member: other, space }, events);
         }
         _ => {
             // Starts a member that was added.
@@ -155,7 +155,7 @@ fn heal(cluster: &mut Cluster, events: &mut Vec<Event>) {
         }
         cluster.machine(member).syncs_at_once = true;
         for other in cluster.members.keys().copied().collect::<Vec<_>>() {
-            cluster.step(other, Input::Room { member, room: LogRoom::Enough }, events);
+            cluster.step(other, Input::Space { member, space: LogSpace::Enough }, events);
         }
         cluster.sync(member, usize::MAX, events);
     }
@@ -303,7 +303,7 @@ fn any_input(me: MemberId, (kind, a, b, number): Draw) -> Input {
             },
             round: value(16),
             lease_until: Timestamp::new(value(24)),
-            room: value(28),
+            space: value(28),
         },
         13 => Message::Forward {
             boot,

@@ -177,7 +177,7 @@ fn a_snapshot_of_another_leader_does_not_overwrite_one_that_is_being_checked() {
             if is_checked_before { Ok(check.run()) } else { Err(check) };
 
         // The next leader has a snapshot of the same entry.
-        let snapshot = replicas.member(LEADER).replica.saved();
+        let snapshot = replicas.member(LEADER).replica.last_snapshot();
         let name = snapshot_of(&mut replicas, LEADER);
         let saved = replicas.member(LEADER).disk.content(&name);
         let term = Term::new(snapshot.term.get() + 1);
@@ -275,7 +275,7 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
     let learner = replicas.add_learner(LEADER);
     replicas.pass(20);
 
-    // Nothing becomes durable or committed. So the forwarded writes of the learner leave room for only one
+    // Nothing becomes durable or committed. So the forwarded writes of the learner leave space for only one
     // more.
     replicas.member(LEADER).stalls = true;
     replicas.write(learner, 3);

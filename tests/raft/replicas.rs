@@ -175,7 +175,7 @@ impl Replicas {
     /// Saves a snapshot, and drops the log that it replaces.
     pub(crate) fn save(&mut self, member: MemberId) {
         let mut outputs = Vec::new();
-        self.member(member).replica.save_now(&mut outputs);
+        self.member(member).replica.snapshot_now(&mut outputs);
         self.carry_out(member, outputs);
         self.run(member);
     }

@@ -25,7 +25,7 @@
 //!   connect A B           open it again
 //!   slow M, sync M, quick M    M syncs on request only; sync now, or the oldest count=N; sync at once
 //!   fail M                the disk of M fails
-//!   full M…, room M…      the logs of these members have no room for data, or have it again; all members know
+//!   full M…, space M…      the logs of these members have no space for data, or have it again; all members know
 //!   crash M [kept=N], start M   M stops, and keeps N of its appends without a sync; M starts again
 //!   forget M              M stops, and its disk is replaced by a copy from before its first start
 //!   lose M                M stops, and its disk is lost; after the next start it runs the bootstrap check
@@ -42,7 +42,7 @@
 use std::error::Error;
 
 use goldenscript::ArgumentConsumer;
-use spinney::internals::raft::{Change, Input, Lease, LogRoom, Message, Proposal, RaftConfig, Request};
+use spinney::internals::raft::{Change, Input, Lease, LogSpace, Message, Proposal, RaftConfig, Request};
 use spinney::{LogIndex, MemberId, Timestamp};
 
 use crate::cores::{Cluster, Event, contact};
@@ -299,12 +299,12 @@ impl goldenscript::Runner for Runner {
                 self.cluster.sync(member, count, &mut events);
             }
             "fail" => events = self.step(member(&mut args)?, Input::PersistFailed),
-            "full" | "room" => {
-                let room = if command.name == "full" { LogRoom::Full } else { LogRoom::Enough };
+            "full" | "space" => {
+                let space = if command.name == "full" { LogSpace::Full } else { LogSpace::Enough };
                 while let Some(arg) = args.next_pos() {
                     let member = parse(arg)?;
                     for other in self.cluster.members.keys().copied().collect::<Vec<_>>() {
-                        self.cluster.step(other, Input::Room { member, room }, &mut events);
+                        self.cluster.step(other, Input::Space { member, space }, &mut events);
                     }
                 }
             }

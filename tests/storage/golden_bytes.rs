@@ -18,7 +18,7 @@ use spinney::internals::raft::{
     self, AppendOutcome, Envelope, LeaderError, LeaderResponse, Message, Request,
 };
 use spinney::internals::replica::ClockReading;
-use spinney::internals::replica::wire::{self, Extras, RoomReport};
+use spinney::internals::replica::wire::{self, Extras, SpaceReport};
 use spinney::internals::tree::{
     AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, NodeImages, Operation, Put,
     PutMode, Transaction, Tree, Value,
@@ -135,7 +135,7 @@ fn messages() {
     let entries = vec![Entry { id: last, time: clock, proposal_id: None, payload: Payload::Noop }];
     let matched = AppendOutcome::Matched(log_index);
     let missing = AppendOutcome::Missing { prev: log_index, hint: last };
-    let answer = |outcome| Message::AppendAnswer { outcome, round: 4, lease_until: clock, room: 5 };
+    let answer = |outcome| Message::AppendAnswer { outcome, round: 4, lease_until: clock, space: 5 };
     let commands = vec![raft::Command(b"command".as_slice().into())];
     let change = Request::Change { changes: vec![raft::Change::Promote(MemberId::new(3))], expected: None };
     let changed = LeaderResponse::Change { entry: last, added: Some(MemberId::new(4)) };
@@ -190,7 +190,7 @@ fn messages() {
     let message = Message::ReadIndex { boot, number: 8 };
     let envelope = Envelope { from: MemberId::new(1), to: MemberId::new(2), term: Term::new(5), message };
     let reading = ClockReading { wall: Timestamp::new(6), running: Duration::ZERO };
-    let room = RoomReport { full: Some("disk".to_owned()), is_waiting: true, refusal: None };
+    let room = SpaceReport { full: Some("disk".to_owned()), is_waiting: true, refusal: None };
     for (room, expected) in [(None, "06010700"), (Some(room), "0601070001046469736b0100")] {
         let extras = Some(Extras::new(reading, Some(clock), room));
         let bytes = wire::encode(&envelope, extras.clone());

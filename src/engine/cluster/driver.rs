@@ -32,7 +32,7 @@ use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, MemberId};
 use crate::net::{self, Endpoint, SessionId};
 use crate::raft::{Envelope, InitialMemberReply, LeaderError, Message, ProposalError, Request, Role};
-use crate::replica::wire::{Extras, RoomReport, VERSION_WITH_EXTRAS, VERSION_WITH_ROOM_REPORT};
+use crate::replica::wire::{Extras, SpaceReport, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
 use crate::replica::{Answer, Input, JobResult, Output, Replica};
 use crate::tree::Command;
 use crate::wal::WalError;
@@ -83,8 +83,8 @@ pub(super) struct Driver {
     pub(super) sessions: BTreeMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
     pub(super) versions: BTreeMap<MemberId, u16>,
-    /// Peers that have sent a report about room. They expect one in each message, also some with version 2.
-    pub(super) room_reporters: BTreeSet<MemberId>,
+    /// Peers that have sent a report about space. They expect one in each message, also some with version 2.
+    pub(super) space_reporters: BTreeSet<MemberId>,
     /// Callers that wait for a snapshot to be on disk.
     pub(super) snapshot_waiters: Vec<Responder<Result<(), String>>>,
     /// While the member is closing: the latest moment at which it ends.
@@ -218,7 +218,7 @@ impl Driver {
             }
             DriverEvent::Request(HandleRequest::TakeSnapshot { responder }) => {
                 self.snapshot_waiters.push(responder);
-                self.replica.save_now(&mut self.outputs);
+                self.replica.snapshot_now(&mut self.outputs);
             }
         }
     }
@@ -279,7 +279,7 @@ impl Driver {
         match event {
             net::Event::Connected { member, session, version, .. } => {
                 self.versions.insert(member, version);
-                self.room_reporters.remove(&member);
+                self.space_reporters.remove(&member);
                 // The new session ends the old one, whose last messages may be lost.
                 if self.sessions.insert(member, session).is_some() {
                     self.step(Input::Disconnected(member));
@@ -311,13 +311,13 @@ impl Driver {
                         let leader_clock = extras.as_ref().map_or(*clock, |extras| extras.wall);
                         self.health.note_clocks(leader_clock, now);
                     }
-                    if let Some(Extras { log_time, room, .. }) = extras {
+                    if let Some(Extras { log_time, space, .. }) = extras {
                         if let Some(time) = log_time {
                             self.replica.learn_log_time(now, time);
                         }
-                        if let Some(room) = room {
-                            self.room_reporters.insert(from);
-                            self.handle_room_report(from, room);
+                        if let Some(space) = space {
+                            self.space_reporters.insert(from);
+                            self.handle_space_report(from, space);
                         }
                     }
                     let reservations = self.forwarded.admit(self.replica.raft(), &mut envelope.message);
@@ -331,10 +331,10 @@ impl Driver {
         }
     }
 
-    /// Gives the replica the report of a peer about room in its log, if it is a new one.
-    fn handle_room_report(&mut self, member: MemberId, report: RoomReport) {
+    /// Gives the replica the report of a peer about space in its log, if it is a new one.
+    fn handle_space_report(&mut self, member: MemberId, report: SpaceReport) {
         if self.replica.is_new_report(member, &report) {
-            self.step(Input::Room { member, report });
+            self.step(Input::Space { member, report });
         }
     }
 
@@ -362,7 +362,7 @@ impl Driver {
                 }
                 Output::Applied(_) => self.status.set_applied(self.replica.applied()),
                 Output::Installed(snapshot) => self.status.set_applied(snapshot),
-                Output::Saved(result) => {
+                Output::SnapshotWritten(result) => {
                     for responder in self.snapshot_waiters.drain(..) {
                         responder.send(result.clone());
                     }
@@ -386,10 +386,10 @@ impl Driver {
         let version = self.versions.get(&envelope.to).copied().unwrap_or_default();
         let extras = (version >= VERSION_WITH_EXTRAS).then(|| {
             let now = clock.read();
-            let expects_room =
-                version >= VERSION_WITH_ROOM_REPORT || self.room_reporters.contains(&envelope.to);
-            let room = expects_room.then(|| self.replica.room_report().clone());
-            Extras::new(now, self.replica.known_log_time(now), room)
+            let expects_space =
+                version >= VERSION_WITH_SPACE_REPORT || self.space_reporters.contains(&envelope.to);
+            let space = expects_space.then(|| self.replica.space_report().clone());
+            Extras::new(now, self.replica.known_log_time(now), space)
         });
         let bytes = message_codec::send(&self.endpoint, envelope, extras);
         self.stats.sent(envelope.to, &envelope.message, bytes, || clock.read().running);
@@ -423,7 +423,7 @@ impl Driver {
                 let result = result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from);
                 openers.extend(responder.send_in_batch(result));
             }
-            (PendingRequest::Write { responder, .. }, Answer::NoRoom(what)) => {
+            (PendingRequest::Write { responder, .. }, Answer::NoSpace(what)) => {
                 responder.send(Err(Error::NoSpace { what }));
             }
             (PendingRequest::Read { responder }, Answer::Readable) => responder.send(read_confirmed()),

@@ -60,7 +60,7 @@ impl Driver {
             problems.push(LATER_BOOT.to_owned());
         }
         problems.extend(self.snapshot_problems());
-        let (why_full, refusal) = (self.replica.room_report().full.clone(), self.replica.why_read_only());
+        let (why_full, refusal) = (self.replica.space_report().full.clone(), self.replica.why_read_only());
         let traffic = self.stats.traffic(now.running);
         self.status.update(|status| {
             (status.role, status.term, status.leader) = (new.role, new.term, new.leader);
@@ -74,7 +74,7 @@ impl Driver {
             status.traffic = Arc::new(traffic);
             (status.syncs, status.commits) = (self.health.syncs, self.health.commits);
             (status.why_full, status.refusal) = (why_full, refusal);
-            status.unsaved = self.replica.why_unsaved().map(str::to_owned);
+            status.unsaved = self.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);
         });
         #[cfg(feature = "tracing")]
@@ -86,7 +86,7 @@ impl Driver {
 
     /// Problems of members that need a snapshot, and have published an address where they cannot be reached.
     fn snapshot_problems(&self) -> Vec<String> {
-        let (raft, saved) = (self.replica.raft(), self.replica.saved().index);
+        let (raft, saved) = (self.replica.raft(), self.replica.last_snapshot().index);
         let problem_of = |(&member, addresses): (&MemberId, &MemberAddresses)| {
             let needs_snapshot = raft.matched(member).is_some_and(|matched| matched < saved);
             let error = self.endpoint.bulk_error(member).filter(|_| needs_snapshot)?;

@@ -222,7 +222,7 @@ mod tests {
 
     fn matched(upto: u64) -> Message {
         let outcome = AppendOutcome::Matched(LogIndex::new(upto));
-        Message::AppendAnswer { outcome, round: 0, lease_until: Timestamp::new(0), room: 0 }
+        Message::AppendAnswer { outcome, round: 0, lease_until: Timestamp::new(0), space: 0 }
     }
 
     #[test]

@@ -289,8 +289,8 @@ impl SharedStatus {
         self.pending_requests.store(pending_requests, Ordering::Relaxed);
         self.log_bytes.store(replica.log_bytes(), Ordering::Relaxed);
         self.committed.store(replica.raft().committed().get(), Ordering::Relaxed);
-        self.is_taking_snapshot.store(replica.is_saving(), Ordering::Relaxed);
-        let EntryId { term, index } = replica.saved();
+        self.is_taking_snapshot.store(replica.is_taking_snapshot(), Ordering::Relaxed);
+        let EntryId { term, index } = replica.last_snapshot();
         self.snapshot.store(index.get(), Ordering::Relaxed);
         self.snapshot_term.store(term.get(), Ordering::Relaxed);
     }

@@ -104,7 +104,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         history: Vec::new(),
         applied_proposals: AppliedProposals::default(),
     };
-    wal::save_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
+    wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
     let config = WalConfig { segment_bytes: StoreConfig::default().segment_bytes, salt_seed: random() };
     Wal::create(disk, config, identity, Some(last))?.close()?;
     Ok(BackupFacts { identity, meta, files })

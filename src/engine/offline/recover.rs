@@ -124,7 +124,7 @@ impl RecoverableDirectory {
             history: Vec::new(),
             applied_proposals,
         };
-        wal::save_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
+        wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
         let hard_state =
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };
         recovery.replace_log(random(), identity, hard_state, last)?.close()?;

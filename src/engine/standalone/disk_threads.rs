@@ -80,7 +80,7 @@ impl StandaloneEngine {
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
         let mut writer = self.queue.lock_writer();
         // A snapshot that began before this call may lack the newest writes.
-        while writer.replica.is_saving() && writer.failure.is_none() {
+        while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
             self.job_ended.wait(&mut writer);
         }
         if !writer.replica.has_log() {
@@ -89,7 +89,7 @@ impl StandaloneEngine {
         writer.saved = None;
         if writer.failure.is_none() {
             writer.read_clock(self);
-            writer.call(self, |replica, _, outputs| replica.save_now(outputs));
+            writer.call(self, |replica, _, outputs| replica.snapshot_now(outputs));
             self.finish(&mut writer);
         }
         loop {

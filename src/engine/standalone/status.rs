@@ -95,14 +95,14 @@ impl StandaloneEngine {
         let stats = replica.has_log().then(|| LogStats {
             bytes: replica.log_bytes(),
             applied: replica.applied(),
-            snapshot: replica.saved(),
-            is_taking_snapshot: replica.is_saving(),
+            snapshot: replica.last_snapshot(),
+            is_taking_snapshot: replica.is_taking_snapshot(),
             syncs: *syncs,
             // Without other members, the sync commits the write.
             commits: *syncs,
         });
         let mut problems = Vec::new();
-        problems.extend(replica.why_unsaved().map(|why| format!("the last snapshot failed: {why}")));
+        problems.extend(replica.snapshot_error().map(|why| format!("the last snapshot failed: {why}")));
         if let Some(failure) = failure {
             problems.push(format!("nothing can be written: {}", explain(failure)));
         } else if is_log_removed {

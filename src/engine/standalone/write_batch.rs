@@ -288,7 +288,7 @@ impl StandaloneEngine {
     pub(super) fn begin_term(&self, writer: &mut Writer) -> Result<(), impl Fn() -> Error + use<>> {
         let mut full = None;
         if writer.failure.is_none() && writer.replica.raft().role() != Role::Leader {
-            match writer.replica.check_room_for_term() {
+            match writer.replica.check_space_for_term() {
                 Ok(()) => self.step(writer, Input::Campaign),
                 Err(why) => full = Some(why),
             }
@@ -349,14 +349,14 @@ impl StandaloneEngine {
             Output::Answer { token, answer } => {
                 let unavailable = |may_have_applied, cause| Error::Unavailable { may_have_applied, cause };
                 let error = match answer {
-                    replica::Answer::NoRoom(what) => Error::NoSpace { what },
+                    replica::Answer::NoSpace(what) => Error::NoSpace { what },
                     replica::Answer::Refused(ProposalError::Busy) => Error::Busy,
                     replica::Answer::Refused(_) => unavailable(false, writer.cause()),
                     _ => unavailable(true, writer.cause()),
                 };
                 writer.callers.answer(token, Err(error));
             }
-            Output::Saved(result) => writer.saved = Some(result),
+            Output::SnapshotWritten(result) => writer.saved = Some(result),
             Output::Failed(_) => {
                 writer.cause();
             }

@@ -21,7 +21,7 @@ pub(super) async fn handle(context: &ApiContext) -> ApiResponse {
     write_members(&mut text, &Membership::of(context));
     #[cfg(feature = "tls")]
     write_certificates(&mut text, context);
-    if let Some((free, size)) = context.store().disk_room() {
+    if let Some((free, size)) = context.store().disk_space() {
         text.gauge("spinney_disk_free_bytes", "Free space of the disk with the data directory.", free);
         text.gauge("spinney_disk_bytes", "Size of the disk with the data directory.", size);
     }

@@ -245,7 +245,7 @@ impl Model {
 }
 
 fn run(op: &Op, number: u32, base: u64, wheel: &mut Wheel<u32>, model: &mut Model) {
-    // Half of the runs start at 0, the others at the present time of day or late.
+    // Half of the runs start at 0, the others at the current time of day or late.
     let moment = |offset: u64| at(base.saturating_add(offset));
     match *op {
         Op::Insert(offset) => {

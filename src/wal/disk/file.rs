@@ -168,8 +168,8 @@ impl Disk for FileDisk {
         self.warning.clone()
     }
 
-    fn room(&self) -> Option<(u64, u64)> {
-        self.folder.room()
+    fn space(&self) -> Option<(u64, u64)> {
+        self.folder.space()
     }
 }
 

@@ -50,7 +50,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     }
 
     /// Free space and size of the disk in bytes, if the system reports them.
-    fn room(&self) -> Option<(u64, u64)> {
+    fn space(&self) -> Option<(u64, u64)> {
         None
     }
 }

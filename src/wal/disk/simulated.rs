@@ -1,11 +1,11 @@
 //! Disk in memory that can lose data, tear writes and fail. For tests and cluster simulations.
 //!
 //! ```text
-//!   file        durable content ── unsynced sectors, each with all that it held since ──► present content
-//!   directory   durable names   ── unsynced links, renames and removals, in order ──────► present names
+//!   file        durable content ── unsynced sectors, each with all that it held since ──► current content
+//!   directory   durable names   ── unsynced links, renames and removals, in order ──────► current names
 //! ```
-//! A sync of a file makes its present content durable; a sync of the directory does the same for names. A
-//! process sees the present state. [`SimulatedDisk::power_loss`] returns a random state that a loss of power
+//! A sync of a file makes its current content durable; a sync of the directory does the same for names. A
+//! process sees the current state. [`SimulatedDisk::power_loss`] returns a random state that a loss of power
 //! could leave.
 
 use std::borrow::Cow;
@@ -40,7 +40,7 @@ struct State {
     syncs: u64,
     /// Number of writes so far.
     writes: u64,
-    /// Value of `writes` when the present sync started. Set only while [`SimulatedDisk::end_sync`] runs.
+    /// Value of `writes` when the current sync started. Set only while [`SimulatedDisk::end_sync`] runs.
     sync_began: Option<u64>,
 }
 
@@ -73,7 +73,7 @@ struct Faults {
 impl fmt::Debug for SimulatedDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.0.lock();
-        let lengths = state.names.iter().map(|(name, id)| (name, state.files[id].present.len()));
+        let lengths = state.names.iter().map(|(name, id)| (name, state.files[id].current.len()));
         f.debug_map().entries(lengths).finish()
     }
 }
@@ -151,7 +151,7 @@ impl SimulatedDisk {
     /// Size of all files in bytes.
     pub fn bytes(&self) -> u64 {
         let state = self.0.lock();
-        state.names.values().map(|id| state.files[id].present.len() as u64).sum()
+        state.names.values().map(|id| state.files[id].current.len() as u64).sum()
     }
 
     /// Simulates the start of a new process that opens the log: ends all faults and removes unfinished files.
@@ -212,21 +212,21 @@ impl SimulatedDisk {
         self.corrupt(name, |content| content.truncate(bytes));
     }
 
-    /// Returns the present content of a file.
+    /// Returns the current content of a file.
     ///
     /// # Panics
     ///
     /// If the file does not exist.
     pub fn content(&self, name: &str) -> Vec<u8> {
         let state = self.0.lock();
-        state.files[&state.names[name]].present.clone()
+        state.files[&state.names[name]].current.clone()
     }
 
-    /// Returns an independent disk with the same present content, all of it durable.
+    /// Returns an independent disk with the same current content, all of it durable.
     pub fn copy(&self) -> Self {
         let state = self.0.lock();
         let copies =
-            state.names.values().map(|id| (*id, FileState::holding(state.files[id].present.clone())));
+            state.names.values().map(|id| (*id, FileState::holding(state.files[id].current.clone())));
         let files = copies.collect();
         let (names, next_id) = (state.names.clone(), state.next_id);
         let durable_names = names.clone();
@@ -238,7 +238,7 @@ impl SimulatedDisk {
         let id = state.names[name];
         if let Some(file) = state.files.get_mut(&id) {
             file.sync(u64::MAX);
-            change(&mut file.present);
+            change(&mut file.current);
             change(&mut file.durable);
         }
     }
@@ -312,7 +312,7 @@ impl State {
         }
         self.writes += 1;
         if let Some(file) = self.files.get_mut(&id) {
-            file.write(self.writes, file.present.len(), bytes);
+            file.write(self.writes, file.current.len(), bytes);
         }
         Ok(())
     }
@@ -361,7 +361,7 @@ impl State {
     /// Used space in bytes: all files, and the old versions of moved pages until the next sync.
     fn used(&self) -> u64 {
         let files = self.names.values().map(|id| &self.files[id]);
-        files.map(|file| (file.present.len() + file.copied.len() * PAGE_BYTES) as u64).sum()
+        files.map(|file| (file.current.len() + file.copied.len() * PAGE_BYTES) as u64).sum()
     }
 }
 
@@ -398,7 +398,7 @@ impl Disk for SimulatedDisk {
     fn open(&self, name: &str) -> io::Result<Box<dyn Source>> {
         let state = self.0.lock();
         let id = state.find(name)?;
-        Ok(Box::new(Cursor::new(state.files[&id].present.clone())))
+        Ok(Box::new(Cursor::new(state.files[&id].current.clone())))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Sink>> {
@@ -414,7 +414,7 @@ impl Disk for SimulatedDisk {
     fn map(&self, name: &str) -> io::Result<Box<dyn Region>> {
         let state = self.0.lock();
         let id = state.find(name)?;
-        Ok(Box::new(OpenFile { disk: self.clone(), id, len: state.files[&id].present.len() }))
+        Ok(Box::new(OpenFile { disk: self.clone(), id, len: state.files[&id].current.len() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -475,7 +475,7 @@ impl Region for OpenFile {
 
     fn read(&self, bytes: usize) -> io::Result<Cow<'_, [u8]>> {
         assert!(bytes <= self.len, "a read within the region");
-        Ok(Cow::Owned(self.disk.0.lock().files[&self.id].present[..bytes].to_vec()))
+        Ok(Cow::Owned(self.disk.0.lock().files[&self.id].current[..bytes].to_vec()))
     }
 
     fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {

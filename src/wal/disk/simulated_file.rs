@@ -10,7 +10,7 @@ const SECTOR_BYTES: usize = 512;
 #[derive(Clone, Default)]
 pub(super) struct FileState {
     pub(super) durable: Vec<u8>,
-    pub(super) present: Vec<u8>,
+    pub(super) current: Vec<u8>,
     /// Versions of each sector since the last sync, oldest first.
     pub(super) unsynced: BTreeMap<usize, Vec<Version>>,
     /// Pages of a copy-on-write disk that were moved since the last sync.
@@ -27,14 +27,14 @@ pub(super) struct Version {
 
 impl FileState {
     pub(super) fn holding(content: Vec<u8>) -> Self {
-        Self { durable: content.clone(), present: content, ..Self::default() }
+        Self { durable: content.clone(), current: content, ..Self::default() }
     }
 
     pub(super) fn write(&mut self, write: u64, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
-        write_at(&mut self.present, offset, bytes);
+        write_at(&mut self.current, offset, bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
-            let content = sector_of(&self.present, sector).to_vec();
+            let content = sector_of(&self.current, sector).to_vec();
             self.unsynced.entry(sector).or_default().push(Version { write, content });
         }
     }
@@ -55,8 +55,8 @@ impl FileState {
     /// Returns the content after a loss of power.
     pub(super) fn after_power_loss(&self, random: &mut Random) -> Vec<u8> {
         let mut content = self.durable.clone();
-        if self.present.len() > content.len() {
-            let grown = random.below(self.present.len() - content.len() + 1);
+        if self.current.len() > content.len() {
+            let grown = random.below(self.current.len() - content.len() + 1);
             content.resize(content.len() + grown, 0);
         }
         let torn = random.below(self.unsynced.len().max(1) * 2);

@@ -43,7 +43,7 @@ impl Run {
     }
 
     /// State with all appends so far.
-    fn present(&self) -> Model {
+    fn current(&self) -> Model {
         let mut model = self.base.clone();
         self.pending.iter().for_each(|set| model.apply(set));
         model
@@ -111,7 +111,7 @@ impl Run {
         let wal = opened.unwrap_or_else(|error| panic!("seed {}: {error}", self.seed));
         // What was recovered is durable now, and the rest is lost for good.
         self.pending.truncate(kept);
-        self.base = self.present();
+        self.base = self.current();
         self.pending.clear();
         self.acknowledged = 0;
         wal
@@ -191,9 +191,9 @@ impl Run {
     }
 
     fn random_append(&mut self) -> LogAppend {
-        let present = self.present();
+        let current = self.current();
         let mut set = LogAppend::default();
-        let (mut term, mut index) = (present.last.term.get().max(1), present.last.index.get());
+        let (mut term, mut index) = (current.last.term.get().max(1), current.last.index.get());
         if self.random.one_in(10) {
             set.hard_state = Some(HardState {
                 term: Term::new(self.random.below(1 << 40)),
@@ -201,10 +201,10 @@ impl Run {
                 ..HardState::default()
             });
         }
-        let certain = present.snapshot.unwrap_or_default().index.get();
-        if self.random.one_in(8) && index > certain && present.entries.len() > 1 {
+        let certain = current.snapshot.unwrap_or_default().index.get();
+        if self.random.one_in(8) && index > certain && current.entries.len() > 1 {
             let lowest =
-                present.entries.first_key_value().map_or(0, |(first, _)| first.get()).max(certain) + 1;
+                current.entries.first_key_value().map_or(0, |(first, _)| first.get()).max(certain) + 1;
             index = lowest.min(index) + self.random.below(index - lowest.min(index) + 1);
             set.truncate_from = Some(LogIndex::new(index));
             index -= 1;
@@ -225,26 +225,26 @@ impl Run {
     fn snapshot(&mut self, wal: &mut Wal) {
         let mut set = LogAppend::default();
         let certain = self.certain();
-        let present = self.present();
-        let marked = present.snapshot.unwrap_or_default().index;
+        let current = self.current();
+        let marked = current.snapshot.unwrap_or_default().index;
         if self.random.one_in(6) {
-            let ahead = id(present.last.term.get() + 1, present.last.index.get() + 1 + self.random.below(50));
+            let ahead = id(current.last.term.get() + 1, current.last.index.get() + 1 + self.random.below(50));
             set.snapshot = Some(ahead);
         } else {
-            let held = |index: &LogIndex| *index > marked && present.entries[index] == certain.entries[index];
-            let common = certain.entries.keys().filter(|index| present.entries.contains_key(index));
+            let held = |index: &LogIndex| *index > marked && current.entries[index] == certain.entries[index];
+            let common = certain.entries.keys().filter(|index| current.entries.contains_key(index));
             let held: Vec<_> = common.filter(|index| held(index)).collect();
             if held.is_empty() {
                 return;
             }
             let index = held[self.random.below(held.len() as u64) as usize];
-            set.snapshot = Some(present.entries[index].id);
+            set.snapshot = Some(current.entries[index].id);
         }
         self.append(wal, set);
         if self.random.one_in(2) && wal.sync().is_ok() {
             self.acknowledged = self.pending.len();
         }
-        if let Some(snapshot) = self.present().snapshot
+        if let Some(snapshot) = self.current().snapshot
             && self.random.one_in(2)
         {
             wal.release(snapshot.index);

@@ -116,7 +116,7 @@ fn saved_snapshots_are_listed_and_opened() {
     let disks = arc(&disk);
     for index in [5, 300, 77] {
         let header = SnapshotHeader { last: id(1, index), ..header() };
-        let bytes = save_snapshot(&disks, &header, |writer| writer.write_all(&[1; 100])).unwrap();
+        let bytes = write_snapshot(&disks, &header, |writer| writer.write_all(&[1; 100])).unwrap();
         assert!(bytes > 100);
     }
     assert_eq!(snapshots(&disks).unwrap(), [5, 77, 300].map(LogIndex::new));
@@ -134,18 +134,18 @@ fn a_failed_snapshot_leaves_no_file() {
     let disk = SimulatedDisk::new();
     disk.set_capacity(Some(10_000));
     let content = |writer: &mut dyn Write| writer.write_all(&[1; 20_000]);
-    assert!(matches!(save_snapshot(&arc(&disk), &header(), content), Err(WalError::NoSpace { .. })));
+    assert!(matches!(write_snapshot(&arc(&disk), &header(), content), Err(WalError::NoSpace { .. })));
     disk.set_capacity(None);
     let content = |_: &mut dyn Write| Err(std::io::Error::other("no"));
-    assert!(matches!(save_snapshot(&arc(&disk), &header(), content), Err(WalError::Io { .. })));
+    assert!(matches!(write_snapshot(&arc(&disk), &header(), content), Err(WalError::Io { .. })));
     disk.fail_sync(0);
     let content = |writer: &mut dyn Write| writer.write_all(&[1; 20_000]);
     assert!(matches!(
-        save_snapshot(&arc(&disk), &header(), content),
+        write_snapshot(&arc(&disk), &header(), content),
         Err(WalError::Io { action: "sync", .. })
     ));
     assert_eq!(disk.names().unwrap(), Vec::<String>::new());
-    save_snapshot(&arc(&disk), &header(), content).unwrap();
+    write_snapshot(&arc(&disk), &header(), content).unwrap();
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn an_interrupted_snapshot_is_complete_or_absent() {
         for seed in 0..20 {
             let disk = SimulatedDisk::new();
             disk.stop_after(operations);
-            let _ = save_snapshot(&arc(&disk), &header(), |writer| writer.write_all(&[1; 300_000]));
+            let _ = write_snapshot(&arc(&disk), &header(), |writer| writer.write_all(&[1; 300_000]));
             let lost = disk.power_loss(seed);
             for index in snapshots(&arc(&lost)).unwrap() {
                 open_snapshot(&arc(&lost), index).unwrap().verify().unwrap();

@@ -431,7 +431,7 @@ impl Cluster {
         };
         let last = snapshot.last;
         machine.disk.received.push(snapshot);
-        self.step(member, Input::Saved(last), events);
+        self.step(member, Input::SnapshotWritten(last), events);
         self.sync(member, usize::MAX, events);
         let upto = self.raft(member).releasable(is_full);
         self.machine(member).disk.release(upto);

@@ -276,9 +276,9 @@ impl World {
                 self.clients.done = Some(token);
                 self.check_read(place, &waiting);
             }
-            Answer::Refused(_) | Answer::NoRoom(_) => {
+            Answer::Refused(_) | Answer::NoSpace(_) => {
                 self.coverage.reach(match answer {
-                    Answer::NoRoom(_) => "a write was refused by a full disk",
+                    Answer::NoSpace(_) => "a write was refused by a full disk",
                     Answer::Refused(ProposalError::Late) => "a write missed its deadline and was refused",
                     _ => "a call was refused",
                 });

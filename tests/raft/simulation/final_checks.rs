@@ -122,7 +122,7 @@ impl World {
 
     /// Waits until all keys with a TTL have expired, and checks that each does so in time.
     fn wait_for_expiry(&mut self) {
-        // A new leader may have to wait for room in its log before it can expire keys.
+        // A new leader may have to wait for space in its log before it can expire keys.
         self.run_until(self.slow_jobs_until.max(self.now) + LATE_MS_MAX * MS);
         let began = self.now;
         while let Some(deadline) = self.reference_log.first_deadline() {

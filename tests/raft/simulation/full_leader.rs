@@ -1,7 +1,7 @@
 //! Leaders with full disks. Writes need a leader that can store them, so it has to transfer leadership while
-//! other members have room.
+//! other members have space.
 
-use spinney::internals::raft::{LogRoom, Role};
+use spinney::internals::raft::{LogSpace, Role};
 
 use super::machine::Condition;
 use super::network::Place;
@@ -48,7 +48,7 @@ impl World {
         let timeout = u64::from(machine.settings.raft.election_ticks_max) * machine.tick();
         let member = machine.member();
         self.require(lasts <= TIMEOUTS_MAX * timeout, || {
-            format!("{member} has led with a full log for {lasts} us, although others have room")
+            format!("{member} has led with a full log for {lasts} us, although others have space")
         });
     }
 
@@ -58,14 +58,14 @@ impl World {
         let Some(replica) = &machine.replica else { return false };
         let raft = replica.raft();
         if raft.role() != Role::Leader
-            || raft.room_of(raft.id()) != LogRoom::Full
+            || raft.space_of(raft.id()) != LogSpace::Full
             || self.now >= self.lull_until
             || self.is_disturbed()
         {
             return false;
         }
         let voters = &raft.membership().voters;
-        let has_room = |other: &Place| {
+        let has_space = |other: &Place| {
             let machine = &self.machines[other.0];
             let is_reached = !self.network.is_cut(place, *other) && !self.network.is_cut(*other, place);
             is_reached
@@ -76,6 +76,6 @@ impl World {
         };
         let others =
             voters.iter().filter_map(|member| self.places.get(member)).filter(|other| **other != place);
-        others.filter(|other| has_room(other)).count() > voters.len() / 2
+        others.filter(|other| has_space(other)).count() > voters.len() / 2
     }
 }

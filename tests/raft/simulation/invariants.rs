@@ -14,7 +14,7 @@ use super::network::Place;
 use super::plan::{Fault, MS};
 use super::world::{Event, World};
 
-/// Free bytes below which a disk has no room for another segment.
+/// Free bytes below which a disk has no space for another segment.
 const FULL_BYTES: u64 = 16 << 10;
 
 /// State of a process at its last event. None of it may go back.

@@ -123,7 +123,7 @@ pub struct Machine {
     pub watchers: Vec<Watcher>,
     /// Greatest position that its log has ever had.
     pub highest: LogIndex,
-    /// Time since which the process leads with a full log although others have room.
+    /// Time since which the process leads with a full log although others have space.
     pub full_leader_since: Option<Time>,
     /// State of this process at its last event.
     pub seen: super::invariants::Seen,

@@ -239,9 +239,9 @@ impl World {
 
     fn fill_disk(&mut self) -> bool {
         let place = self.any_place();
-        let room = self.faults.below(40 << 10);
+        let space = self.faults.below(40 << 10);
         let machine = &mut self.machines[place.0];
-        machine.set_capacity(Some(machine.disk.bytes() + room));
+        machine.set_capacity(Some(machine.disk.bytes() + space));
         let lasts = self.faults.exponential(2 * SECOND);
         self.after(lasts, Event::Relief { place, fault: Fault::FullDisk });
         true

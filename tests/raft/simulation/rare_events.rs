@@ -1,7 +1,7 @@
 //! Recognizes rare events from outside: by the input of a member, its outputs, and its new state.
 
 use spinney::internals::entry::EntryId;
-use spinney::internals::raft::{LogRoom, Message, Role};
+use spinney::internals::raft::{LogSpace, Message, Role};
 use spinney::internals::replica::{Answer, Input, Output};
 use spinney::{LogIndex, MemberId, Term};
 
@@ -54,7 +54,7 @@ impl World {
                 self.note_step_down(place, before)
             }
             InputKind::Tick
-                if raft.room_of(raft.id()) == LogRoom::Full
+                if raft.space_of(raft.id()) == LogSpace::Full
                     && sent(outputs).any(|message| matches!(message, Message::TimeoutNow { .. })) =>
             {
                 self.coverage.reach("a leader with a full log transferred leadership");

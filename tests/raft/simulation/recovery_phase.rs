@@ -220,7 +220,7 @@ impl World {
             let limit = self.settings.log_bytes + 8 * u64::from(self.settings.wal.segment_bytes);
             let bytes = replica.log_bytes();
             // A segment with overwritten entries is removed only when the log is beyond their positions.
-            let is_beyond = replica.saved().index >= machine.highest;
+            let is_beyond = replica.last_snapshot().index >= machine.highest;
             self.require(bytes <= limit || !is_beyond, || format!("the log of {member} has {bytes} bytes"));
             let image = Image::read(&machine.disk);
             self.require_ok(image.map(drop).map_err(|what| format!("the disk of {member}: {what}")));

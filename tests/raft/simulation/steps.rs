@@ -1,7 +1,7 @@
 //! Steps of a process: its inputs, and the execution of its outputs.
 
 use spinney::internals::raft::{Envelope, Message};
-use spinney::internals::replica::wire::{self, Extras, RoomReport};
+use spinney::internals::replica::wire::{self, Extras, SpaceReport};
 use spinney::internals::replica::{BackgroundJob, Input, Output, SyncJob};
 
 use super::machine::Condition;
@@ -39,16 +39,16 @@ impl World {
         self.has_granted_lease = false;
         let machine = &mut self.machines[place.0];
         let reading = machine.clock_reading(self.now);
-        let (log_time, room) = extras.map_or((None, None), |extras| (extras.log_time, extras.room));
+        let (log_time, space) = extras.map_or((None, None), |extras| (extras.log_time, extras.space));
         if let (Some(replica), Some(time)) = (&mut machine.replica, log_time) {
             replica.learn_log_time(reading, time);
         }
-        let is_news = |report: &RoomReport| {
+        let is_news = |report: &SpaceReport| {
             let replica = self.machines[place.0].replica.as_ref();
             replica.is_some_and(|replica| replica.is_new_report(envelope.from, report))
         };
-        if let Some(report) = room.filter(is_news) {
-            self.step(place, Input::Room { member: envelope.from, report });
+        if let Some(report) = space.filter(is_news) {
+            self.step(place, Input::Space { member: envelope.from, report });
         }
         self.step(place, Input::Receive(envelope));
         if is_from_leader {
@@ -163,8 +163,8 @@ impl World {
                 let machine = &self.machines[place.0];
                 let reading = machine.clock_reading(self.now);
                 let extras = machine.replica.as_ref().map(|replica| {
-                    let room = Some(replica.room_report().clone());
-                    Extras::new(reading, replica.known_log_time(reading), room)
+                    let space = Some(replica.space_report().clone());
+                    Extras::new(reading, replica.known_log_time(reading), space)
                 });
                 self.send(place, process, &envelope, extras);
             }
@@ -203,7 +203,7 @@ impl World {
                 self.report.snapshots_installed += 1;
                 self.coverage.reach("a snapshot was installed");
             }
-            Output::Saved(_) => {}
+            Output::SnapshotWritten(_) => {}
             Output::Stopped(stop) => self.stopped(place, stop),
             Output::Failed(error) => {
                 if error.is_damage() {

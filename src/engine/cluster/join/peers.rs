@@ -24,7 +24,7 @@ impl Driver {
         // A connected member may be one that this member has yet to learn of.
         let is_peer = |member: &_| members.contains_key(member) || self.sessions.contains_key(member);
         self.versions.retain(|member, _| is_peer(member));
-        self.room_reporters.retain(is_peer);
+        self.space_reporters.retain(is_peer);
         self.stats.retain(is_peer);
     }
 }

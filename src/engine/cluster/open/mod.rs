@@ -290,7 +290,7 @@ fn start(
         next_latch: Arc::clone(&next_latch),
         sessions: BTreeMap::new(),
         versions: BTreeMap::new(),
-        room_reporters: BTreeSet::new(),
+        space_reporters: BTreeSet::new(),
         snapshot_waiters: Vec::new(),
         close_deadline: None,
         has_transferred_leadership: false,
