@@ -153,11 +153,11 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
 }
 
 /// Writes etcd's counters of all requests by method, and of failed ones by method and status.
-fn write_etcd_requests(text: &mut MetricsText, counts: Vec<RequestCount>) {
+fn write_etcd_requests(text: &mut MetricsText, counts: impl Iterator<Item = RequestCount>) {
     let (mut received, mut failed) = (BTreeMap::new(), Vec::new());
     for RequestCount { method, status, count } in counts {
-        *received.entry(format!("method=\"{method}\"")).or_insert(0.0) += count;
-        if status.starts_with(['4', '5']) {
+        *received.entry(format!("method=\"{method}\"")).or_insert(0) += count;
+        if (400..600).contains(&status) {
             failed.push((format!("code=\"{status}\",method=\"{method}\""), count));
         }
     }

@@ -16,9 +16,10 @@ pub(super) use text::{MetricsText, label};
 pub(super) fn response(requests: &RequestMetrics, mut text: MetricsText) -> ApiResponse {
     text.gauge("spinney_info", "Always 1.", 1);
     process::write(&mut text);
-    let mut body = requests.encode();
-    body.extend_from_slice(text.as_bytes());
-    let mut response = Response::new(body.into());
+    let mut first = MetricsText::default();
+    requests.write(&mut first);
+    let body = first.into_string() + &text.into_string();
+    let mut response = Response::new(body.into_bytes().into());
     let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response

@@ -1,4 +1,4 @@
-//! Writer of Prometheus' text format, for metrics whose values are read when `/metrics` is.
+//! Writer of Prometheus' text format.
 
 #[cfg(feature = "tls")]
 use std::collections::BTreeMap;
@@ -71,22 +71,37 @@ impl MetricsText {
 
     pub(in crate::http) fn sync_times(&mut self, name: &str, help: &str, times: &SyncTimes) {
         self.write_header(name, help, "histogram");
-        let mut sum = 0;
-        for (bucket, count) in times.buckets.iter().enumerate() {
-            sum += count;
-            let bound = SyncTimes::upper_bound(bucket).as_secs_f64();
-            self.write_sample(name, &format!("_bucket{{le=\"{bound}\"}}"), sum);
+        let bounds = (0..).map(|bucket| SyncTimes::upper_bound(bucket).as_secs_f64());
+        let buckets = bounds.zip(times.buckets);
+        self.write_histogram(name, None, buckets, times.sum.as_secs_f64(), times.count);
+    }
+
+    pub(super) fn into_string(self) -> String {
+        self.0
+    }
+
+    /// Writes the values of a histogram. `buckets` has each upper bound with the count of that bucket alone.
+    pub(super) fn write_histogram(
+        &mut self,
+        name: &str,
+        label: Option<&str>,
+        buckets: impl Iterator<Item = (f64, u64)>,
+        sum: f64,
+        count: u64,
+    ) {
+        let first = label.map_or_else(String::new, |label| format!("{label},"));
+        let only = label.map_or_else(String::new, |label| format!("{{{label}}}"));
+        let mut cumulative = 0;
+        for (bound, count) in buckets {
+            cumulative += count;
+            self.write_sample(name, &format!("_bucket{{{first}le=\"{bound}\"}}"), cumulative);
         }
-        self.write_sample(name, "_bucket{le=\"+Inf\"}", times.count);
-        self.write_sample(name, "_sum", times.sum.as_secs_f64());
-        self.write_sample(name, "_count", times.count);
+        self.write_sample(name, &format!("_bucket{{{first}le=\"+Inf\"}}"), count);
+        self.write_sample(name, &format!("_sum{only}"), sum);
+        self.write_sample(name, &format!("_count{only}"), count);
     }
 
-    pub(in crate::http) fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
-    }
-
-    fn write_header(&mut self, name: &str, help: &str, kind: &str) {
+    pub(super) fn write_header(&mut self, name: &str, help: &str, kind: &str) {
         writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("writing to a string succeeds");
     }
 
