@@ -68,9 +68,7 @@ pub(crate) fn encoded_len(value: &impl Serialize) -> usize {
 
 /// Decodes a value from all of `bytes`.
 ///
-/// # Errors
-///
-/// If `bytes` are not a valid encoding, or are longer than the value.
+/// Fails if `bytes` are not a valid encoding, or are longer than the value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, read) = decode_prefix(bytes)?;
     if read != bytes.len() {
@@ -80,10 +78,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 /// Decodes a value from the start of `bytes`. Returns it with its length in bytes.
-///
-/// # Errors
-///
-/// If `bytes` do not start with a valid encoding.
 pub fn decode_prefix<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, usize), DecodeError> {
     bincode::serde::borrow_decode_from_slice(bytes, CONFIG).map_err(|error| DecodeError(error.to_string()))
 }
@@ -114,19 +108,11 @@ pub mod bytes {
     use serde::ser::Serializer;
 
     /// Writes the length, then the bytes.
-    ///
-    /// # Errors
-    ///
-    /// Errors of the serializer.
     pub fn serialize<S: Serializer>(bytes: &impl AsRef<[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes.as_ref())
     }
 
     /// Reads the output of [`serialize`].
-    ///
-    /// # Errors
-    ///
-    /// Errors of the deserializer.
     pub fn deserialize<'de, D: Deserializer<'de>, T: for<'a> From<&'a [u8]>>(
         deserializer: D,
     ) -> Result<T, D::Error> {

@@ -1,4 +1,6 @@
 //! Text of timestamps: RFC 3339 in UTC. As in etcd, the fraction has no trailing zeros.
+//!
+//! Written here, because these few lines are smaller than a crate for dates.
 
 use std::fmt;
 

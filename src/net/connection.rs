@@ -77,9 +77,7 @@ impl Connection {
 
     /// Waits for the next bytes of the TLS handshake.
     ///
-    /// # Errors
-    ///
-    /// [`io::ErrorKind::UnexpectedEof`] at the end of the connection.
+    /// Returns [`io::ErrorKind::UnexpectedEof`] at the end of the connection.
     pub(super) fn continue_handshake(&self) -> io::Result<()> {
         match self.tls.as_ref().map_or(Ok(0), |tls| tls.receive(&self.socket))? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),

@@ -52,10 +52,8 @@ impl Endpoint {
     /// calls `on_events`, on one of its own threads and without a lock. The owner may handle the events in
     /// that call.
     ///
-    /// # Errors
-    ///
-    /// [`NetError::Insecure`] when the listener can be reached from other machines, and
-    /// [`NetConfig::may_be_reached`] is false. [`NetError::Setting`] when a setting is invalid.
+    /// Returns [`NetError::Insecure`] when the listener can be reached from other machines, and
+    /// [`NetConfig::may_be_reached`] is false; [`NetError::Setting`] when a setting is invalid;
     /// [`NetError::Io`] when the system cannot start a thread or use the listener.
     pub fn start(
         listener: TcpListener,
@@ -73,10 +71,6 @@ impl Endpoint {
     }
 
     /// Listens on one more address.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Endpoint::start`].
     pub fn also_listen(&mut self, listener: TcpListener) -> Result<(), NetError> {
         let may_be_reached = self.shared.config.may_be_reached(self.shared.secret.as_ref());
         let address = check(&listener, may_be_reached)?;
@@ -166,10 +160,8 @@ impl Endpoint {
     /// Queues a message for a peer, behind those with the same priority, and writes it at once if that does
     /// not block.
     ///
-    /// # Errors
-    ///
-    /// [`SendError`] when the message was not accepted. An accepted message may still be lost with the
-    /// connection, so the peer must acknowledge what matters.
+    /// Returns [`SendError`] when the message was not accepted. An accepted message may still be lost with
+    /// the connection, so the peer must acknowledge what matters.
     pub fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
         let sent = self.try_send(to, priority, message);
         if sent.is_err() {
@@ -287,9 +279,7 @@ impl Endpoint {
 /// Checks that the listener may be used: it is on loopback, or `may_be_reached` from other machines. Returns
 /// its address.
 ///
-/// # Errors
-///
-/// [`NetError::Insecure`] when it may not, and [`NetError::Io`] when the listener cannot be used.
+/// Returns [`NetError::Insecure`] when it may not, and [`NetError::Io`] when the listener cannot be used.
 pub fn check(listener: &TcpListener, may_be_reached: bool) -> Result<SocketAddr, NetError> {
     let address = listener.local_addr();
     let address =

@@ -149,9 +149,7 @@ impl Decoder {
 
     /// Appends to `spans` all complete frames in `bytes`, except pings.
     ///
-    /// # Errors
-    ///
-    /// When a frame is invalid, or not the next one. The decoder cannot be used afterwards.
+    /// Fails when a frame is invalid, or not the next one. The decoder cannot be used afterwards.
     pub fn decode(&mut self, bytes: &[u8], spans: &mut Vec<Span>) -> Result<Decoded, FrameError> {
         let mut taken = 0;
         loop {

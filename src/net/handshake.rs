@@ -107,10 +107,6 @@ impl Hello {
     }
 
     /// Decodes the message.
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidHandshake`].
     pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Self, InvalidHandshake> {
         open(bytes)?;
         zeros(&bytes[14..16])?;
@@ -204,10 +200,6 @@ impl Challenge {
     }
 
     /// Decodes the message.
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidHandshake`].
     pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Self, InvalidHandshake> {
         open(bytes)?;
         zeros(&bytes[96..124])?;
@@ -246,10 +238,6 @@ impl Proof {
     }
 
     /// Decodes the message.
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidHandshake`].
     pub fn decode(bytes: &[u8; CLOSING_BYTES]) -> Result<Self, InvalidHandshake> {
         open(bytes)?;
         zeros(&bytes[40..44])?;
@@ -279,10 +267,6 @@ impl Verdict {
     }
 
     /// Decodes the message.
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidHandshake`].
     pub fn decode(bytes: &[u8; CLOSING_BYTES]) -> Result<Self, InvalidHandshake> {
         open(bytes)?;
         zeros(&bytes[41..44])?;

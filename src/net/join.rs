@@ -33,11 +33,9 @@ const READ_BYTES: usize = 4 << 10;
 /// [`NetConfig::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this call
 /// fails, and a later one with the same [`Resolver`](super::Resolver) gets the result.
 ///
-/// # Errors
-///
-/// [`NetError::Refused`] when the member has another secret or version, or too many connections.
-/// [`NetError::TooLarge`] when the request exceeds [`JOIN_BYTES_MAX`]. [`NetError::Io`] and
-/// [`NetError::Broken`] when no member could be reached. [`NetError::TimedOut`] and [`NetError::Unanswered`]
+/// Returns [`NetError::Refused`] when the member has another secret or version, or too many connections;
+/// [`NetError::TooLarge`] when the request exceeds [`JOIN_BYTES_MAX`]; [`NetError::Io`] and
+/// [`NetError::Broken`] when no member could be reached; [`NetError::TimedOut`] and [`NetError::Unanswered`]
 /// when a member did not respond, but may have received the request.
 pub fn join(
     address: &str,
@@ -53,10 +51,6 @@ pub fn join(
 
 /// Does the same as [`join`], with the request that `request_for` chooses for the member's cluster. Returns that
 /// cluster, too.
-///
-/// # Errors
-///
-/// Those of [`join`].
 pub fn ask<'a>(
     address: &str,
     request_for: &dyn Fn(ClusterId) -> &'a [u8],

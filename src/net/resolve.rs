@@ -64,9 +64,7 @@ impl Resolver {
     /// Resolves `address`, such as `127.0.0.1:7001`, `[::1]:7001` or `host:7001`. Waits up to `timeout` for
     /// the first lookup of a name.
     ///
-    /// # Errors
-    ///
-    /// [`NetError::Broken`] when the name has no address, [`NetError::Io`] when that is unknown.
+    /// Returns [`NetError::Broken`] when the name has no address, [`NetError::Io`] when that is unknown.
     pub(super) fn resolve(
         &self,
         address: &str,

@@ -44,9 +44,7 @@ pub struct Secret {
 impl Secret {
     /// Derives the key from a secret of at least 16 bytes.
     ///
-    /// # Errors
-    ///
-    /// [`NetError::WeakSecret`] when it is shorter.
+    /// Returns [`NetError::WeakSecret`] when it is shorter.
     pub fn new(bytes: &[u8]) -> Result<Self, NetError> {
         if bytes.len() < SECRET_BYTES_MIN {
             return Err(NetError::WeakSecret { bytes: bytes.len(), min: SECRET_BYTES_MIN });

@@ -94,9 +94,7 @@ impl std::error::Error for BadSetting {}
 impl RaftConfig {
     /// Checks each setting, and those that depend on each other.
     ///
-    /// # Errors
-    ///
-    /// [`BadSetting`] for the first invalid one.
+    /// Returns [`BadSetting`] for the first invalid one.
     pub fn check(&self) -> Result<(), BadSetting> {
         let bad = |setting, reason| Err(BadSetting { setting, reason });
         if self.heartbeat_ticks == 0 {

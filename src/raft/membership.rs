@@ -36,9 +36,7 @@ pub enum Change {
 /// Applies `changes` to `membership`. Returns the result, which is not joint, and the id of an added member.
 /// `index` is the position of the new entry.
 ///
-/// # Errors
-///
-/// If one of the changes is impossible, or if all of them change nothing.
+/// Fails if one of the changes is impossible, or if all of them change nothing.
 pub(super) fn apply_changes(
     membership: &Membership,
     changes: &[Change],

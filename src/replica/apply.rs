@@ -65,9 +65,7 @@ pub(super) struct Applier {
 impl Applier {
     /// Runs `commands` in order. After each batch, notifies the watchers, then the callers.
     ///
-    /// # Errors
-    ///
-    /// If a command cannot be decoded. Those before it have run.
+    /// Fails if a command cannot be decoded. Those before it have run.
     pub(super) fn apply_all<'a>(
         &mut self,
         state: &StateMachine,

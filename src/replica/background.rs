@@ -22,9 +22,7 @@ impl SyncJob {
     /// Syncs the log, then passes the waiting messages to `send`. So they leave without a detour through the
     /// owner. The result is for [`Input::Synced`](super::Input::Synced).
     ///
-    /// # Errors
-    ///
-    /// If the disk refuses. Then no message is sent.
+    /// Fails if the disk refuses. Then no message is sent.
     pub fn run(self, send: impl FnMut(Envelope)) -> Result<u64, WalError> {
         self.syncer.run()?;
         self.messages.into_iter().for_each(send);

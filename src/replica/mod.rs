@@ -419,9 +419,7 @@ impl Replica {
     /// Closes the log. Damage to its last records can then be told from a torn write. The commit index is
     /// written too, so that the member applies as much at its next start, before it hears from others.
     ///
-    /// # Errors
-    ///
-    /// If the disk refuses. The log is then as after a crash.
+    /// Fails if the disk refuses. The log is then as after a crash.
     pub fn close(mut self) -> Result<(), WalError> {
         self.close_log()
     }

@@ -84,10 +84,6 @@ impl Replica {
     /// Opens the replica of `identity` on `disk`, and creates a log if there is none. `seed` must be random.
     ///
     /// The first steps apply the log up to the known commit index. The rest follows when a leader is heard.
-    ///
-    /// # Errors
-    ///
-    /// See [`OpenError`].
     pub fn open(
         disk: Arc<dyn Disk>,
         config: ReplicaConfig,
@@ -150,9 +146,7 @@ impl Replica {
 ///
 /// Entries up to `apply_to` are applied. They must be committed. Those after it only count for the membership.
 ///
-/// # Errors
-///
-/// If the disk refuses or is damaged. Nothing is changed.
+/// Fails if the disk refuses or is damaged. Nothing is changed.
 pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
@@ -251,9 +245,7 @@ impl Recovered {
 
 /// Reads the snapshot that the log has marked. It may come from another member.
 ///
-/// # Errors
-///
-/// If the disk refuses, or if the file is another snapshot or of another cluster.
+/// Fails if the disk refuses, or if the file is another snapshot or of another cluster.
 fn load_marked(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,

@@ -83,9 +83,7 @@ pub(crate) struct LoadedSnapshot {
 impl SnapshotContent {
     /// Writes the content. Stops early if `stop` is set.
     ///
-    /// # Errors
-    ///
-    /// Errors of `writer`, and one that says that it was stopped.
+    /// Returns the errors of `writer`, and one that says that it was stopped.
     pub(crate) fn write(&self, writer: &mut dyn Write, stop: &AtomicBool) -> io::Result<()> {
         if self.applied_proposals != AppliedProposals::default() {
             let mut part = vec![SESSIONS];
@@ -137,9 +135,7 @@ fn read_part(reader: &mut impl Read, part: &mut Vec<u8>) -> io::Result<bool> {
 
 /// Reads a whole snapshot.
 ///
-/// # Errors
-///
-/// If the file cannot be read or has impossible content. The error names the file.
+/// Fails if the file cannot be read or has impossible content. The error names the file.
 pub(crate) fn open<R: Read>(
     snapshot: SnapshotReader<R>,
 ) -> Result<(SnapshotHeader, SnapshotMeta, LoadedSnapshot), WalError> {
@@ -153,10 +149,6 @@ pub(crate) fn open<R: Read>(
 
 /// Reads the tree of a snapshot to continue it at time `now`. Each TTL has as much time left as in the
 /// snapshot. Also returns the time of the snapshot.
-///
-/// # Errors
-///
-/// Errors of [`open`].
 pub(crate) fn open_moved<R: Read>(
     snapshot: SnapshotReader<R>,
     now: Timestamp,
@@ -171,10 +163,6 @@ pub(crate) fn open_moved<R: Read>(
 
 /// Checks a whole snapshot as [`open`] does, without loading it into memory. Also returns the number of its
 /// files.
-///
-/// # Errors
-///
-/// Errors of [`open`].
 pub(crate) fn check<R: Read>(
     snapshot: SnapshotReader<R>,
 ) -> Result<(SnapshotHeader, SnapshotMeta, usize), WalError> {
@@ -205,10 +193,8 @@ fn open_with<R: Read, T>(
 /// Reads the output of [`SnapshotContent::write`]: nodes into `loader`, and the other parts into `loaded`. If
 /// `loaded` is `None`, the other parts are only checked.
 ///
-/// # Errors
-///
-/// Errors of `reader`, and [`io::ErrorKind::InvalidData`] with an [`ImageError`] if the content is
-/// impossible.
+/// Returns the errors of `reader`, and [`io::ErrorKind::InvalidData`] with an [`ImageError`] if the content
+/// is impossible.
 fn read(
     reader: &mut impl Read,
     loader: &mut Loader,

@@ -120,10 +120,6 @@ impl Replica {
     }
 
     /// Checks that there is space for a new term, before a store without a cluster starts to write.
-    ///
-    /// # Errors
-    ///
-    /// The reason why there is none.
     pub(crate) fn check_space_for_term(&mut self) -> Result<(), String> {
         match self.space(NEW_TERM_BYTES, Reserve::Freeing) {
             Availability::Ready | Availability::NotYet => Ok(()),

@@ -195,9 +195,7 @@ impl AppliedState {
     /// Runs committed entries, and notifies the watchers and the observer. `caller_of` returns the token of
     /// the caller that waits for an entry.
     ///
-    /// # Errors
-    ///
-    /// If the command of an entry cannot be decoded. No member with this version can have proposed it.
+    /// Fails if the command of an entry cannot be decoded. No member with this version can have proposed it.
     pub(super) fn apply(
         &mut self,
         state: &StateMachine,

@@ -74,10 +74,6 @@ pub fn encode(envelope: &Envelope, extras: Option<Extras>) -> Vec<u8> {
 }
 
 /// Decodes a message and its extras.
-///
-/// # Errors
-///
-/// If this version does not understand `bytes`.
 pub fn decode(bytes: &[u8]) -> Result<(Envelope, Option<Extras>), DecodeError> {
     let (mut envelope, read) = codec::decode_prefix::<Envelope>(bytes)?;
     if read == bytes.len() {

@@ -90,9 +90,7 @@ impl Wal {
     /// Creates a log. Its first entry has position 1, or follows `snapshot`; the member then starts in the
     /// snapshot's term.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::LogExists`] if the disk contains a log, and errors of the disk.
+    /// Returns [`WalError::LogExists`] if the disk contains a log, and errors of the disk.
     pub fn create(
         disk: Arc<dyn Disk>,
         config: WalConfig,
@@ -147,10 +145,8 @@ impl Wal {
 
     /// Appends `data`. It survives a crash of the process at once, and a loss of power after [`Wal::sync`].
     ///
-    /// # Errors
-    ///
-    /// [`WalError::TooLarge`], [`WalError::NoSpace`] and errors of the disk: nothing was appended, and the
-    /// same call may succeed later. [`WalError::Poisoned`] after a failed sync.
+    /// Returns [`WalError::TooLarge`], [`WalError::NoSpace`] and errors of the disk: nothing was appended,
+    /// and the same call may succeed later; [`WalError::Poisoned`] after a failed sync.
     ///
     /// # Panics
     ///
@@ -183,9 +179,8 @@ impl Wal {
 
     /// Makes everything that was appended durable.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk. The log is poisoned then: reopen it to find out which records it contains.
+    /// Returns the errors of the disk. The log is poisoned then: reopen it to find out which records it
+    /// contains.
     pub fn sync(&mut self) -> Result<(), WalError> {
         let end = self.active.position();
         if self.durable.watermark()? == end {
@@ -275,9 +270,7 @@ impl Wal {
 
     /// Checks that the active segment is still in its directory.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::Io`] if it was removed: its content is lost with the process.
+    /// Returns [`WalError::Io`] if it was removed: its content is lost with the process.
     pub fn check_present(&self) -> Result<(), WalError> {
         if !self.is_removed() {
             return Ok(());
@@ -335,10 +328,6 @@ impl Wal {
 
     /// Syncs the log and adds an end marker. If the last records are damaged later, they are not mistaken for
     /// a torn write.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Wal::sync`].
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
         self.add_end_marker()

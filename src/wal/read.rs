@@ -13,9 +13,8 @@ impl Wal {
     /// the result has at least this one. Segments are read one at a time, from the first that can contain an
     /// entry.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk, and [`WalError::Damaged`] if it no longer contains the data that was written.
+    /// Returns the errors of the disk, and [`WalError::Damaged`] if it no longer contains the data that was
+    /// written.
     pub fn entries(&self, first: LogIndex, last: LogIndex, bytes: u64) -> Result<Vec<Entry>, WalError> {
         let mut reader = EntryReader {
             next: first,

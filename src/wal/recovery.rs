@@ -82,10 +82,8 @@ impl<E: std::error::Error + 'static> std::error::Error for ReplayError<E> {
 impl Recovery {
     /// Reads the log on `disk`.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk, and [`WalError`] if it contains anything but one complete log with, at most, a
-    /// torn write at its end. The error names the file and the offset.
+    /// Returns the errors of the disk, and [`WalError`] if it contains anything but one complete log with, at
+    /// most, a torn write at its end. The error names the file and the offset.
     pub fn scan(disk: Arc<dyn Disk>) -> Result<Self, WalError> {
         Self::scan_files(Files(disk))
     }
@@ -136,9 +134,7 @@ impl Recovery {
     /// Passes the entries from `from` on to `receiver`, in order and without overwritten ones. Only one
     /// segment is in memory at a time.
     ///
-    /// # Errors
-    ///
-    /// [`ReplayError::Log`] if the log has changed since the scan, and errors of `receiver`.
+    /// Returns [`ReplayError::Log`] if the log has changed since the scan, and errors of `receiver`.
     pub fn replay<E>(
         &self,
         from: LogIndex,
@@ -186,10 +182,6 @@ impl Recovery {
     }
 
     /// Removes temporary files of an interrupted run. Call this only if the log is usable.
-    ///
-    /// # Errors
-    ///
-    /// Errors of the disk.
     pub fn remove_unfinished(&self) -> Result<(), WalError> {
         let names = self.files.names()?;
         names.iter().filter(|name| is_unfinished(name)).try_for_each(|name| self.files.remove(name))
@@ -199,9 +191,7 @@ impl Recovery {
     ///
     /// If this is interrupted at any point, the next recovery has the same result.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::NoLog`] if there is no log, and errors of the disk.
+    /// Returns [`WalError::NoLog`] if there is no log, and errors of the disk.
     pub fn into_wal(self, config: WalConfig) -> Result<Wal, WalError> {
         let Some(found) = &self.found else {
             return Err(WalError::NoLog { path: self.files.path("") });
@@ -305,9 +295,7 @@ impl Recovery {
 
     /// Removes an empty log, so that a new one can be created.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::LogExists`] if the log is not empty, and errors of the disk.
+    /// Returns [`WalError::LogExists`] if the log is not empty, and errors of the disk.
     pub fn discard_empty(self) -> Result<(), WalError> {
         if self.is_empty() { self.remove_segments() } else { Err(self.log_exists()) }
     }
@@ -319,9 +307,7 @@ impl Recovery {
 
     /// Removes a log without entries, whose member has been replaced by a new one.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::LogExists`] if the log has entries, and errors of the disk.
+    /// Returns [`WalError::LogExists`] if the log has entries, and errors of the disk.
     pub fn discard_replaced(self) -> Result<(), WalError> {
         if self.has_no_entries() { self.remove_segments() } else { Err(self.log_exists()) }
     }

@@ -27,9 +27,7 @@ impl Recovery {
     ///
     /// If this is interrupted at any point, either the old log or the new one is complete.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::NoLog`] if there is no log to replace, and errors of the disk.
+    /// Returns [`WalError::NoLog`] if there is no log to replace, and errors of the disk.
     ///
     /// # Panics
     ///

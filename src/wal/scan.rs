@@ -264,9 +264,7 @@ pub(super) struct Tail {
 
 /// Searches for records after the `end` of the log, which lies in `segment`.
 ///
-/// # Errors
-///
-/// [`WalError::Damaged`] if a record's watermark is beyond the end: more of the log was durable.
+/// Returns [`WalError::Damaged`] if a record's watermark is beyond the end: more of the log was durable.
 fn scan_tail(files: &Files, segment: Segment<'_>, end: Position, later: &[Header]) -> Result<Tail, WalError> {
     let mut torn = false;
     for watermark in segment.record_starts(end.offset) {

@@ -167,10 +167,8 @@ pub struct SpareJob {
 impl SpareJob {
     /// Runs the job. If the log needs a spare meanwhile, it waits.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk, for the caller to report; the log knows them already. [`WalError::NoSpace`] is
-    /// temporary.
+    /// Returns the errors of the disk, for the caller to report; the log knows them already.
+    /// [`WalError::NoSpace`] is temporary.
     pub fn run(self) -> Result<(), WalError> {
         let mut state = self.state.lock();
         if !matches!(*state, JobState::Pending) {

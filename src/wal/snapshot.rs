@@ -110,10 +110,6 @@ pub struct SnapshotWriter<W: Write> {
 
 impl<W: Write> SnapshotWriter<W> {
     /// Writes the header of a snapshot.
-    ///
-    /// # Errors
-    ///
-    /// Errors of `writer`.
     pub fn new(mut writer: W, header: &SnapshotHeader) -> io::Result<Self> {
         let encoded = codec::encode(&EncodedHeader {
             cluster: header.identity.cluster,
@@ -139,10 +135,6 @@ impl<W: Write> SnapshotWriter<W> {
     }
 
     /// Writes the end of the snapshot, flushes the writer and returns it.
-    ///
-    /// # Errors
-    ///
-    /// Errors of the writer.
     pub fn finish(mut self) -> io::Result<W> {
         self.end_chunk()?;
         let mut end = [0; CHUNK_PREFIX_BYTES + END_BYTES];
@@ -219,9 +211,8 @@ pub struct SnapshotReader<R: Read> {
 impl<R: Read> SnapshotReader<R> {
     /// Reads the header. Errors name `path` as the file.
     ///
-    /// # Errors
-    ///
-    /// [`WalError`] if the stream does not start with the header of a snapshot, or if the header is damaged.
+    /// Returns [`WalError`] if the stream does not start with the header of a snapshot, or if the header is
+    /// damaged.
     pub fn new(mut reader: R, path: impl Into<PathBuf>) -> Result<Self, WalError> {
         let path = path.into();
         let mut input = Input { reader: &mut reader, path: &path, offset: 0 };
@@ -248,9 +239,7 @@ impl<R: Read> SnapshotReader<R> {
 
     /// Reads the rest of the snapshot to check it.
     ///
-    /// # Errors
-    ///
-    /// [`WalError`] if the snapshot is damaged or cannot be read.
+    /// Returns [`WalError`] if the snapshot is damaged or cannot be read.
     pub fn verify(mut self) -> Result<(), WalError> {
         while self.next_chunk()? {}
         Ok(())
@@ -402,9 +391,8 @@ pub(super) fn index_of(name: &str) -> Option<LogIndex> {
 /// Writes a snapshot to the log's directory. `content` writes the payload. The snapshot is durable on return,
 /// and [`open_snapshot`] finds it by the index of its last entry. Returns its size in bytes.
 ///
-/// # Errors
-///
-/// Errors of `content` and of the disk, such as [`WalError::NoSpace`]. The unfinished file is removed then.
+/// Returns the errors of `content` and of the disk, such as [`WalError::NoSpace`]. The unfinished file is
+/// removed then.
 pub fn write_snapshot(
     disk: &Arc<dyn Disk>,
     header: &SnapshotHeader,
@@ -439,10 +427,6 @@ fn write_file(
 }
 
 /// Returns the last index of each snapshot on the disk, in order.
-///
-/// # Errors
-///
-/// Errors of the disk.
 pub fn snapshots(disk: &Arc<dyn Disk>) -> Result<Vec<LogIndex>, WalError> {
     let names = Files(Arc::clone(disk)).names()?;
     Ok(names.iter().filter_map(|name| index_of(name)).collect())
@@ -454,10 +438,6 @@ pub fn snapshot_path(disk: &Arc<dyn Disk>, index: LogIndex) -> PathBuf {
 }
 
 /// Opens the snapshot up to `index`.
-///
-/// # Errors
-///
-/// Errors of the disk and of [`SnapshotReader::new`].
 pub fn open_snapshot(
     disk: &Arc<dyn Disk>,
     index: LogIndex,
@@ -468,19 +448,11 @@ pub fn open_snapshot(
 }
 
 /// Removes all snapshots that end before `index`.
-///
-/// # Errors
-///
-/// Errors of the disk.
 pub fn remove_snapshots_before(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     snapshots(disk)?.into_iter().filter(|old| *old < index).try_for_each(|old| remove_snapshot(disk, old))
 }
 
 /// Removes the snapshot up to `index`.
-///
-/// # Errors
-///
-/// Errors of the disk.
 pub fn remove_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     Files(Arc::clone(disk)).remove(&name_of(index))
 }

@@ -25,10 +25,6 @@ pub struct SnapshotReceiver {
 
 impl SnapshotReceiver {
     /// Starts to receive the snapshot up to `index`. Parts that were received earlier are discarded.
-    ///
-    /// # Errors
-    ///
-    /// Errors of the disk.
     pub fn create(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<Self, WalError> {
         let files = Files(Arc::clone(disk));
         let sink = files.create(&received_name(index))?;
@@ -42,9 +38,7 @@ impl SnapshotReceiver {
 
     /// Appends the next part.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk. The snapshot cannot be completed then.
+    /// Returns the errors of the disk. The snapshot cannot be completed then.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), WalError> {
         let name = received_name(self.index);
         self.sink.write_all(bytes).map_err(self.files.io_error("write", &name))?;
@@ -54,10 +48,6 @@ impl SnapshotReceiver {
 
     /// Makes the snapshot durable and opens it. The caller checks that it is complete by reading it to the
     /// end.
-    ///
-    /// # Errors
-    ///
-    /// Errors of the disk and of [`SnapshotReader::new`].
     pub fn finish(mut self) -> Result<SnapshotReader<Box<dyn super::Source>>, WalError> {
         let name = received_name(self.index);
         self.sink.sync().map_err(self.files.io_error("sync", &name))?;
@@ -68,10 +58,6 @@ impl SnapshotReceiver {
 }
 
 /// Renames the received snapshot up to `index` to its final name, durably.
-///
-/// # Errors
-///
-/// Errors of the disk.
 pub fn install_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     Files(Arc::clone(disk)).rename(&received_name(index), &name_of(index))
 }
@@ -79,9 +65,7 @@ pub fn install_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), Wal
 /// Reads up to `bytes` bytes of the snapshot's file, starting at `offset`. Also returns whether this is the
 /// last part.
 ///
-/// # Errors
-///
-/// Errors of the disk, such as a snapshot that was removed.
+/// Returns the errors of the disk, such as a snapshot that was removed.
 pub fn read_snapshot_part(
     disk: &Arc<dyn Disk>,
     index: LogIndex,

@@ -21,9 +21,7 @@ impl Wal {
     /// Checks whether a record with this payload can be appended, before the write is proposed. Creates a
     /// spare segment if one is needed, or waits for the thread that creates it.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::NoSpace`], [`WalError::TooLarge`] and [`WalError::Poisoned`].
+    /// Returns [`WalError::NoSpace`], [`WalError::TooLarge`] and [`WalError::Poisoned`].
     pub fn ensure_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
         self.durable.watermark()?;
         self.check_size(payload_bytes)?;
@@ -41,10 +39,6 @@ impl Wal {
 
     /// Does the same as [`Wal::ensure_space`] without waiting for the disk. Returns false if there is no
     /// space yet; [`Wal::spare_wanted`] returns the job that creates a segment, or has returned it already.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Wal::ensure_space`].
     pub fn try_ensure_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<bool, WalError> {
         self.durable.watermark()?;
         self.check_size(payload_bytes)?;

@@ -44,9 +44,7 @@ impl LogState {
 
     /// Applies `append`. Returns whether its snapshot replaces all entries, including those in `append`.
     ///
-    /// # Errors
-    ///
-    /// The reason why `append` does not follow the log. It may have been applied in part.
+    /// Returns the reason why `append` does not follow the log. It may have been applied in part.
     pub(super) fn apply(&mut self, append: &LogAppend) -> Result<bool, &'static str> {
         if append.hard_state.is_some() {
             self.hard_state = append.hard_state;

@@ -65,9 +65,8 @@ pub struct Syncer {
 impl Syncer {
     /// Syncs the segments and updates the log's watermark.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk, and [`WalError::Poisoned`] after an earlier failure. The log is poisoned then.
+    /// Returns the errors of the disk, and [`WalError::Poisoned`] after an earlier failure. The log is
+    /// poisoned then.
     pub fn run(self) -> Result<(), WalError> {
         self.durable.watermark()?;
         sync_all(&self.files, self.segments.iter(), self.upto, &self.durable)

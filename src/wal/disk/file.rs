@@ -68,10 +68,8 @@ impl FileDisk {
     /// The directory stays the same one if its path, the working directory or the root changes later. Access
     /// to its files is restricted to their owner.
     ///
-    /// # Errors
-    ///
-    /// [`WalError::InUse`] if another process or store has the directory open. [`WalError::NotOurs`] if it
-    /// contains other files and no log; nothing is written to it then.
+    /// Returns [`WalError::InUse`] if another process or store has the directory open; [`WalError::NotOurs`]
+    /// if it contains other files and no log; nothing is written to it then.
     pub fn open(directory: impl Into<PathBuf>, create: bool) -> Result<Self, WalError> {
         let path = directory.into();
         if create {
@@ -95,10 +93,6 @@ impl FileDisk {
 
     /// Opens `directory` for reading only. Nothing is written, not even a lock file. No other process may
     /// have the directory open for writing.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`FileDisk::open`].
     pub fn open_read_only(directory: impl Into<PathBuf>) -> Result<Self, WalError> {
         let path = directory.into();
         let (folder, _) = open_directory(&path)?;

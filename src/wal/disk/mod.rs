@@ -74,10 +74,6 @@ pub trait Region: Send {
 
     /// Reads the first `bytes` bytes.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk.
-    ///
     /// # Panics
     ///
     /// If the region is shorter.
@@ -86,9 +82,7 @@ pub trait Region: Send {
     /// Writes `bytes` at `offset`. They survive a crash of the process at once, and a loss of power after a
     /// sync.
     ///
-    /// # Errors
-    ///
-    /// Errors of the disk, such as a full one. Any part of `bytes` may have been written then.
+    /// Returns the errors of the disk, such as a full one. Any part of `bytes` may have been written then.
     ///
     /// # Panics
     ///
@@ -97,10 +91,6 @@ pub trait Region: Send {
 
     /// Whether each byte has a disk block that no other file shares. Only then can it be overwritten on a
     /// full disk.
-    ///
-    /// # Errors
-    ///
-    /// Errors of the disk.
     fn owns_blocks(&self) -> io::Result<bool> {
         Ok(true)
     }
