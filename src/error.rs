@@ -153,6 +153,16 @@ pub enum Error {
         /// Description of the problem.
         reason: String,
     },
+    /// This store is a mirror, and `key` is outside its prefixes. The key may well exist.
+    NotMirrored {
+        /// Key that was asked for.
+        key: Key,
+    },
+    /// A member has refused the credentials of this mirror, or its user lacks a right. Nothing was changed.
+    Unauthorized {
+        /// Description of the problem.
+        reason: String,
+    },
 
     /// Too many writes are waiting. Nothing was changed: try again later.
     Busy,
@@ -190,6 +200,18 @@ pub enum Error {
     NoLeader,
     /// The cluster did not answer within `request_timeout`.
     TimedOut,
+    /// This mirror has no connection to a member. It keeps trying.
+    NotConnected {
+        /// Result of the last attempts.
+        why: String,
+    },
+    /// The member of this mirror has answered with an error that has no variant here.
+    Remote {
+        /// etcd's error code, if the error has one.
+        code: Option<u16>,
+        /// Message of the member.
+        message: String,
+    },
     /// The lease has ended, or a contender has lost its place in the queue of a lock. Start again with a new
     /// one.
     LeaseLost {
@@ -276,7 +298,10 @@ impl Error {
     /// etcd's error code, such as 100 for a missing key. `None` if etcd has no code for this error.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
-        self.etcd().map(|(code, _)| code)
+        match self {
+            Self::Remote { code, .. } => *code,
+            _ => self.etcd().map(|(code, _)| code),
+        }
     }
 
     /// etcd's message for the code, such as `Key not found`.
@@ -298,6 +323,7 @@ impl Error {
             | Self::NoSpace { .. }
             | Self::Unavailable { .. }
             | Self::NoLeader
+            | Self::NotConnected { .. }
             | Self::Stopped { .. }
             | Self::TimedOut => (300, "Raft Internal Error"),
             _ => return None,
@@ -359,6 +385,7 @@ impl Error {
             Self::Busy
             | Self::NoSpace { .. }
             | Self::NoLeader
+            | Self::NotConnected { .. }
             | Self::NoDataYet { .. }
             | Self::Log(WalError::InUse { .. }) => true,
             Self::Denied { reason } => {
@@ -473,6 +500,12 @@ impl fmt::Display for Error {
             Self::InvalidLock { key: Some(key), reason } => write!(f, "lock {key}: {reason}"),
             Self::InvalidLock { key: None, reason } => write!(f, "lease: {reason}"),
             Self::InvalidSetting { setting, reason } => write!(f, "setting `{setting}` {reason}"),
+            Self::NotMirrored { key } => {
+                write!(f, "{key} is not mirrored: add it to the prefixes with `Connector::mirror`")
+            }
+            Self::Unauthorized { reason } => write!(f, "not authorized: {reason}"),
+            Self::NotConnected { why } => write!(f, "not connected to a member: {why}"),
+            Self::Remote { message, .. } => f.write_str(message),
             Self::Busy => f.write_str("too many writes are waiting: try again later"),
             Self::NoSpace { what } => write!(f, "no space: {what}"),
             Self::Unavailable { may_have_applied: true, cause } => {

@@ -94,6 +94,8 @@ mod error;
 #[cfg(feature = "http")]
 pub mod http;
 mod locks;
+#[cfg(any(feature = "connect", feature = "http"))]
+mod mirror;
 mod model;
 #[cfg(feature = "cluster")]
 mod net;
@@ -193,6 +195,11 @@ pub mod internals {
     #[cfg(feature = "cluster")]
     pub mod net {
         pub use crate::net::*;
+    }
+    /// Protocol between mirrors and members.
+    #[cfg(any(feature = "connect", feature = "http"))]
+    pub mod mirror {
+        pub use crate::mirror::*;
     }
     /// Messages for joining a cluster.
     #[cfg(feature = "cluster")]

@@ -333,7 +333,7 @@ impl Node {
         Descendants { stack: vec![self.boxed_children(true)], hidden: true }
     }
 
-    fn boxed_children(&self, hidden: bool) -> Box<dyn Iterator<Item = &Self> + '_> {
+    fn boxed_children(&self, hidden: bool) -> Box<dyn Iterator<Item = &Self> + Send + '_> {
         if hidden {
             Box::new(self.entries().into_iter().flat_map(Children::iter))
         } else {
@@ -345,7 +345,7 @@ impl Node {
 /// Pre-order iterator. Its stack is on the heap, so the depth of the tree is not limited by the thread's
 /// stack.
 struct Descendants<'a> {
-    stack: Vec<Box<dyn Iterator<Item = &'a Node> + 'a>>,
+    stack: Vec<Box<dyn Iterator<Item = &'a Node> + Send + 'a>>,
     hidden: bool,
 }
 

@@ -14,13 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::codec::{self, DecodeError, Slice};
+use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
-use crate::model::event::{Action, Change};
+use crate::model::event::Change;
 use crate::model::ids::{Index, Timestamp};
-use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{ImageError, Loader, NodeImages, Tree};
+use crate::tree::{ImageError, Loader, NodeImages, Tree, decode_changes, encode_change};
 use crate::wal::{SnapshotHeader, SnapshotReader, WalError};
 
 const CHANGES: u8 = 1;
@@ -37,28 +36,6 @@ pub(crate) struct SnapshotMeta {
     pub(crate) index: Index,
     /// Log time of the last entry.
     pub(crate) time: Timestamp,
-}
-
-/// Encoded change with its nodes.
-#[derive(Serialize, Deserialize)]
-struct ChangeImage<'a> {
-    action: Action,
-    #[serde(borrow)]
-    node: NodeImage<'a>,
-    prev_node: Option<NodeImage<'a>>,
-    time: Timestamp,
-    refresh: bool,
-}
-
-/// Node in a change. A directory has no children here.
-#[derive(Serialize, Deserialize)]
-struct NodeImage<'a> {
-    key: Key,
-    created: Index,
-    modified: Index,
-    deadline: Option<Timestamp>,
-    #[serde(borrow)]
-    value: Option<Slice<'a>>,
 }
 
 /// Content to write. Later changes of the tree do not affect it.
@@ -92,7 +69,7 @@ impl SnapshotContent {
         }
         let mut part = vec![CHANGES];
         for change in &self.history {
-            codec::encode_into(&ChangeImage::of(change), &mut part);
+            encode_change(change, &mut part);
             if part.len() >= PART_BYTES {
                 write_part(writer, &part)?;
                 part.truncate(1);
@@ -208,7 +185,7 @@ fn read(
             None => (&mut unused.0, &mut unused.1),
         };
         let taken = match part.split_first() {
-            Some((&CHANGES, changes)) => take_changes(changes, history).map_err(ImageError::Decode),
+            Some((&CHANGES, changes)) => decode_changes(changes, history).map_err(ImageError::Decode),
             Some((&NODES, nodes)) => loader.chunk(nodes),
             Some((&SESSIONS, bytes)) => codec::decode(bytes)
                 .map(|applied_proposals| *proposals = applied_proposals)
@@ -218,53 +195,4 @@ fn read(
         taken.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     }
     Ok(())
-}
-
-fn take_changes(mut bytes: &[u8], history: &mut Vec<Arc<Change>>) -> Result<(), DecodeError> {
-    while !bytes.is_empty() {
-        let (change, read) = codec::decode_prefix::<ChangeImage<'_>>(bytes)?;
-        history.push(Arc::new(change.into_change()));
-        bytes = &bytes[read..];
-    }
-    Ok(())
-}
-
-impl<'a> ChangeImage<'a> {
-    fn of(change: &'a Change) -> Self {
-        Self {
-            action: change.action,
-            node: NodeImage::of(&change.node),
-            prev_node: change.prev_node.as_ref().map(NodeImage::of),
-            time: change.time,
-            refresh: change.refresh,
-        }
-    }
-
-    fn into_change(self) -> Change {
-        let previous = self.prev_node.map(NodeImage::into_node);
-        let mut change = Change::new(self.action, self.node.into_node(), previous, self.time);
-        change.refresh = self.refresh;
-        change
-    }
-}
-
-impl<'a> NodeImage<'a> {
-    fn of(node: &'a Node) -> Self {
-        Self {
-            key: node.key().clone(),
-            created: node.created(),
-            modified: node.modified(),
-            deadline: node.deadline(),
-            value: (!node.is_dir()).then(|| Slice(node.value())),
-        }
-    }
-
-    fn into_node(self) -> Node {
-        match self.value {
-            Some(Slice(value)) => {
-                Node::file(self.key, self.created, self.modified, self.deadline, value.into())
-            }
-            None => Node::directory(self.key, self.created, self.modified, self.deadline),
-        }
-    }
 }

@@ -45,6 +45,8 @@ pub enum ImageError {
     },
     /// The first byte of a chunk has no known meaning.
     Unknown,
+    /// The indexes of the history do not rise up to that of the tree.
+    Indexes,
 }
 
 impl std::fmt::Display for ImageError {
@@ -52,6 +54,7 @@ impl std::fmt::Display for ImageError {
         match self {
             Self::Decode(error) => write!(f, "a node cannot be decoded: {error}"),
             Self::Unknown => f.write_str("a chunk has an unknown kind"),
+            Self::Indexes => f.write_str("the indexes of the history are out of order"),
             Self::Misplaced { name } => write!(f, "the node {name:?} has an invalid name or position"),
         }
     }
@@ -61,7 +64,7 @@ impl std::error::Error for ImageError {}
 
 /// Iterator over the chunks of a serialised tree.
 pub struct NodeImages<'a> {
-    nodes: Box<dyn Iterator<Item = &'a Node> + 'a>,
+    nodes: Box<dyn Iterator<Item = &'a Node> + Send + 'a>,
     first: u8,
 }
 
@@ -207,12 +210,24 @@ impl Loader {
         }
     }
 
-    /// Returns the tree. `index` is the index of its last change, and `time` is the time of its last entry.
-    pub fn finish(mut self, index: Index, time: Timestamp) -> Tree {
+    /// Returns the root of the nodes.
+    pub fn into_root(mut self) -> Node {
         self.shorten_path_to(1);
-        let root = self.path.pop().expect("the path contains the root");
-        let mut tree = Tree::new();
-        tree.path_index.reserve(self.files);
+        self.path.pop().expect("the path contains the root")
+    }
+
+    /// Returns the tree. `index` is the index of its last change, and `time` is the time of its last entry.
+    pub fn finish(self, index: Index, time: Timestamp) -> Tree {
+        let files = self.files;
+        Tree::from_root(self.into_root(), files, index, time)
+    }
+}
+
+impl Tree {
+    /// Creates the tree of the nodes below `root`. It reserves memory for `files` files at once.
+    pub(crate) fn from_root(root: Node, files: usize, index: Index, time: Timestamp) -> Self {
+        let mut tree = Self::new();
+        tree.path_index.reserve(files);
         for node in root.descendants_with_hidden() {
             tree.track(node);
         }

@@ -20,11 +20,14 @@
 //!
 //! The semantics are etcd v2's, including every peculiarity that clients can see.
 
+mod change_image;
 mod command;
 mod delete;
 mod error;
 mod growth;
 mod image;
+#[cfg(any(feature = "connect", feature = "http"))]
+mod mirror;
 mod nodes;
 mod path_index;
 mod preview;
@@ -40,6 +43,9 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hint::black_box;
 
+#[cfg(any(feature = "connect", feature = "http"))]
+pub(crate) use change_image::NodeImage;
+pub(crate) use change_image::{decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
@@ -48,6 +54,8 @@ pub use command::{
 pub use error::{Mismatch, TreeError};
 pub(crate) use growth::{growth, growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
+#[cfg(any(feature = "connect", feature = "http"))]
+pub(crate) use mirror::graft;
 
 pub use crate::model::event::Effect;
 use crate::model::ids::{Index, Timestamp};

@@ -1,0 +1,69 @@
+//! Protocol between a mirror and a member. It has no I/O, no clock and no state.
+//!
+//! A mirror is a store in a process that is no member. It asks for [`PATH`] with the header `Upgrade` and the value
+//! [`UPGRADE`]. After status 101, both sides send frames:
+//!
+//! ```text
+//!   frame      │ length u32 │ kind u8 │ fields │        the length is little-endian and counts the bytes after it
+//!
+//!   mirror ─►  Hello                                    once, first
+//!   member ─►  Welcome, or Goodbye with the refusal     once, first
+//!   member ─►  Image … Image(End), or Changes           the mirror is up to date after the first position
+//!   mirror ─►  Request, Report                          from then on
+//!   member ─►  Changes, Image, Answer, Goodbye
+//! ```
+//! Fields are encoded by `codec`. Any change of them needs a new version in [`UPGRADE`].
+//!
+//! Invariants:
+//! - [`Changes`] with a position end between two commands, so a mirror never shows half a transaction.
+//! - Renewals of TTLs and keys below `/_spinney` are in no frame, except for a renewal in its own answer.
+//! - An [`Answer`] follows the changes that the request has made or seen.
+//! - A [`ToMirror::Goodbye`] follows the answer to each write that the member has run. It runs no later one.
+
+mod failure;
+mod frames;
+mod framing;
+mod image;
+mod prefixes;
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use failure::Failure;
+pub use frames::{
+    Answer, Ask, Changes, Fence, Followed, Hello, MemberState, Position, Reply, Report, Request,
+    SettingsProblem, Stamp, ToMember, ToMirror, Welcome,
+};
+pub use framing::{FRAME_BYTES_MAX, FrameError, HELLO_BYTES_MAX, decode, encode};
+pub use image::{Image, ImageLoader, ImagePart};
+pub use prefixes::{PREFIXES_MAX, Prefixes};
+
+use crate::model::key::Key;
+
+/// Path of the request that opens a connection.
+pub const PATH: &str = "/spinney/v1/mirror";
+
+/// Name and version of the protocol, in the header `Upgrade`.
+pub const UPGRADE: &str = "spinney-mirror/1";
+
+/// Maximum interval between two frames of a member.
+pub const HEARTBEAT_IDLE: Duration = Duration::from_secs(5);
+
+/// Maximum interval between two frames of a member while a request waits, or the mirror waits for an image.
+pub const HEARTBEAT_BUSY: Duration = Duration::from_millis(500);
+
+/// Maximum length of the name of a mirror.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// Random number that a mirror chooses for each connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectionId(pub u128);
+
+impl ConnectionId {
+    /// Returns the key of the connection's [`Fence`]. No write of the connection is applied while it exists.
+    #[must_use]
+    pub fn fence_key(self) -> Key {
+        Key::from_canonical(&format!("/_spinney/fences/{:032x}", self.0))
+    }
+}
