@@ -9,23 +9,19 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::panic::resume_unwind;
-use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use super::super::clock::Clock;
-use super::driver::{Driver, DriverEvent};
 use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse};
-use super::threads::EventQueue;
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::entry::Membership;
 use crate::model::ids::MemberId;
 use crate::net::{self, NetError, Secret};
-use crate::raft::{InitialMemberReply, is_initial_member};
-use crate::replica::Input;
+use crate::raft::InitialMemberReply;
 use crate::wal::Identity;
 
 /// Maximum time for a member's response.
@@ -216,36 +212,21 @@ impl BootstrapProbe {
         }
     }
 
-    /// Runs the probe's thread: asks in rounds, and pushes the replies to the driver, until the driver drops
+    /// Runs the probe's thread: asks in rounds, and reports the replies, until the driver drops
     /// `is_over`'s sender.
-    pub(super) fn run(mut self, event_queue: &Arc<EventQueue>, is_over: &Receiver<()>) {
+    pub(super) fn run(
+        mut self,
+        report: impl Fn(BTreeMap<MemberId, InitialMemberReply>),
+        is_over: &Receiver<()>,
+    ) {
         let mut pause = PAUSE_MIN;
-        event_queue.push(DriverEvent::ProbeReplies(self.first_replies()));
+        report(self.first_replies());
         loop {
             // An error is among the replies, too, as `MustRejoin`.
             let _ = self.ask_all();
-            event_queue.push(DriverEvent::ProbeReplies(self.replies.clone()));
+            report(self.replies.clone());
             let Err(RecvTimeoutError::Timeout) = is_over.recv_timeout(pause) else { return };
             pause = (pause * 2).min(PAUSE_MAX);
-        }
-    }
-}
-
-impl Driver {
-    pub(super) fn handle_probe_replies(&mut self, mut replies: BTreeMap<MemberId, InitialMemberReply>) {
-        // A member that is connected to this one is running. A connected member that is not an initial one
-        // shows that the membership has changed. Then any initial member may be running at an unknown
-        // address.
-        let has_later_member = self.sessions.keys().any(|&member| !is_initial_member(member));
-        for (member, reply) in &mut replies {
-            let is_running = has_later_member || self.sessions.contains_key(member);
-            if is_running && *reply == InitialMemberReply::Unreachable {
-                *reply = InitialMemberReply::NoPosition;
-            }
-        }
-        self.step(Input::BootstrapReplies(replies));
-        if self.replica.raft().bootstrap_peers().is_empty() {
-            self.probe = None;
         }
     }
 }

@@ -4,47 +4,15 @@
 //! ```text
 //!   start ── linearizable read ──► leader: committed up to 120 ──► this member has applied 120 ──► caught up
 //! ```
-//! The read waits for a leader. If that leader is lost, it goes to the next one.
+//! The driver starts the read, which waits for a leader. If that leader is lost, it goes to the next one.
 
 use std::time::Duration;
 
 use super::ClusterEngine;
-use super::driver::Driver;
 use super::status::ClusterStatus;
 use crate::error::Error;
 use crate::model::entry::EntryId;
-use crate::model::ids::LogIndex;
 use crate::raft::is_initial_member;
-use crate::replica::{Answer, Input};
-
-/// Token of the catch-up's linearizable read. The tokens of callers count from 1.
-pub(super) const CATCH_UP: u64 = u64::MAX;
-
-impl Driver {
-    /// Starts the linearizable read.
-    pub(super) fn start_catch_up(&mut self) {
-        self.received = self.replica.received();
-        self.step(Input::Read { token: CATCH_UP });
-    }
-
-    /// Handles the result of the linearizable read.
-    pub(super) fn finish_catch_up(&self, answer: &Answer) {
-        // A member whose disk turned out to be an old copy is stopped. Its data stays old.
-        if matches!(answer, Answer::Readable) && !self.replica.raft().is_stopped() {
-            self.status.update(|status| status.is_caught_up = true);
-        }
-    }
-
-    /// Notes whether this member has received entries or a snapshot since the last tick.
-    pub(super) fn note_progress(&mut self) {
-        let received: (LogIndex, u64) = self.replica.received();
-        // A snapshot that restarts, as on a full disk, does not count as progress.
-        if received > self.received || self.replica.is_checking_snapshot() {
-            self.received = received.max(self.received);
-            self.status.note_progress();
-        }
-    }
-}
 
 impl ClusterEngine {
     /// Waits until this member has applied all that its cluster had committed when it was opened. Gives up if

@@ -5,7 +5,6 @@ use std::time::Duration;
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use super::super::clock::ClockFaults;
-use super::open::without_scheme;
 use crate::error::Error;
 use crate::model::redact::Redacted;
 use crate::net::{NetError, PeerTls, Secret};
@@ -181,6 +180,12 @@ impl ClusterConfig {
             ..raft::RaftConfig::default()
         }
     }
+}
+
+/// Returns `127.0.0.1:7001` for `http://127.0.0.1:7001/`.
+pub(super) fn without_scheme(address: &str) -> &str {
+    let after = address.split_once("://").map_or(address, |(_, after)| after);
+    after.trim_end_matches('/')
 }
 
 /// Whether `address` is complete, such as `host:2380` or `http://[::1]:2380`.

@@ -85,6 +85,13 @@ pub enum JoinResponse {
     WrongMember,
 }
 
+impl JoinResponse {
+    /// Response of a member that has stopped.
+    pub(super) fn stopped() -> Self {
+        Self::Refused("this member does not take part in the cluster any more".to_owned())
+    }
+}
+
 impl JoinMessage {
     /// Creates a message of this version.
     #[must_use]

@@ -5,8 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use super::super::clock::Clock;
+use super::config::without_scheme;
 use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
-use super::open::without_scheme;
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;

@@ -14,6 +14,8 @@
 //! a sync or a socket, so a slow sync does not delay heartbeats. The driver does write to the page cache, and reads
 //! entries and snapshots for members that are behind.
 //!
+//! Imports point one way: [`open`] → [`threads`] → [`driver`] → [`join`], [`publish`] → [`local`] → [`status`].
+//!
 //! | thread | runs |
 //! | --- | --- |
 //! | `spinney-core` | ticks, and the driver when another thread has run it for long ([`threads`]) |
@@ -45,14 +47,17 @@ mod catch_up;
 mod combiner;
 mod config;
 mod driver;
+mod events;
 mod forwarded;
 mod health;
 mod join;
 pub(crate) mod join_protocol;
 mod join_request;
+mod local;
 mod message_codec;
 mod open;
 mod pending_requests;
+mod place;
 mod publish;
 mod replication_stats;
 mod status;
@@ -73,7 +78,7 @@ use super::result::latch::NextLatch;
 use super::result::pending::{self, Answer, Outcome, Pending, Queued};
 use super::result::responder::Responder;
 use super::shared::{Deadline, Help, Shared};
-use super::{BackupFacts, LogStats, StoreConfig};
+use super::{BackupFacts, LogStats};
 use crate::error::Error;
 use crate::model::codec;
 #[cfg(feature = "http")]
@@ -85,12 +90,11 @@ use crate::model::ids::{LogIndex, Term};
 use crate::net::PeerTls;
 use crate::net::{Endpoint, RejectedConnections, wire};
 use crate::raft::{LeaderError, LeaderResponse, Request};
-use crate::replica::Captured;
 use crate::tree::Command;
-use crate::wal::{Disk, Identity};
+use crate::wal::Identity;
 use crate::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
-use driver::DriverEvent;
+use events::{DriverEvent, HandleRequest};
 use pending_requests::{PendingRequest, RequestError};
 pub use replication_stats::{Flow, Follower, Latency, Traffic};
 pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
@@ -98,14 +102,6 @@ use threads::EventQueue;
 
 /// Pause before a membership change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-
-/// Request of the store to the driver.
-enum HandleRequest {
-    Submit { request: PendingRequest, deadline: Instant },
-    Capture { responder: Responder<Option<Captured>> },
-    TakeSnapshot { responder: Responder<Result<(), String>> },
-    Close,
-}
 
 /// Engine of a cluster's member, from opening until [`ClusterEngine::close`].
 pub(crate) struct ClusterEngine {
@@ -125,18 +121,6 @@ pub(crate) struct ClusterEngine {
 }
 
 impl ClusterEngine {
-    /// Starts the member whose data is on `disk`. The data may be old until [`ClusterEngine::catch_up`]
-    /// returns.
-    pub(crate) fn open_on(
-        disk: Arc<dyn Disk>,
-        config: StoreConfig,
-        cluster: &ClusterConfig,
-    ) -> Result<Arc<Self>, Error> {
-        config.check()?;
-        cluster.check()?;
-        open::open(disk, config, cluster)
-    }
-
     /// Writes and waits for the result.
     pub(super) fn write(&self, command: &Command, deadline: Deadline) -> Answer {
         let (latch, opener) = self.next_latch.join();

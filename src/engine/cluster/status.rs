@@ -8,7 +8,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::super::SyncTimes;
 use super::super::clock::Clock;
-use super::join::{Refused, is_full};
+use super::place::{Refused, is_full};
 use super::replication_stats::Traffic;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};

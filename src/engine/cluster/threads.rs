@@ -6,12 +6,13 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
 use super::super::clock::Clock;
 use super::combiner::{Combiner, TurnResult};
 use super::config::TICK;
-use super::driver::{Driver, DriverEvent};
+use super::driver::Driver;
+use super::events::{DriverEvent, WakeSignal, Workers};
 use super::message_codec;
 use crate::net::Endpoint;
 use crate::os::threads::spawn;
@@ -19,22 +20,6 @@ use crate::replica::{BackgroundJob, StateMachine, SyncJob};
 
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;
-
-/// Wakes the tick thread before its next tick.
-#[derive(Clone)]
-pub(super) struct WakeSignal(Sender<()>);
-
-impl WakeSignal {
-    pub(super) fn new() -> (Self, Receiver<()>) {
-        let (sender, receiver) = bounded(1);
-        (Self(sender), receiver)
-    }
-
-    pub(super) fn wake(&self) {
-        // The channel holds one signal. If it is full, the thread is about to wake.
-        let _ = self.0.try_send(());
-    }
-}
 
 /// Queue of events for the driver. The thread that pushes an event also runs the driver: see [`Combiner`].
 pub(super) struct EventQueue {
@@ -70,29 +55,21 @@ impl EventQueue {
     }
 }
 
-/// Channels to the threads that wait for the disk. The threads end when these are dropped.
-pub(super) struct Workers {
-    pub(super) syncs: Sender<SyncJob>,
-    pub(super) jobs: Sender<BackgroundJob>,
-}
-
-impl Workers {
-    /// Starts the thread for syncs and those for background jobs. Each pushes its results to `event_queue`.
-    pub(super) fn start(
-        event_queue: &Arc<EventQueue>,
-        endpoint: &Arc<Endpoint>,
-        threads: &mut Vec<JoinHandle<()>>,
-    ) -> io::Result<Self> {
-        let (syncs, receiver) = unbounded();
-        let (results, endpoint) = (Arc::clone(event_queue), Arc::clone(endpoint));
-        threads.push(spawn("spinney-disk", move || run_syncs(&receiver, &endpoint, &results))?);
-        let (jobs, receiver) = unbounded();
-        for _ in 0..JOB_THREADS {
-            let (receiver, results) = (receiver.clone(), Arc::clone(event_queue));
-            threads.push(spawn("spinney-jobs", move || run_jobs(&receiver, &results))?);
-        }
-        Ok(Self { syncs, jobs })
+/// Starts the thread for syncs and those for background jobs. Each pushes its results to `event_queue`.
+pub(super) fn start_workers(
+    event_queue: &Arc<EventQueue>,
+    endpoint: &Arc<Endpoint>,
+    threads: &mut Vec<JoinHandle<()>>,
+) -> io::Result<Workers> {
+    let (syncs, receiver) = unbounded();
+    let (results, endpoint) = (Arc::clone(event_queue), Arc::clone(endpoint));
+    threads.push(spawn("spinney-disk", move || run_syncs(&receiver, &endpoint, &results))?);
+    let (jobs, receiver) = unbounded();
+    for _ in 0..JOB_THREADS {
+        let (receiver, results) = (receiver.clone(), Arc::clone(event_queue));
+        threads.push(spawn("spinney-jobs", move || run_jobs(&receiver, &results))?);
     }
+    Ok(Workers { syncs, jobs })
 }
 
 fn run_syncs(syncs: &Receiver<SyncJob>, endpoint: &Endpoint, results: &EventQueue) {

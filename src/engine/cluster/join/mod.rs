@@ -10,14 +10,13 @@
 //! disk comes back with a new id: the old id stands for promises that the member does not know any more.
 //!
 //! A member gets all data, including users and their password hashes. So if the cluster authenticates its
-//! clients, a new server needs a right to join: see [`Driver::may_join`].
+//! clients, a new server needs a right to join: see [`may_join`].
 //!
 //! | question | open |
 //! | --- | --- |
-//! | Which entry does a server get? | [`place`] |
+//! | Which entry does a server get? | [`place`](super::place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
-//! | Which addresses does a member dial? | [`peers`] |
 //! | Does a peer run in another cluster? | [`peer_check`] |
 //! | Which of the two stops then? | [`outsider`] |
 
@@ -25,15 +24,14 @@ mod newcomers;
 mod outsider;
 mod own_entry;
 mod peer_check;
-mod peers;
-mod place;
 
 use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
-use super::driver::Driver;
 use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, VERSION, outsider_index};
+use super::local::{Local, NO_TOKEN};
 use super::pending_requests::PendingRequest;
+use super::place::{Place, Refused, shares_address};
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::{LogIndex, MemberId};
@@ -43,16 +41,9 @@ use crate::raft::{Change, InitialMemberReply, LeaderError, LeaderResponse, Reque
 use crate::replica::Input;
 use crate::wal::Identity;
 use newcomers::Newcomers;
-use own_entry::OwnEntry;
-use peer_check::RunningCheck;
+use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
 pub(super) use peer_check::{Expected, PeerCheck};
-pub(super) use place::{MEMBERS_MAX, Refused, is_full};
-use place::{Place, shares_address};
-
-/// Maximum number of ticks between two requests of a member to the leader. The first requests come sooner,
-/// and each pause is twice as long as the one before: in a new cluster all members have requests, and the
-/// leader makes one change at a time.
-const REQUEST_TICKS_MAX: u64 = 10;
+use peer_check::{OtherClusters, RunningCheck};
 
 /// Number of ticks between two attempts to dial one of the learners that are away.
 const REDIAL_TICKS: u64 = 25;
@@ -60,21 +51,13 @@ const REDIAL_TICKS: u64 = 25;
 /// Maximum time that a server waits for the end of the member whose name it has. That member may have ended just now.
 const REPLACE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Token of requests whose result is not needed.
-const NO_TOKEN: u64 = 0;
-
 /// A server that wants to join, with the deadline of its request.
 type Joiner = (MemberAddresses, JoinRequest, Instant);
 
 /// State of this member's own membership, and of the servers that join by way of it.
 pub(super) struct JoinState {
     own: OwnEntry,
-    /// Identity that the settings give to this member, if its directory has another one: it has run alone, has
-    /// joined, or was restored from a backup or recovered.
-    unused_identity: Option<Identity>,
-    /// Names and addresses of members, as the settings have them.
-    known_peers: Vec<(String, String)>,
-    peer_check: Option<RunningCheck>,
+    other_clusters: OtherClusters,
     request_timeout: Duration,
     ticks: u64,
     /// Servers that want to join. This member's state is at least as new as their requests.
@@ -97,9 +80,7 @@ impl JoinState {
     ) -> Self {
         Self {
             own: OwnEntry::new(addresses, cluster.stays_learner),
-            unused_identity,
-            known_peers: cluster.peers.iter().chain(&cluster.known_peers).cloned().collect(),
-            peer_check,
+            other_clusters: OtherClusters { unused_identity, peer_check },
             request_timeout: cluster.request_timeout,
             ticks: 0,
             checked: Vec::new(),
@@ -114,11 +95,9 @@ impl JoinState {
     fn may_wait_to_replace(&self, waited: Duration) -> bool {
         waited < REPLACE_WAIT_MAX.min(self.request_timeout / 2)
     }
-}
 
-impl Driver {
     /// Handles a request of a server that is not connected as a peer.
-    pub(super) fn handle_join_request(&mut self, request: JoinRequest) {
+    pub(super) fn handle_request(&mut self, local: &mut Local, request: JoinRequest) {
         let question = match codec::decode::<JoinMessage>(request.bytes()) {
             Ok(JoinMessage { version: VERSION, question }) => question,
             Ok(JoinMessage { version, .. }) => {
@@ -133,16 +112,16 @@ impl Driver {
                 refuse(request, "the new member has no name".to_owned());
             }
             // This member has no cluster yet. Closing the connection lets the server ask the next one.
-            JoinQuestion::Join(_) if self.replica.raft().is_bootstrapping() => {}
+            JoinQuestion::Join(_) if local.replica.raft().is_bootstrapping() => {}
             JoinQuestion::Join(addresses) => {
                 // The server has given up its earlier request.
-                self.join.retries.retain(|(earlier, ..)| *earlier != addresses);
-                self.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
+                self.retries.retain(|(earlier, ..)| *earlier != addresses);
+                local.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
             }
             JoinQuestion::CheckInitialMember { cluster, from, to } => {
                 let response = match outsider_index(from) {
-                    Some(index) => self.respond_to_outsider(cluster, index),
-                    None => self.respond_to_initial_member(from, Identity { cluster, member: to }),
+                    Some(index) => self.other_clusters.respond_to_outsider(local, cluster, index),
+                    None => self.respond_to_initial_member(local, from, Identity { cluster, member: to }),
                 };
                 request.respond(codec::encode(&response));
             }
@@ -150,23 +129,23 @@ impl Driver {
     }
 
     /// Responds to the bootstrap probe of the member `from`, which is meant for the member `asked`.
-    fn respond_to_initial_member(&self, from: MemberId, asked: Identity) -> JoinResponse {
-        let (raft, local) = (self.replica.raft(), self.replica.identity());
-        if asked != local {
+    fn respond_to_initial_member(&self, local: &Local, from: MemberId, asked: Identity) -> JoinResponse {
+        let (raft, own) = (local.replica.raft(), local.replica.identity());
+        if asked != own {
             // A member that has run alone, or was restored or recovered, is the beginning of the cluster. Without
             // it, the other initial members would begin another one, which has no data.
-            let has_changed = asked.cluster == local.cluster && raft.membership().was_changed
-                || self.join.unused_identity == Some(asked);
+            let has_changed = asked.cluster == own.cluster && raft.membership().was_changed
+                || self.other_clusters.unused_identity == Some(asked);
             return if has_changed { JoinResponse::AlreadyMember } else { JoinResponse::WrongMember };
         }
         // A stopped member may lack entries that it has acknowledged.
         if raft.is_stopped() {
-            return stopped();
+            return JoinResponse::stopped();
         }
         match raft.bootstrap_reply() {
-            _ if self.replica.has_seen(from) => JoinResponse::AlreadyMember,
+            _ if local.replica.has_seen(from) => JoinResponse::AlreadyMember,
             InitialMemberReply::Position(position) => {
-                JoinResponse::NotSeen { position, addresses: self.peer_addresses() }
+                JoinResponse::NotSeen { position, addresses: peer_addresses(local) }
             }
             InitialMemberReply::MustRejoin => JoinResponse::AlreadyMember,
             InitialMemberReply::NoPosition | InitialMemberReply::Unreachable => {
@@ -175,30 +154,25 @@ impl Driver {
         }
     }
 
-    fn peer_addresses(&self) -> Addresses {
-        let members = &self.replica.raft().membership().contacts;
-        members.iter().map(|(member, addresses)| (*member, addresses.peer_addresses.clone())).collect()
-    }
-
     /// Requests the membership change that lets a server join.
-    fn add_member(&mut self, (addresses, joiner, deadline): Joiner) {
-        if deadline <= self.clock.monotonic() {
+    fn add_member(&mut self, local: &mut Local, (addresses, joiner, deadline): Joiner) {
+        if deadline <= local.clock.monotonic() {
             return refuse(joiner, "another membership change takes too long: try again later".to_owned());
         }
-        if !self.is_membership_settled() {
-            return self.join.retries.push((addresses, joiner, deadline));
+        if !is_membership_settled(local) {
+            return self.retries.push((addresses, joiner, deadline));
         }
-        let raft = self.replica.raft();
+        let raft = local.replica.raft();
         let place = Place::find(raft.membership(), &addresses);
-        if !self.may_join(&addresses, place.member(), &joiner) {
-            return refuse(joiner, self.unauthorized(&addresses, place.replaced()));
+        if !may_join(local, &addresses, place.member(), &joiner) {
+            return refuse(joiner, unauthorized(local, &addresses, place.replaced()));
         }
         if let Some(replaced) = place.replaced() {
-            let is_running = replaced == raft.id() || self.sessions.contains_key(&replaced);
+            let is_running = replaced == raft.id() || local.sessions.contains_key(&replaced);
             let is_starting =
-                self.join.newcomers.awaits(replaced) && self.join.may_wait_to_replace(self.waited(deadline));
+                self.newcomers.awaits(replaced) && self.may_wait_to_replace(local.waited(deadline));
             if is_running || is_starting {
-                return self.wait_to_replace((addresses, joiner, deadline));
+                return self.wait_to_replace(local, (addresses, joiner, deadline));
             }
         }
         let changes = match place.changes(raft.membership(), addresses.clone()) {
@@ -208,66 +182,24 @@ impl Driver {
         // Refused if the members have changed meanwhile: another server may have taken the place.
         let change = Request::Change { changes, expected: Some(raft.membership_index()) };
         if !matches!(place, Place::Reserved(_)) {
-            self.join.newcomers.expect(addresses, place.replaced());
+            self.newcomers.expect(addresses, place.replaced());
         }
-        self.begin(PendingRequest::Join { change, joiner }, deadline);
-    }
-
-    /// Whether no membership change is in progress, as far as this member knows.
-    fn is_membership_settled(&self) -> bool {
-        let raft = self.replica.raft();
-        raft.committed() >= raft.membership_index() && !raft.membership().is_joint()
+        local.begin(PendingRequest::Join { change, joiner }, deadline);
     }
 
     /// Lets a server wait for the end of the running member whose name it has, or refuses it if it has waited enough.
-    fn wait_to_replace(&mut self, (addresses, joiner, deadline): Joiner) {
-        if self.join.may_wait_to_replace(self.waited(deadline)) {
-            self.join.retries.push((addresses, joiner, deadline));
+    fn wait_to_replace(&mut self, local: &Local, (addresses, joiner, deadline): Joiner) {
+        if self.may_wait_to_replace(local.waited(deadline)) {
+            self.retries.push((addresses, joiner, deadline));
         } else {
             refuse(joiner, Refused::NameInUse(addresses.name).to_string());
         }
     }
 
-    /// Authorization: may this server join under the entry `known`, or as a new member?
-    ///
-    /// It may if the cluster does not authenticate its clients, or if the server has proved the secret or
-    /// shown a certificate. Otherwise `root` must have added it: its entry has one of its addresses, and no
-    /// server has used that entry yet.
-    fn may_join(&self, addresses: &MemberAddresses, known: Option<MemberId>, joiner: &JoinRequest) -> bool {
-        let membership = self.replica.raft().membership();
-        let is_unused = |member: &MemberId| {
-            membership.learners.contains(member)
-                && membership.contacts.get(member).is_some_and(|known| shares_address(known, addresses))
-                && !self.sessions.contains_key(member)
-                && !self.replica.has_seen(*member)
-        };
-        joiner.is_authenticated() || !self.authenticates_clients() || known.as_ref().is_some_and(is_unused)
-    }
-
-    /// Reason for a server that has no right to join. `replaced` is the member whose name it has.
-    fn unauthorized(&self, addresses: &MemberAddresses, replaced: Option<MemberId>) -> String {
-        let scheme = self.endpoint.url_scheme();
-        let (name, address) =
-            (&addresses.name, addresses.peer_addresses.first().map_or("HOST:PORT", String::as_str));
-        let remove = replaced
-            .map(|member| format!("`spinney -u root member remove {member}` and "))
-            .unwrap_or_default();
-        format!(
-            "the cluster authenticates its clients, so `root` has to add new members: run \
-             {remove}`spinney -u root member add {name} {scheme}://{address}`, then start this member again; or set \
-             the same secret for all members (setting `secret`)"
-        )
-    }
-
-    /// Whether the cluster asks its clients for passwords.
-    fn authenticates_clients(&self) -> bool {
-        let key = Key::parse(AUTH_ENABLED).expect("the constant is a valid key");
-        self.replica.state().tree().get(&key).is_ok_and(|node| node.value() == b"true")
-    }
-
     /// Handles the leader's response to a change that lets a server join.
-    pub(super) fn handle_join_response(
+    pub(super) fn handle_response(
         &mut self,
+        local: &Local,
         change: Request,
         joiner: JoinRequest,
         response: Result<LeaderResponse, LeaderError>,
@@ -282,82 +214,129 @@ impl Driver {
         let unexpected = || "the leader sent an unexpected response".to_owned();
         match response {
             Ok(LeaderResponse::Change { added, .. }) => match added.or(updated) {
-                Some(member) => self.join.added.push((member, joiner, deadline)),
+                Some(member) => self.added.push((member, joiner, deadline)),
                 None => refuse(joiner, unexpected()),
             },
             Ok(LeaderResponse::Transfer { .. }) => refuse(joiner, unexpected()),
             // The leader reaches the member that the server would replace.
-            Err(LeaderError::Exists) => self.wait_to_replace((addresses, joiner, deadline)),
+            Err(LeaderError::Exists) => self.wait_to_replace(local, (addresses, joiner, deadline)),
             Err(
                 LeaderError::NotNow
                 | LeaderError::Outdated
                 | LeaderError::NoLeader
                 | LeaderError::Unanswered
                 | LeaderError::WouldLoseQuorum,
-            ) => self.join.retries.push((addresses, joiner, deadline)),
+            ) => self.retries.push((addresses, joiner, deadline)),
             Err(reason) => refuse(joiner, reason.to_string()),
         }
     }
 
     /// Handles a tick: answers servers that have joined, and sends requests to the leader.
-    pub(super) fn join_tick(&mut self) {
-        self.join.ticks += 1;
-        self.handle_peer_check();
-        self.welcome_added();
-        self.join.own.offer_client_urls(&self.status.take_offered_client_urls());
-        if self.join.ticks.is_multiple_of(REDIAL_TICKS) {
-            self.endpoint.redial_learner();
+    pub(super) fn tick(&mut self, local: &mut Local) {
+        self.ticks += 1;
+        self.other_clusters.handle_findings(local);
+        self.welcome_added(local);
+        self.own.offer_client_urls(&local.status.take_offered_client_urls());
+        if self.ticks.is_multiple_of(REDIAL_TICKS) {
+            local.endpoint.redial_learner();
         }
         let (is_due, membership) =
-            (self.join.ticks.is_multiple_of(REQUEST_TICKS_MAX), self.replica.raft().membership_index());
+            (self.ticks.is_multiple_of(REQUEST_TICKS_MAX), local.replica.raft().membership_index());
         let mut joiners = Vec::new();
-        if is_due || membership != self.join.retried_at && self.is_membership_settled() {
-            self.join.retried_at = membership;
-            joiners.append(&mut self.join.retries);
+        if is_due || membership != self.retried_at && is_membership_settled(local) {
+            self.retried_at = membership;
+            joiners.append(&mut self.retries);
         }
-        joiners.append(&mut self.join.checked);
-        joiners.into_iter().for_each(|joiner| self.add_member(joiner));
-        let absent = self.absent_newcomer();
-        if self.replica.raft().leader().is_none() || self.close_deadline.is_some() {
+        joiners.append(&mut self.checked);
+        joiners.into_iter().for_each(|joiner| self.add_member(local, joiner));
+        let absent = self.absent_newcomer(local);
+        if local.replica.raft().leader().is_none() || local.close_deadline.is_some() {
             return;
         }
         if is_due {
-            self.propose_first_entry();
+            propose_first_entry(local);
             if let Some(member) = absent {
                 let request =
                     Request::Change { changes: vec![Change::Remove(member)], expected: Some(membership) };
-                self.step(Input::Ask { token: NO_TOKEN, request });
+                local.step(Input::Ask { token: NO_TOKEN, request });
             }
         }
-        self.request_own_change();
+        self.own.request_change(local, self.ticks);
     }
 
     /// Returns a learner that has joined by way of this member, and has not connected in time.
-    fn absent_newcomer(&mut self) -> Option<MemberId> {
-        let has_arrived = |member| self.versions.contains_key(&member) || self.replica.has_seen(member);
-        self.join.newcomers.tick(self.replica.raft().applied_membership(), has_arrived)
+    fn absent_newcomer(&mut self, local: &Local) -> Option<MemberId> {
+        let has_arrived = |member| local.versions.contains_key(&member) || local.replica.has_seen(member);
+        self.newcomers.tick(local.replica.raft().applied_membership(), has_arrived)
     }
 
     /// Answers the servers whose membership is applied.
-    fn welcome_added(&mut self) {
-        let membership = self.replica.raft().applied_membership();
-        let (cluster, now) = (self.replica.identity().cluster, self.clock.monotonic());
-        for (member, joiner, deadline) in std::mem::take(&mut self.join.added) {
+    fn welcome_added(&mut self, local: &Local) {
+        let membership = local.replica.raft().applied_membership();
+        let (cluster, now) = (local.replica.identity().cluster, local.clock.monotonic());
+        for (member, joiner, deadline) in std::mem::take(&mut self.added) {
             // A member that was added in advance gets its name with the change that lets it join.
             if membership.contacts.get(&member).is_some_and(|addresses| !addresses.name.is_empty()) {
                 joiner.respond(codec::encode(&JoinResponse::Welcome { cluster, member }));
             } else if deadline > now {
-                self.join.added.push((member, joiner, deadline));
+                self.added.push((member, joiner, deadline));
             }
         }
     }
 }
 
-fn refuse(request: JoinRequest, why: String) {
-    request.respond(codec::encode(&JoinResponse::Refused(why)));
+fn peer_addresses(local: &Local) -> Addresses {
+    let members = &local.replica.raft().membership().contacts;
+    members.iter().map(|(member, addresses)| (*member, addresses.peer_addresses.clone())).collect()
 }
 
-/// Response of a member that has stopped.
-fn stopped() -> JoinResponse {
-    JoinResponse::Refused("this member does not take part in the cluster any more".to_owned())
+/// Whether no membership change is in progress, as far as this member knows.
+fn is_membership_settled(local: &Local) -> bool {
+    let raft = local.replica.raft();
+    raft.committed() >= raft.membership_index() && !raft.membership().is_joint()
+}
+
+/// Authorization: may this server join under the entry `known`, or as a new member?
+///
+/// It may if the cluster does not authenticate its clients, or if the server has proved the secret or
+/// shown a certificate. Otherwise `root` must have added it: its entry has one of its addresses, and no
+/// server has used that entry yet.
+fn may_join(
+    local: &Local,
+    addresses: &MemberAddresses,
+    known: Option<MemberId>,
+    joiner: &JoinRequest,
+) -> bool {
+    let membership = local.replica.raft().membership();
+    let is_unused = |member: &MemberId| {
+        membership.learners.contains(member)
+            && membership.contacts.get(member).is_some_and(|known| shares_address(known, addresses))
+            && !local.sessions.contains_key(member)
+            && !local.replica.has_seen(*member)
+    };
+    joiner.is_authenticated() || !authenticates_clients(local) || known.as_ref().is_some_and(is_unused)
+}
+
+/// Reason for a server that has no right to join. `replaced` is the member whose name it has.
+fn unauthorized(local: &Local, addresses: &MemberAddresses, replaced: Option<MemberId>) -> String {
+    let scheme = local.endpoint.url_scheme();
+    let (name, address) =
+        (&addresses.name, addresses.peer_addresses.first().map_or("HOST:PORT", String::as_str));
+    let remove =
+        replaced.map(|member| format!("`spinney -u root member remove {member}` and ")).unwrap_or_default();
+    format!(
+        "the cluster authenticates its clients, so `root` has to add new members: run \
+             {remove}`spinney -u root member add {name} {scheme}://{address}`, then start this member again; or set \
+             the same secret for all members (setting `secret`)"
+    )
+}
+
+/// Whether the cluster asks its clients for passwords.
+fn authenticates_clients(local: &Local) -> bool {
+    let key = Key::parse(AUTH_ENABLED).expect("the constant is a valid key");
+    local.replica.state().tree().get(&key).is_ok_and(|node| node.value() == b"true")
+}
+
+fn refuse(request: JoinRequest, why: String) {
+    request.respond(codec::encode(&JoinResponse::Refused(why)));
 }

@@ -1,12 +1,16 @@
 //! This member's own entry in the membership: it publishes its addresses, and asks for a vote.
 
-use super::{NO_TOKEN, REQUEST_TICKS_MAX};
-use crate::engine::cluster::driver::Driver;
+use crate::engine::cluster::local::{Local, NO_TOKEN};
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
 use crate::raft::{Change, Request};
 use crate::replica::Input;
 use crate::tree::Command;
+
+/// Maximum number of ticks between two requests of a member to the leader. The first requests come sooner,
+/// and each pause is twice as long as the one before: in a new cluster all members have requests, and the
+/// leader makes one change at a time.
+pub(super) const REQUEST_TICKS_MAX: u64 = 10;
 
 /// The entry that this member should have, and its requests for it.
 pub(super) struct OwnEntry {
@@ -48,48 +52,45 @@ impl OwnEntry {
         self.addresses.client_addresses = urls.iter().map(with_host).collect();
         self.has_published_addresses = false;
     }
-}
 
-impl Driver {
     /// Asks the leader to publish this member's addresses, and after that to make it a voter.
-    pub(super) fn request_own_change(&mut self) {
-        let raft = self.replica.raft();
-        let (local, membership) = (raft.id(), raft.applied_membership());
-        let Some(known) = membership.contacts.get(&local) else { return };
+    pub(super) fn request_change(&mut self, local: &mut Local, ticks: u64) {
+        let raft = local.replica.raft();
+        let (id, membership) = (raft.id(), raft.applied_membership());
+        let Some(known) = membership.contacts.get(&id) else { return };
         if raft.applied().index < raft.membership_index() {
             // At the start, the applied membership can be the one in the settings, which the cluster does not know.
             return;
         }
-        if *known == self.join.own.addresses && !self.join.own.has_published_addresses {
-            self.join.own.has_published_addresses = true;
-            self.status.update(|status| status.has_published_addresses = true);
+        if *known == self.addresses && !self.has_published_addresses {
+            self.has_published_addresses = true;
+            local.status.update(|status| status.has_published_addresses = true);
         }
-        let change = if !self.join.own.has_published_addresses {
-            Change::Update(local, self.join.own.addresses.clone())
-        } else if membership.learners.contains(&local) && !self.join.own.stays_learner {
-            Change::Promote(local)
+        let change = if !self.has_published_addresses {
+            Change::Update(id, self.addresses.clone())
+        } else if membership.learners.contains(&id) && !self.stays_learner {
+            Change::Promote(id)
         } else {
             return;
         };
-        let (ticks, OwnEntry { next_request, request_ticks, .. }) = (self.join.ticks, &mut self.join.own);
-        if ticks < *next_request {
+        if ticks < self.next_request {
             return;
         }
-        *next_request = ticks + *request_ticks;
-        *request_ticks = (2 * *request_ticks).min(REQUEST_TICKS_MAX);
+        self.next_request = ticks + self.request_ticks;
+        self.request_ticks = (2 * self.request_ticks).min(REQUEST_TICKS_MAX);
         let request = Request::Change { changes: vec![change], expected: None };
-        self.step(Input::Ask { token: NO_TOKEN, request });
+        local.step(Input::Ask { token: NO_TOKEN, request });
     }
+}
 
-    /// Proposes an entry, if this member has proposed none since it started. It tells the other members that
-    /// this member has taken part. Should the disk be lost later, they will not take it for a new initial
-    /// member.
-    pub(super) fn propose_first_entry(&mut self) {
-        let has_peers = self.replica.raft().membership().members().nth(1).is_some();
-        if has_peers && !self.replica.has_applied_own_proposal() && self.replica.waiting() == 0 {
-            let command = codec::encode(&Command::Expire).into();
-            self.step(Input::Propose { token: NO_TOKEN, command });
-        }
+/// Proposes an entry, if this member has proposed none since it started. It tells the other members that
+/// this member has taken part. Should the disk be lost later, they will not take it for a new initial
+/// member.
+pub(super) fn propose_first_entry(local: &mut Local) {
+    let has_peers = local.replica.raft().membership().members().nth(1).is_some();
+    if has_peers && !local.replica.has_applied_own_proposal() && local.replica.waiting() == 0 {
+        let command = codec::encode(&Command::Expire).into();
+        local.step(Input::Propose { token: NO_TOKEN, command });
     }
 }
 

@@ -23,12 +23,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 
 use super::outsider::{Phase, Reaction, Standing};
-use super::place::shares_address;
-use super::stopped;
 use crate::engine::clock::Clock;
-use crate::engine::cluster::driver::Driver;
+use crate::engine::cluster::config::without_scheme;
 use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, OUTSIDER, outsider};
-use crate::engine::cluster::open::without_scheme;
+use crate::engine::cluster::local::Local;
+use crate::engine::cluster::place::shares_address;
 use crate::engine::cluster::status::SharedStatus;
 use crate::engine::offline::restored_index::restored_index;
 use crate::model::codec;
@@ -191,47 +190,61 @@ fn has_majority_of(membership: &Membership, peers: &Membership) -> bool {
     peers.contacts.values().filter(is_member).count() * 2 > peers.contacts.len()
 }
 
-impl Driver {
+/// Handles the findings of this member's check, and the questions of members of other clusters.
+pub(super) struct OtherClusters {
+    /// Identity that the settings give to this member, if its directory has another one: it has run alone, has
+    /// joined, or was restored from a backup or recovered.
+    pub(super) unused_identity: Option<Identity>,
+    pub(super) peer_check: Option<RunningCheck>,
+}
+
+impl OtherClusters {
     /// Handles the result of a round of questions, if there is one.
-    pub(super) fn handle_peer_check(&mut self) {
-        let Some(check) = &mut self.join.peer_check else { return };
+    pub(super) fn handle_findings(&mut self, local: &mut Local) {
+        let Some(check) = &mut self.peer_check else { return };
         match check.findings.try_recv() {
             Err(TryRecvError::Empty) => return,
-            Ok(Some(finding)) => return self.stop_for_other_cluster(finding),
+            Ok(Some(finding)) => return self.stop_for_other_cluster(local, finding),
             Ok(None) => check.is_first_round = false,
-            Err(TryRecvError::Disconnected) => self.join.peer_check = None,
+            Err(TryRecvError::Disconnected) => self.peer_check = None,
         }
-        self.status.update(|status| status.is_checking_peers = false);
+        local.status.update(|status| status.is_checking_peers = false);
     }
 
     /// Responds to a member of another cluster, whose data has `index`, and whose setting `peers` describes the cluster
     /// `configured`.
-    pub(super) fn respond_to_outsider(&mut self, configured: ClusterId, index: Index) -> JoinResponse {
-        match self.standing(configured, index).reaction() {
+    pub(super) fn respond_to_outsider(
+        &mut self,
+        local: &mut Local,
+        configured: ClusterId,
+        index: Index,
+    ) -> JoinResponse {
+        match self.standing(local, configured, index).reaction() {
             Reaction::Deny => return JoinResponse::WrongMember,
             Reaction::Stay => {}
             Reaction::Rejoin => {
-                self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
+                local.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
             }
             Reaction::Stop => {
-                let own = self.replica.identity().cluster;
-                self.stop_for_other_cluster(format!(
+                let own = local.replica.identity().cluster;
+                self.stop_for_other_cluster(local, format!(
                     "has a member that runs in another cluster than {own}, to which this directory belongs: {WAY_OUT}"
                 ));
             }
         }
-        if self.replica.raft().is_stopped() { stopped() } else { JoinResponse::AlreadyMember }
+        if local.replica.raft().is_stopped() { JoinResponse::stopped() } else { JoinResponse::AlreadyMember }
     }
 
-    fn standing(&self, configured: ClusterId, index: Index) -> Standing {
-        let mut identities = self.join.unused_identity.into_iter().chain([self.replica.identity()]);
-        let is_leaderless = self.is_leaderless();
-        let (raft, tree) = (self.replica.raft(), self.replica.state().tree());
+    fn standing(&self, local: &Local, configured: ClusterId, index: Index) -> Standing {
+        let mut identities = self.unused_identity.into_iter().chain([local.replica.identity()]);
+        let status = local.status.get();
+        let is_leaderless = status.leader.is_none() && Clock::since(status.leader_since) >= LEADERLESS_MIN;
+        let (raft, tree) = (local.replica.raft(), local.replica.state().tree());
         let phase = if raft.is_stopped() {
             Phase::Stopped
         } else if raft.is_bootstrapping() && raft.log_position() == LogPosition::default() {
             Phase::Empty
-        } else if self.join.peer_check.as_ref().is_some_and(|check| check.is_first_round) {
+        } else if self.peer_check.as_ref().is_some_and(|check| check.is_first_round) {
             Phase::Starting
         } else if is_leaderless {
             Phase::Leaderless
@@ -246,16 +259,11 @@ impl Driver {
         }
     }
 
-    fn is_leaderless(&self) -> bool {
-        let status = self.status.get();
-        status.leader.is_none() && Clock::since(status.leader_since) >= LEADERLESS_MIN
-    }
-
-    fn stop_for_other_cluster(&mut self, finding: String) {
-        self.join.peer_check = None;
-        let was_running = !self.replica.raft().is_stopped();
-        self.step(Input::OtherClusterFound);
-        self.status.update(|status| {
+    fn stop_for_other_cluster(&mut self, local: &mut Local, finding: String) {
+        self.peer_check = None;
+        let was_running = !local.replica.raft().is_stopped();
+        local.step(Input::OtherClusterFound);
+        local.status.update(|status| {
             status.is_checking_peers = false;
             if was_running {
                 (status.stopped, status.other_cluster) = (Some(StopReason::OtherCluster), Some(finding));

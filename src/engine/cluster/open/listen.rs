@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::engine::ClusterConfig;
+use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::error::Error;
 use crate::model::entry::MemberAddresses;
 
@@ -59,12 +59,6 @@ fn bind(address: &str) -> io::Result<TcpListener> {
         }
     }
     TcpListener::bind(address)
-}
-
-/// Returns `127.0.0.1:7001` for `http://127.0.0.1:7001/`.
-pub(in crate::engine::cluster) fn without_scheme(address: &str) -> &str {
-    let after = address.split_once("://").map_or(address, |(_, after)| after);
-    after.trim_end_matches('/')
 }
 
 /// The addresses that this member publishes: those of the setting `advertise`, else those in `peers`, else

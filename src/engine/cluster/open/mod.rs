@@ -4,7 +4,7 @@ mod identity;
 mod listen;
 mod wait_for_peers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
 
@@ -17,14 +17,15 @@ use super::ClusterEngine;
 use super::bootstrap_probe::{BootstrapProbe, RESPONSE_TIMEOUT};
 use super::config::ClusterConfig;
 use super::driver::Driver;
+use super::events::{DriverEvent, WakeSignal};
 use super::forwarded::ForwardedWrites;
-use super::health::Health;
-use super::join::{Expected, JoinState, MEMBERS_MAX, PeerCheck};
+use super::join::{Expected, JoinState, PeerCheck};
 use super::join_request::{self, JoinFailure};
-use super::pending_requests::PendingRequests;
-use super::replication_stats::StatsRecorder;
+use super::local::Local;
+use super::place::MEMBERS_MAX;
+use super::publish::Publisher;
 use super::status::{ClusterStatus, PeerStatus, SharedStatus};
-use super::threads::{EventQueue, WakeSignal, Workers, run_ticks, serve_slow_watchers};
+use super::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
 use crate::engine::shared::Shared;
 use crate::engine::standalone::open::{FIRST_MEMBER, random};
 use crate::error::Error;
@@ -36,7 +37,6 @@ use crate::raft::{InitialMemberReply, is_initial_member};
 use crate::replica::{self, Input, OpenError, Output, Replica, StartMode};
 use crate::wal::{Disk, Identity, WalConfig};
 use identity::{Existing, check_name, existing_member, initial_members};
-pub(super) use listen::without_scheme;
 use listen::{listen, own_addresses};
 
 /// Listeners, addresses and settings of a member's network.
@@ -72,15 +72,20 @@ impl ListenConfig {
     }
 }
 
-/// Opens the member whose data is on `disk`, or creates it there.
-pub(super) fn open(
-    disk: Arc<dyn Disk>,
-    config: StoreConfig,
-    cluster: &ClusterConfig,
-) -> Result<Arc<ClusterEngine>, Error> {
-    match cluster.waits_for_peers() {
-        Some(timeout) => wait_for_peers::open(&disk, &config, cluster, timeout),
-        None => open_once(disk, config, cluster),
+impl ClusterEngine {
+    /// Starts the member whose data is on `disk`. The data may be old until [`ClusterEngine::catch_up`]
+    /// returns.
+    pub(crate) fn open_on(
+        disk: Arc<dyn Disk>,
+        config: StoreConfig,
+        cluster: &ClusterConfig,
+    ) -> Result<Arc<Self>, Error> {
+        config.check()?;
+        cluster.check()?;
+        match cluster.waits_for_peers() {
+            Some(timeout) => wait_for_peers::open(&disk, &config, cluster, timeout),
+            None => open_once(disk, config, cluster),
+        }
     }
 }
 
@@ -252,14 +257,15 @@ fn start(
     let endpoint = Arc::new(endpoint);
     let mut threads = Vec::new();
     let no_thread = |source| Error::NoThread { source };
-    let workers = Workers::start(&event_queue, &endpoint, &mut threads).map_err(no_thread)?;
+    let workers = start_workers(&event_queue, &endpoint, &mut threads).map_err(no_thread)?;
     threads.push(serve_slow_watchers(replica.state()).map_err(no_thread)?);
     let mut probe_stop = None;
     if let Some(probe) = probe {
         let (sender, is_over) = bounded(0);
         probe_stop = Some(sender);
         let event_queue = Arc::clone(&event_queue);
-        threads.push(spawn("spinney-probe", move || probe.run(&event_queue, &is_over)).map_err(no_thread)?);
+        let report = move |replies| _ = event_queue.push(DriverEvent::ProbeReplies(replies));
+        threads.push(spawn("spinney-probe", move || probe.run(report, &is_over)).map_err(no_thread)?);
     }
     let mut status = initial_status(&replica, cluster.stays_learner);
     status.is_checking_peers = peer_check.is_some();
@@ -272,38 +278,21 @@ fn start(
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
     let mut driver = Box::new(Driver {
-        replica,
-        clock,
+        local: Local::new(replica, outputs, clock, &endpoint, &status, cluster),
         events,
-        endpoint: Arc::clone(&endpoint),
         peer_events,
         workers,
         tick_thread,
-        requests: PendingRequests::new(cluster.request_timeout),
         forwarded: ForwardedWrites::new(&shared.admission),
-        status: Arc::clone(&status),
         join: JoinState::new(addresses, cluster, unused_identity, peer_check),
         probe: probe_stop,
-        health: Health::default(),
-        stats: StatsRecorder::default(),
-        outputs,
+        publisher: Publisher::default(),
         next_latch: Arc::clone(&next_latch),
-        sessions: BTreeMap::new(),
-        versions: BTreeMap::new(),
-        space_reporters: BTreeSet::new(),
         snapshot_waiters: Vec::new(),
-        close_deadline: None,
         has_transferred_leadership: false,
-        published: None,
-        #[cfg(feature = "tracing")]
-        reported: crate::problem::ReportedProblems::default(),
         received: Default::default(),
     });
-    driver.set_peers();
-    if driver.replica.raft().membership().has_sole_voter(identity.member) {
-        driver.step(Input::Campaign);
-    }
-    driver.start_catch_up();
+    driver.start();
     let queue = Arc::clone(&event_queue);
     let run = move || run_ticks(driver, &queue, &wake);
     threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{ListenConfig, open_once, open_replica, start, without_scheme};
+use super::{ListenConfig, open_once, open_replica, start};
 use crate::engine::clock::Clock;
+use crate::engine::cluster::config::without_scheme;
 use crate::engine::cluster::join_request::JoinFailure;
 use crate::engine::{ClusterConfig, ClusterEngine, ClusterStatus, StoreConfig};
 use crate::error::Error;

@@ -8,7 +8,7 @@ use crate::raft::Change;
 
 /// Maximum number of members, learners included. Each member has a connection to each other one that runs, and each
 /// change writes the whole list to the log.
-pub(in crate::engine::cluster) const MEMBERS_MAX: usize = 128;
+pub(super) const MEMBERS_MAX: usize = 128;
 
 /// Entry of the membership for a joining server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Place {
 
 /// Reason why a server gets no entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::engine::cluster) enum Refused {
+pub(super) enum Refused {
     /// A running member has this name.
     NameInUse(String),
     /// This member has one of its addresses.
@@ -96,7 +96,7 @@ impl fmt::Display for Refused {
 }
 
 /// Whether no further member can be added.
-pub(in crate::engine::cluster) fn is_full(membership: &Membership) -> bool {
+pub(super) fn is_full(membership: &Membership) -> bool {
     membership.contacts.len() >= MEMBERS_MAX
 }
 

@@ -1,0 +1,51 @@
+//! Events and channels between the driver and the other threads of its member.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use super::pending_requests::PendingRequest;
+use crate::engine::result::responder::Responder;
+use crate::model::ids::MemberId;
+use crate::raft::InitialMemberReply;
+use crate::replica::{BackgroundJob, Captured, JobResult, SyncJob};
+use crate::wal::WalError;
+
+/// Event from a thread of this process. Events of peers have a channel of their own.
+pub(super) enum DriverEvent {
+    Request(HandleRequest),
+    Synced(Result<u64, WalError>),
+    JobDone(JobResult),
+    ProbeReplies(BTreeMap<MemberId, InitialMemberReply>),
+}
+
+/// Request of the store to the driver.
+pub(super) enum HandleRequest {
+    Submit { request: PendingRequest, deadline: Instant },
+    Capture { responder: Responder<Option<Captured>> },
+    TakeSnapshot { responder: Responder<Result<(), String>> },
+    Close,
+}
+
+/// Channels to the threads that wait for the disk. The threads end when these are dropped.
+pub(super) struct Workers {
+    pub(super) syncs: Sender<SyncJob>,
+    pub(super) jobs: Sender<BackgroundJob>,
+}
+
+/// Wakes the tick thread before its next tick.
+#[derive(Clone)]
+pub(super) struct WakeSignal(Sender<()>);
+
+impl WakeSignal {
+    pub(super) fn new() -> (Self, Receiver<()>) {
+        let (sender, receiver) = bounded(1);
+        (Self(sender), receiver)
+    }
+
+    pub(super) fn wake(&self) {
+        // The channel holds one signal. If it is full, the thread is about to wake.
+        let _ = self.0.try_send(());
+    }
+}

@@ -1,0 +1,146 @@
+//! [`Local`]: the replica of this member, with its requests and its connections. The driver owns it, and lends it to
+//! the code that handles joins and publishes the status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::config::{ClusterConfig, without_scheme};
+use super::health::Health;
+use super::message_codec;
+use super::pending_requests::{PendingRequest, PendingRequests};
+use super::replication_stats::StatsRecorder;
+use super::status::SharedStatus;
+use crate::engine::clock::Clock;
+use crate::error::Error;
+use crate::model::entry::MemberAddresses;
+use crate::model::ids::MemberId;
+use crate::net::{Endpoint, SessionId};
+use crate::raft::Envelope;
+use crate::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
+use crate::replica::{Input, Output, Replica};
+
+/// Token of requests whose result is not needed.
+pub(super) const NO_TOKEN: u64 = 0;
+
+/// State of this member that all parts of the driver use.
+pub(super) struct Local {
+    pub(super) replica: Replica,
+    /// Outputs of the replica that the driver has yet to execute.
+    pub(super) outputs: Vec<Output>,
+    pub(super) clock: Clock,
+    pub(super) endpoint: Arc<Endpoint>,
+    pub(super) status: Arc<SharedStatus>,
+    pub(super) requests: PendingRequests,
+    pub(super) health: Health,
+    pub(super) stats: StatsRecorder,
+    /// Newest session with each connected peer.
+    pub(super) sessions: BTreeMap<MemberId, SessionId>,
+    /// Version of the protocol that each peer uses.
+    pub(super) versions: BTreeMap<MemberId, u16>,
+    /// Peers that have sent a report about space. They expect one in each message, also some with version 2.
+    pub(super) space_reporters: BTreeSet<MemberId>,
+    /// Names and addresses of members, as the config has them.
+    known_peers: Vec<(String, String)>,
+    /// While the member is closing: the latest moment at which it ends.
+    pub(super) close_deadline: Option<Instant>,
+}
+
+impl Local {
+    pub(super) fn new(
+        replica: Replica,
+        outputs: Vec<Output>,
+        clock: Clock,
+        endpoint: &Arc<Endpoint>,
+        status: &Arc<SharedStatus>,
+        cluster: &ClusterConfig,
+    ) -> Self {
+        Self {
+            replica,
+            outputs,
+            clock,
+            endpoint: Arc::clone(endpoint),
+            status: Arc::clone(status),
+            requests: PendingRequests::new(cluster.request_timeout),
+            health: Health::default(),
+            stats: StatsRecorder::default(),
+            sessions: BTreeMap::new(),
+            versions: BTreeMap::new(),
+            space_reporters: BTreeSet::new(),
+            known_peers: cluster.peers.iter().chain(&cluster.known_peers).cloned().collect(),
+            close_deadline: None,
+        }
+    }
+
+    pub(super) fn step(&mut self, input: Input) {
+        let now = self.clock.read();
+        self.replica.step(now, input, &mut self.outputs);
+    }
+
+    /// Adds a request whose timeout begins now.
+    pub(super) fn begin_new(&mut self, request: PendingRequest) {
+        self.begin(request, self.requests.deadline(self.clock.monotonic()));
+    }
+
+    /// Adds a request that has a deadline already. The replica gets it at the end of the turn, or later.
+    pub(super) fn begin(&mut self, request: PendingRequest, deadline: Instant) {
+        if self.close_deadline.is_some() {
+            request.fail(false, Error::Closed);
+        } else {
+            self.requests.add(request, deadline);
+        }
+    }
+
+    /// Time since the arrival of the request with this deadline.
+    pub(super) fn waited(&self, deadline: Instant) -> Duration {
+        self.requests.waited(deadline, self.clock.monotonic())
+    }
+
+    pub(super) fn send(&mut self, envelope: &Envelope) {
+        let clock = self.clock;
+        let version = self.versions.get(&envelope.to).copied().unwrap_or_default();
+        let extras = (version >= VERSION_WITH_EXTRAS).then(|| {
+            let now = clock.read();
+            let expects_space =
+                version >= VERSION_WITH_SPACE_REPORT || self.space_reporters.contains(&envelope.to);
+            let space = expects_space.then(|| self.replica.space_report().clone());
+            Extras::new(now, self.replica.known_log_time(now), space)
+        });
+        let bytes = message_codec::send(&self.endpoint, envelope, extras);
+        self.stats.sent(envelope.to, &envelope.message, bytes, || clock.read().running);
+    }
+
+    /// Sets the peers of the network, and forgets former members. Members of the applied membership stay peers until a
+    /// change is applied: a leader that removes itself must receive the acknowledgements for that change.
+    pub(super) fn set_peers(&mut self) {
+        let raft = self.replica.raft();
+        let all = raft.applied_membership().contacts.iter().chain(&raft.membership().contacts);
+        let mut members: BTreeMap<_, _> = all.map(|(member, addresses)| (*member, addresses)).collect();
+        members.remove(&raft.id());
+        let peers =
+            members.iter().map(|(member, known)| (*member, addresses_to_dial(known, &self.known_peers)));
+        // An entry without a name waits for a server, which knows no member to dial.
+        let mut learners = raft.membership().learners.clone();
+        learners.retain(|learner| members.get(learner).is_some_and(|known| !known.name.is_empty()));
+        self.endpoint.set_members(&peers.collect(), &learners);
+
+        // A connected member may be one that this member has yet to learn of.
+        let is_peer = |member: &_| members.contains_key(member) || self.sessions.contains_key(member);
+        self.versions.retain(|member, _| is_peer(member));
+        self.space_reporters.retain(is_peer);
+        self.stats.retain(is_peer);
+    }
+}
+
+/// The addresses that a member has published, then those that the settings have for its name. So members find each
+/// other even if all of them have moved. The handshake checks that the right member answers.
+fn addresses_to_dial(member: &MemberAddresses, known_peers: &[(String, String)]) -> Vec<String> {
+    let mut addresses = member.peer_addresses.clone();
+    for (_, address) in known_peers.iter().filter(|(name, _)| *name == member.name) {
+        let address = without_scheme(address).to_owned();
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    addresses
+}
