@@ -34,7 +34,16 @@ mod cluster {
     use crate::error::Error;
     use crate::model::ids::MemberId;
     use crate::net::RejectedConnections;
-    use crate::store::Cluster;
+    use crate::store::{Builder, Cluster};
+
+    impl Builder {
+        /// Former name of [`Builder::leader_leases`].
+        #[doc(hidden)]
+        #[deprecated(since = "0.3.0", note = "renamed to `leader_leases`")]
+        pub fn leases(self) -> Self {
+            self.leader_leases()
+        }
+    }
 
     #[doc(hidden)]
     impl Cluster {

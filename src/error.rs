@@ -1,4 +1,36 @@
-//! [`Error`]: all errors of the public API, grouped by their remedy.
+//! Errors, and how to handle them.
+//!
+//! Calls of a store return an [`Error`]. Its variants have the details, such as the key or the current node. Most
+//! programs need only three questions:
+//!
+//! | question | method |
+//! | --- | --- |
+//! | What kind of failure is it? | [`Error::kind`] |
+//! | Can the same call succeed later, and is it safe to repeat? | [`Error::is_retryable`] |
+//! | Might the write have happened nevertheless? | [`Error::may_have_applied`] |
+//!
+//! ```
+//! use spinney::error::{Error, ErrorKind};
+//!
+//! fn claim(store: &spinney::Store, job: &str, me: &str) -> Result<bool, Error> {
+//!     match store.put(job).value(me).if_absent().send() {
+//!         Ok(_) => Ok(true),
+//!         Err(error) if error.kind() == ErrorKind::Conflict => Ok(false),
+//!         // The leader has failed during the write. Only a read tells the outcome.
+//!         Err(error) if error.may_have_applied() => Ok(store.get_latest(job)?.text() == Some(me)),
+//!         Err(error) => Err(error),
+//!     }
+//! }
+//!
+//! let store = spinney::Store::in_memory();
+//! assert!(claim(&store, "/jobs/7", "web-1")?);
+//! assert!(!claim(&store, "/jobs/7", "web-2")?);
+//! # Ok::<(), Error>(())
+//! ```
+//!
+//! Messages are for people, and can change. Log them as `{error:#}`, which adds the causes.
+//!
+//! The other types here are details inside an [`Error`], and the errors of the channel in a [`Watch`](crate::Watch).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,27 +38,25 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use crossbeam_channel::{RecvError, RecvTimeoutError, TryRecvError};
+
 use crate::model::ids::Index;
-use crate::model::key::{Key, KeyError};
+use crate::model::key::Key;
+pub use crate::model::key::KeyError;
 #[cfg(feature = "cluster")]
-use crate::net::NetError;
+pub use crate::net::{NetError, Refusal};
 use crate::node::Node;
-use crate::raft::LeaderError;
+pub use crate::raft::LeaderError;
 use crate::tree::TreeError;
-use crate::wal::WalError;
+pub use crate::wal::WalError;
 
 /// Maximum number of characters of a value in a message.
 const EXCERPT_CHARS_MAX: usize = 200;
 
 /// Error of a call.
 ///
-/// There are four groups:
-///
-/// 1. Refused by the tree. All members give the same result, and [`code`](Error::code) returns etcd's error
-///    code.
-/// 2. Invalid requests and settings.
-/// 3. Temporary or permanent failures of the store or its cluster.
-/// 4. Failures of the data directory and of backups.
+/// [`kind`](Error::kind) sorts the variants by their remedy. The tree gives the same errors on all members, and
+/// [`code`](Error::code) returns etcd's number for them.
 ///
 /// The format `{error:#}` adds the causes, such as `Permission denied` of the operating system. For `{error}`,
 /// they are in [`source`](std::error::Error::source).
@@ -294,7 +324,102 @@ pub enum Error {
     },
 }
 
+/// Group of errors with the same remedy, from [`Error::kind`]. Later versions add errors to these groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The key does not exist.
+    NotFound,
+    /// The tree differs from what the request needs: a condition does not hold, the key exists, a node has the wrong
+    /// type, or a directory is not empty. Read it, and decide again.
+    Conflict,
+    /// A request, a setting or a stored value is invalid, or a guard has refused it. The same call fails again.
+    Invalid,
+    /// A member has refused the user of this mirror. Check its password and its roles.
+    PermissionDenied,
+    /// A lease or a lock has ended. Stop the work that it protected, and acquire a new one.
+    LeaseLost,
+    /// The store cannot serve the call now: it is busy, or has no leader. See [`Error::is_retryable`].
+    Unavailable,
+    /// The tree or the disk is full. Delete keys, or add space.
+    NoSpace,
+    /// This handle cannot write, and never will: the store is closed or read-only, or the member has stopped.
+    Stopped,
+    /// The data directory, a snapshot or a backup cannot be used.
+    Storage,
+    /// Another failure, such as a thread or socket that the operating system has refused. The message has the cause.
+    Other,
+}
+
 impl Error {
+    /// Group of this error. For [`Error::Unavailable`], it is that of the [`root_cause`](Error::root_cause).
+    ///
+    /// ```
+    /// use spinney::error::ErrorKind;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// assert_eq!(store.get("/missing").unwrap_err().kind(), ErrorKind::NotFound);
+    /// store.close();
+    /// assert_eq!(store.set("/a", 1).unwrap_err().kind(), ErrorKind::Stopped);
+    /// ```
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Unavailable { cause, .. } => cause.kind(),
+            Self::KeyNotFound { .. } => ErrorKind::NotFound,
+            Self::CompareFailed { .. }
+            | Self::NotAFile { .. }
+            | Self::NotADirectory { .. }
+            | Self::KeyExists { .. }
+            | Self::DirectoryNotEmpty { .. } => ErrorKind::Conflict,
+            Self::Denied { .. } if self.is_retryable() => ErrorKind::Unavailable,
+            Self::RootReadOnly { .. }
+            | Self::InvalidKey { .. }
+            | Self::TooLarge { .. }
+            | Self::InvalidRequest { .. }
+            | Self::HistoryGone { .. }
+            | Self::Refused { .. }
+            | Self::Unreadable { .. }
+            | Self::InvalidLock { .. }
+            | Self::InvalidSetting { .. }
+            | Self::Denied { .. }
+            | Self::Alone
+            | Self::NotMirrored { .. }
+            | Self::NothingToRecover { .. } => ErrorKind::Invalid,
+            Self::Busy
+            | Self::NoLeader
+            | Self::TimedOut
+            | Self::NotConnected { .. }
+            | Self::NotUpgraded { .. }
+            | Self::NotJoined { .. }
+            | Self::NoDataYet { .. } => ErrorKind::Unavailable,
+            Self::Unauthorized { .. } => ErrorKind::PermissionDenied,
+            Self::NoSpace { .. } => ErrorKind::NoSpace,
+            Self::Closed
+            | Self::LeaseLost { loss: Loss::Closed, .. }
+            | Self::ReadOnly { .. }
+            | Self::Forked
+            | Self::Forgotten { .. }
+            | Self::Stopped { .. } => ErrorKind::Stopped,
+            Self::LeaseLost { .. } => ErrorKind::LeaseLost,
+            Self::NotSaved { .. } | Self::Log(_) | Self::Backup { .. } => ErrorKind::Storage,
+            Self::NoThread { .. } | Self::Remote { .. } => ErrorKind::Other,
+            #[cfg(feature = "cluster")]
+            Self::Net(error) => match error {
+                NetError::Io { .. } => ErrorKind::Other,
+                NetError::TimedOut | NetError::Unanswered | NetError::Broken { .. } => ErrorKind::Unavailable,
+                _ => ErrorKind::Invalid,
+            },
+        }
+    }
+
+    /// Whether the outcome of the write is unknown. Read the key before you repeat such a write, or give the write a
+    /// condition. After any other error, a put, delete or transaction has changed nothing.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Unavailable { may_have_applied: true, .. })
+    }
+
     /// etcd's error code, such as 100 for a missing key. `None` if etcd has no code for this error.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
@@ -459,8 +584,8 @@ impl From<WalError> for Error {
 }
 
 /// The channel of a watch ends with its store.
-impl From<crossbeam_channel::RecvError> for Error {
-    fn from(_: crossbeam_channel::RecvError) -> Self {
+impl From<RecvError> for Error {
+    fn from(_: RecvError) -> Self {
         Self::Closed
     }
 }

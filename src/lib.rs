@@ -90,10 +90,10 @@ mod deprecated;
 #[cfg(feature = "client")]
 mod dial;
 mod engine;
-mod error;
+pub mod error;
 #[cfg(feature = "http")]
 pub mod http;
-mod locks;
+pub mod locks;
 #[cfg(any(feature = "connect", feature = "http"))]
 mod mirror;
 mod model;
@@ -107,7 +107,7 @@ mod parsers;
 mod problem;
 mod raft;
 mod replica;
-mod settings;
+pub mod settings;
 mod store;
 #[cfg(feature = "stream")]
 mod stream;
@@ -122,7 +122,37 @@ mod tree;
 mod wal;
 mod watch;
 
-pub use crossbeam_channel::{RecvError, RecvTimeoutError, TryRecvError};
+pub use engine::{Durability, Outcome, Pending};
+#[doc(inline)]
+pub use error::Error;
+pub use model::event::{Action, Change, Event, Resync};
+pub use model::ids::{Index, Timestamp};
+pub use model::key::{KEY_PARTS_MAX, Key};
+pub use node::Node;
+pub use store::{
+    Builder, CheckBuilder, Delete, Difference, IntoValue, LogStatus, Put, Status, Store, Transaction, View,
+    Waiter, WatchBuilder, WeakStore, backup,
+};
+pub use watch::{Subscription, Watch, WatchIter, WatchStats};
+
+// Paths from before the modules. Programs use them, but the front page does not list them.
+#[doc(hidden)]
+pub use self::{
+    backup::{BackupInfo, ClusterRecovery, LostMember, RESTORE_INDEX_JUMP},
+    cluster::{ClusterId, Identity, LogIndex, MemberId, Term},
+    error::{KeyError, LeaderError, RecvError, RecvTimeoutError, TryRecvError, WalError},
+    locks::{Election, Leader, Leaders, Lease, Lock, LockBuilder, Loss, Registration},
+    settings::{Applied, Current, Guard, Live, Origin, Problem, Secret, SettingsBuilder, Updates},
+};
+#[cfg(feature = "cluster")]
+#[doc(hidden)]
+pub use self::{
+    cluster::{Cluster, MemberInfo, RejectedConnections, Rejection},
+    error::{NetError, Refusal},
+};
+#[cfg(all(feature = "cluster", feature = "tls"))]
+#[doc(hidden)]
+pub use cluster::PeerTls;
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs use them")]
@@ -130,27 +160,46 @@ pub use deprecated::TurnedAway;
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs use them")]
 pub use deprecated::{Denied, Survivor};
-pub use engine::{Durability, Outcome, Pending};
-pub use error::Error;
-pub use locks::{Election, Leader, Leaders, Lease, Lock, LockBuilder, Loss, Registration};
-pub use model::event::{Action, Change, Event, Resync};
-pub use model::ids::{ClusterId, Index, LogIndex, MemberId, Term, Timestamp};
-pub use model::key::{KEY_PARTS_MAX, Key, KeyError};
-#[cfg(all(feature = "cluster", feature = "tls"))]
-pub use net::PeerTls;
-#[cfg(feature = "cluster")]
-pub use net::{NetError, Refusal, RejectedConnections, Rejection};
-pub use node::Node;
-pub use raft::LeaderError;
-pub use settings::{Applied, Current, Guard, Live, Origin, Problem, Secret, SettingsBuilder, Updates};
-pub use store::{
-    BackupInfo, Builder, CheckBuilder, ClusterRecovery, Delete, Difference, IntoValue, LogStatus, LostMember,
-    Put, RESTORE_INDEX_JUMP, Status, Store, Transaction, View, Waiter, WatchBuilder, WeakStore,
-};
-#[cfg(feature = "cluster")]
-pub use store::{Cluster, MemberInfo};
-pub use wal::{Identity, WalError};
-pub use watch::{Subscription, Watch, WatchIter, WatchStats};
+
+/// Clusters: several stores that replicate one tree by Raft.
+///
+/// `Builder::listen` makes a store a member. The first members name each other in `Builder::peers`, and later ones
+/// `Builder::join` any member. Each member has all data. Three voters tolerate the failure of one, five that of two.
+///
+/// | call | in a cluster |
+/// | --- | --- |
+/// | [`Store::set`] and other writes | work on any member, and return when a majority has them on disk |
+/// | [`Store::get`], [`Store::view`], watches | use this member's memory: they work without a majority, and can be behind |
+/// | [`Store::get_latest`], [`Store::latest`] | see each write that any member has acknowledged |
+/// | `Store::cluster` | returns a `Cluster`, which lists and changes the members |
+///
+/// ```
+/// # #[cfg(feature = "cluster")] {
+/// # let data = tempfile::tempdir().unwrap();
+/// let store = spinney::Store::builder().dir(data.path()).member("n1").listen("127.0.0.1:0").open()?;
+/// let cluster = store.cluster().expect("the store listens");
+/// for member in cluster.members() {
+///     println!("{} at {:?}, voter: {}", member.name, member.peer_addresses, member.is_voter);
+/// }
+/// assert!(cluster.is_leader() && store.status().problems.is_empty());
+/// # }
+/// # Ok::<(), spinney::Error>(())
+/// ```
+///
+/// Without a majority, a write fails after `Builder::request_timeout`, and [`Error::may_have_applied`] tells whether
+/// it is safe to repeat. Members on other machines need `Builder::secret` or `Builder::peer_tls`.
+///
+/// The ids are here without the feature `cluster`, too: a single store is a cluster of one.
+pub mod cluster {
+    pub use crate::model::ids::{ClusterId, LogIndex, MemberId, Term};
+    #[cfg(all(feature = "cluster", feature = "tls"))]
+    pub use crate::net::PeerTls;
+    #[cfg(feature = "cluster")]
+    pub use crate::net::{RejectedConnections, Rejection};
+    #[cfg(feature = "cluster")]
+    pub use crate::store::{Cluster, MemberInfo};
+    pub use crate::wal::Identity;
+}
 
 /// Replication statistics of a cluster member, from [`Cluster::traffic`].
 #[cfg(feature = "cluster")]

@@ -72,7 +72,7 @@ impl Members {
     fn open(&self, n: usize) -> Result<()> {
         let (name, address) = &self.peers[n];
         let builder = Store::builder().dir(self.directory.join(name)).member(name).listen(address);
-        let builder = if self.has_leases { builder.leases() } else { builder };
+        let builder = if self.has_leases { builder.leader_leases() } else { builder };
         self.stores.borrow_mut()[n] = Some(builder.peers(self.peers.clone()).open()?);
         Ok(())
     }

@@ -1,22 +1,55 @@
-//! Leases, locks, elections and registrations, built on the calls that every program has: keys with TTLs,
-//! conditions and watches.
+//! Locks, elections and service registration, on keys that expire when their process dies.
 //!
-//! ```text
-//!   Lock ── Election        Registration
-//!     │        contenders: one queue of keys, /jobs/nightly/00000000000000000017, … ([`queue`])
-//!     └──────────┬───────────────┘
-//!              Lease           keys that this process keeps alive
-//!                │
-//!             Renewer          submits writes and takes their answers, with one thread for each store ([`leases`])
-//!                │
-//!              Ledger          decides what is written, and when a lease is lost. Pure: see its invariants
+//! | to | call | and hold a |
+//! | --- | --- | --- |
+//! | run a job in one process at a time | [`Store::lock`] | [`Lock`] |
+//! | run it in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
+//! | choose a leader that others can find | [`Store::election`] | [`Lock`] |
+//! | publish an address while the process runs | [`Store::register`] | [`Registration`] |
+//! | keep several keys alive together | [`Store::lease`] | [`Lease`] |
+//!
+//! Each of them is a key with a TTL. One background thread renews the keys of a store, and dropping the handle deletes
+//! them. After a crash, they expire.
+//!
+//! # A lock can be lost
+//!
+//! A holder that is paused or cut off for longer than the TTL loses its lock, and the next contender gets it. So check
+//! [`Lock::is_held`] between the steps of a job, or wait for [`Lock::lost`]. A pause can also come right after the
+//! check. Only the protected resource can close that gap: for this store by
+//! [`Transaction::check_held`](crate::Transaction::check_held), and for others by the [fencing token](Lock::token).
+//!
+//! ```
+//! use spinney::locks::Loss;
+//!
+//! let store = spinney::Store::in_memory();
+//! let first = store.lock("/jobs/nightly").acquire().wait()?;
+//! store.delete(first.key())?; // The same as an expiry, but sooner.
+//! assert!(matches!(first.lost().wait()?, Loss::Deleted { .. }));
+//!
+//! let second = store.lock("/jobs/nightly").acquire().wait()?;
+//! assert!(second.token() > first.token());
+//! store.txn().check_held(&second).set("/jobs/last", "second").commit()?;
+//! assert!(store.txn().check_held(&first).set("/jobs/last", "first").commit().is_err());
+//! # Ok::<(), spinney::Error>(())
 //! ```
 //!
-//! Invariants:
-//! - Each contender creates a key whose name is the index of its creation, and whose value has a random id. A lock
-//!   is held as long as that node exists. A later node at the same key is no contender.
-//! - No revert, import or restore writes or deletes the keys of leases ([`leased`]).
-//! - Nothing polls: contenders and tasks that wait for a loss are woken by watches and by the renewer.
+//! Contenders get a lock in the order in which they asked. They wait on watches, so nothing polls.
+
+// How the files work together:
+//
+//   Lock ── Election        Registration
+//     │        contenders: one queue of keys, /jobs/nightly/00000000000000000017, … (`queue`)
+//     └──────────┬───────────────┘
+//              Lease           keys that this process keeps alive
+//                │
+//             Renewer          submits writes and takes their answers, with one thread for each store (`leases`)
+//                │
+//              Ledger          decides what is written, and when a lease is lost. Pure: see its invariants
+//
+// Invariants:
+// - Each contender creates a key whose name is the index of its creation, and whose value has a random id. A lock
+//   is held as long as that node exists. A later node at the same key is no contender.
+// - No revert, import or restore writes or deletes the keys of leases (`is_leased`).
 
 mod election;
 mod lease;
@@ -41,6 +74,7 @@ pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
 
 use crate::error::Error;
+#[doc(inline)]
 pub use crate::error::Loss;
 use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Waiter};

@@ -1,13 +1,64 @@
-//! Typed settings: reads directories of the store as Rust types, and follows them.
+//! Typed settings: a directory of the store as a Rust value that follows each edit.
 //!
-//! ```text
-//!   store ──► follower ──► one view ──► de: the type ──► check ──► in force: `Live::load` ──► `Updates`
-//!                                 │                         │
-//!                  environment ───┘                         └──► refused: `Live::problem`, the old value stays
+//! [`Store::settings`](crate::Store::settings) reads a directory as any type that implements `Deserialize`, and returns
+//! a [`Live`] value. [`Live::load`] takes no lock, so call it for each request.
+//!
 //! ```
-//! The store keeps every value as text, so the type decides how a value is read: [`de`] has the rules. The last
-//! good values of each member are in its [`record`], so that a bad value in the store does no harm when the
-//! program starts again. An [`edit`] is read back before it is written.
+//! use std::time::Duration;
+//!
+//! #[derive(Clone, serde::Serialize, serde::Deserialize)]
+//! struct App {
+//!     workers: u32,
+//!     timeout: Duration,
+//! }
+//!
+//! let store = spinney::Store::in_memory();
+//! store.txn().set("/app/workers", 4).set("/app/timeout", "30s").commit()?;
+//! let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("0 workers do no work") };
+//! let app = store.settings::<App>("/app").check(check).guard().start().wait()?;
+//!
+//! app.update(|app| app.workers *= 2).wait()?; // Writes only `/app/workers`.
+//! assert_eq!(app.load().workers, 8);
+//!
+//! let refused = store.set("/app/workers", 0).unwrap_err();
+//! assert_eq!(refused.to_string(), "refused: /app: 0 workers do no work");
+//! # Ok::<(), spinney::Error>(())
+//! ```
+//!
+//! # Bad edits
+//!
+//! With a [`guard`](SettingsBuilder::guard), this process refuses an edit that the type cannot read, or that fails the
+//! [`check`](SettingsBuilder::check). A bad edit that reaches the store in another way does no harm: the last good
+//! value stays active, also after a restart, and [`Live::problem`] names the key and the reason.
+//!
+//! # Sources of a value
+//!
+//! The first of these that has a key wins, and [`Live::origin`] tells which:
+//!
+//! 1. an environment variable, with [`SettingsBuilder::environment`];
+//! 2. the store;
+//! 3. a file, with `SettingsBuilder::file` and the feature `settings-file`;
+//! 4. the default of the type, such as `#[serde(default)]`.
+//!
+//! # Other calls
+//!
+//! | to | use |
+//! | --- | --- |
+//! | act on each new value | [`Live::updates`] |
+//! | wait until all replicas have an edit | [`Live::applied`], [`Live::members`] |
+//! | keep a password out of logs and error messages | [`Secret`] |
+//! | read a directory once | [`Node::deserialize`](crate::Node::deserialize), which lists how each type is stored |
+//! | write a whole value | [`Transaction::write`](crate::Transaction::write) |
+//! | check a directory without a type | [`Store::guard`](crate::Store::guard) |
+
+// How the files work together:
+//
+//   store ──► follower ──► one view ──► de: the type ──► check ──► active: `Live::load` ──► `Updates`
+//                                 │                         │
+//                  environment ───┘                         └──► refused: `Live::problem`, the old value stays
+//
+// The store keeps every value as text, so the type decides how a value is read: `de` has the rules. Each member keeps
+// its last good values in a `record`, so it can restart after a bad edit. An `edit` is read back before it is written.
 
 mod builder;
 mod content;

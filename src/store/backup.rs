@@ -1,8 +1,39 @@
-//! Backups, and checks of backups and data directories.
+//! Backups, and the recovery of a cluster that has lost its majority.
+//!
+//! [`Store::backup`] writes all keys at one index while the store keeps running. [`Store::restore`] makes a new data
+//! directory from those bytes:
+//!
+//! ```
+//! use spinney::Store;
+//!
+//! # let directory = tempfile::tempdir().unwrap();
+//! # let path = directory.path().join("restored");
+//! let store = Store::in_memory();
+//! store.set("/app/port", 8080)?;
+//! let mut bytes = Vec::new();
+//! let info = store.backup(&mut bytes)?;
+//!
+//! assert_eq!(Store::verify_backup(&bytes[..])?, info);
+//! Store::restore(&bytes[..], &path)?;
+//! assert_eq!(Store::open(&path)?.get("/app/port")?.parse(), Some(8080));
+//! # Ok::<(), spinney::Error>(())
+//! ```
+//!
+//! | to | call |
+//! | --- | --- |
+//! | undo a bad edit | [`Store::revert`], which needs no backup |
+//! | look up old values in a backup | [`Store::read_backup`] |
+//! | check a backup or a data directory for damage | [`Store::verify_backup`], [`Store::verify`] |
+//! | start again after all data is lost | [`Store::restore`] |
+//! | continue with one member after the majority is lost | [`Store::recover_cluster`] |
+//!
+//! A restored or recovered store is a new cluster, with a new id. Its index jumps by [`RESTORE_INDEX_JUMP`], so no
+//! watcher and no fencing token from before is ahead of it.
 
 use std::io::{Read, Write};
 use std::path::Path;
 
+pub use super::recover::{ClusterRecovery, LostMember};
 use super::{Store, View};
 use crate::engine;
 pub use crate::engine::RESTORE_INDEX_JUMP;
@@ -40,28 +71,11 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::Backup`] if `writer` fails.
-    ///
-    /// ```
-    /// # use spinney::Store;
-    /// let store = Store::in_memory();
-    /// store.set("/a", "1")?;
-    /// let mut backup = Vec::new();
-    /// store.backup(&mut backup)?;
-    ///
-    /// # let directory = tempfile::tempdir().unwrap();
-    /// # let path = directory.path().join("restored");
-    /// Store::verify_backup(&backup[..])?;
-    /// Store::restore(&backup[..], &path)?;
-    /// let restored = Store::open(&path)?;
-    /// assert_eq!(restored.get("/a")?.text(), Some("1"));
-    /// assert!(restored.index() > store.index());
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
     pub fn backup(&self, writer: impl Write) -> Result<BackupInfo, Error> {
         Ok(self.engine().backup(writer)?.into())
     }
 
-    /// Reads and checks a whole backup. It needs little memory. See the example of [`Store::backup`].
+    /// Reads and checks a whole backup. It needs little memory. See [`backup`](crate::backup).
     ///
     /// # Errors
     ///
@@ -94,7 +108,7 @@ impl Store {
 
     /// Creates a data directory at `path` from a backup. The directory must be empty or missing. The store gets a
     /// new cluster id, and its index jumps beyond all that clients have seen: see [`RESTORE_INDEX_JUMP`]. The
-    /// remaining TTLs are those at the time of the backup. See the example of [`Store::backup`].
+    /// remaining TTLs are those at the time of the backup. See [`backup`](crate::backup).
     ///
     /// # Errors
     ///

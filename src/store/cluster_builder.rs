@@ -226,9 +226,9 @@ impl Builder {
     ///
     /// ```
     /// # use spinney::Store;
-    /// let builder = Store::builder().dir("./n1").member("n1").listen("127.0.0.1:7001").leases();
+    /// let builder = Store::builder().dir("./n1").member("n1").listen("127.0.0.1:7001").leader_leases();
     /// ```
-    pub fn leases(mut self) -> Self {
+    pub fn leader_leases(mut self) -> Self {
         self.cluster.leases = true;
         self
     }

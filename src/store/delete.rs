@@ -11,8 +11,8 @@ use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::tree::{Condition, Delete as DeleteCommand, Operation};
 
-/// Delete with options, from [`Store::remove`]. Run it with [`send`](Delete::send) or
-/// [`submit`](Delete::submit).
+/// Delete with options, from [`Store::remove`]. Run it with [`send`](Delete::send),
+/// [`submit`](Delete::submit) or `.await`.
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
@@ -24,7 +24,7 @@ use crate::tree::{Condition, Delete as DeleteCommand, Operation};
 /// # Ok::<(), spinney::Error>(())
 /// ```
 #[derive(Debug)]
-#[must_use = "call `send` or `submit` to delete"]
+#[must_use = "call `send` or `submit`, or await it"]
 pub struct Delete<'a> {
     store: &'a Store,
     key: Result<Key, Error>,
@@ -101,5 +101,15 @@ impl<'a> Delete<'a> {
             return Err(Error::InvalidRequest { reason: "only files can have conditions on value or index" });
         }
         Ok(Operation::Delete(DeleteCommand { key, dir, recursive, condition }))
+    }
+}
+
+/// Awaiting calls [`submit`](Delete::submit). From then on, dropping the future does not cancel the write.
+impl IntoFuture for Delete<'_> {
+    type Output = Result<Arc<Change>, Error>;
+    type IntoFuture = Pending<Arc<Change>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.submit()
     }
 }

@@ -1,6 +1,6 @@
 //! [`Store`]: the public handle of a store.
 
-mod backup;
+pub mod backup;
 mod builder;
 #[cfg(feature = "cluster")]
 mod cluster;
@@ -27,7 +27,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-pub use backup::{BackupInfo, RESTORE_INDEX_JUMP};
+pub(crate) use backup::BackupInfo;
 #[cfg(feature = "testing")]
 pub(crate) use builder::start_in_test;
 pub use builder::{Builder, open_on};
@@ -37,7 +37,10 @@ pub use delete::Delete;
 #[cfg(feature = "http")]
 pub(crate) use http_support::ReadResult;
 pub use put::Put;
-pub use recover::{ClusterRecovery, LostMember, recover_cluster_on};
+pub(crate) use recover::ClusterRecovery;
+#[cfg(feature = "cli")]
+pub(crate) use recover::LostMember;
+pub use recover::recover_cluster_on;
 pub use status::{LogStatus, Status};
 pub use transaction::{CheckBuilder, Transaction};
 pub use value::IntoValue;
@@ -285,7 +288,7 @@ impl Store {
     /// - [`Error::NotAFile`] if `key` is a directory, [`Error::NotADirectory`] if the path leads through a
     ///   file, and [`Error::RootReadOnly`].
     /// - [`Error::InvalidKey`] and [`Error::TooLarge`] for an invalid request.
-    /// - Errors of the [third group](Error) if the store cannot accept writes at present.
+    /// - [`Error::Busy`], [`Error::NoSpace`] and [`Error::Unavailable`] if the store cannot accept the write now.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -298,7 +301,7 @@ impl Store {
     }
 
     /// Starts a write with options, such as conditions, a TTL or a directory: see [`Put`].
-    #[must_use = "call `send` or `submit` to write"]
+    #[must_use = "call `send` or `submit`, or await it"]
     pub fn put(&self, key: impl AsRef<str>) -> Put<'_> {
         Put::new(self, key.as_ref())
     }
@@ -357,14 +360,14 @@ impl Store {
     }
 
     /// Starts a delete with options, such as directories or conditions: see [`Delete`].
-    #[must_use = "call `send` or `submit` to delete"]
+    #[must_use = "call `send` or `submit`, or await it"]
     pub fn remove(&self, key: impl AsRef<str>) -> Delete<'_> {
         Delete::new(self, key.as_ref())
     }
 
     /// Starts a transaction: several operations that are applied together or not at all, under conditions.
     /// See [`Transaction`].
-    #[must_use = "call `commit` or `submit` to apply"]
+    #[must_use = "call `commit` or `submit`, or await it"]
     pub fn txn(&self) -> Transaction<'_> {
         Transaction::new(self)
     }

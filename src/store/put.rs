@@ -12,8 +12,8 @@ use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::tree::{Command, Condition, CreateInOrder, Operation, Put as PutCommand, PutMode, Value};
 
-/// Write of one node with options, from [`Store::put`]. Run it with [`send`](Put::send) or
-/// [`submit`](Put::submit).
+/// Write of one node with options, from [`Store::put`]. Run it with [`send`](Put::send),
+/// [`submit`](Put::submit) or `.await`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::tree::{Command, Condition, CreateInOrder, Operation, Put as PutComman
 /// # Ok::<(), spinney::Error>(())
 /// ```
 #[derive(Debug)]
-#[must_use = "call `send` or `submit` to write"]
+#[must_use = "call `send` or `submit`, or await it"]
 pub struct Put<'a> {
     store: &'a Store,
     key: Result<Key, Error>,
@@ -166,6 +166,23 @@ impl<'a> Put<'a> {
             Some(false) => PutMode::Create,
         };
         Ok(Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh }))
+    }
+}
+
+/// Awaiting calls [`submit`](Put::submit). From then on, dropping the future does not cancel the write.
+///
+/// ```
+/// async fn announce(store: &spinney::Store) -> Result<(), spinney::Error> {
+///     store.put("/services/web").value("10.0.0.1:80").await?;
+///     Ok(())
+/// }
+/// ```
+impl IntoFuture for Put<'_> {
+    type Output = Result<Arc<Change>, Error>;
+    type IntoFuture = Pending<Arc<Change>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.submit()
     }
 }
 

@@ -33,7 +33,7 @@ use crate::tree::{
 /// assert!(store.get("/c").is_err());
 /// # Ok::<(), spinney::Error>(())
 /// ```
-#[must_use = "call `commit` or `submit` to apply"]
+#[must_use = "call `commit` or `submit`, or await it"]
 pub struct Transaction<'a> {
     store: &'a Store,
     /// The request so far, or its first error.
@@ -268,6 +268,16 @@ impl<'a> Transaction<'a> {
         let limit = self.store.engine().config().transaction_bytes;
         self.store.limit("transaction", codec::encoded_len(&command), limit, "transaction_bytes")?;
         run(self.store, command)
+    }
+}
+
+/// Awaiting calls [`submit`](Transaction::submit). From then on, dropping the future does not cancel the write.
+impl IntoFuture for Transaction<'_> {
+    type Output = Result<Vec<Arc<Change>>, Error>;
+    type IntoFuture = Pending<Vec<Arc<Change>>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.submit()
     }
 }
 

@@ -1,11 +1,13 @@
 //! Errors: how a program tells their kinds apart, and messages that need no list of causes.
 
 use std::error::Error as _;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use spinney::{Error, Key, Store, WalError};
+use spinney::error::{ErrorKind, LeaderError, WalError};
+use spinney::locks::Loss;
+use spinney::{Error, Key, Store};
 
 use crate::support::wait_until;
 
@@ -33,8 +35,11 @@ fn the_root_cause_of_other_errors_is_the_error_itself() {
 #[test]
 fn only_changed_or_missing_data_counts_as_damage() {
     let path = PathBuf::from("data");
-    let io =
-        |action| WalError::Io { action, path: path.clone(), source: io::Error::from(ErrorKind::NotFound) };
+    let io = |action| WalError::Io {
+        action,
+        path: path.clone(),
+        source: io::Error::from(io::ErrorKind::NotFound),
+    };
     assert!(!WalError::UnknownVersion { path: path.clone(), found: 9, known: 4 }.is_damage());
     assert!(WalError::Damaged { path: path.clone(), offset: 0, what: "test" }.is_damage());
     assert!(io("open").is_damage(), "a file of the log is missing");
@@ -101,4 +106,46 @@ fn the_alternate_format_adds_the_causes() {
     assert_eq!(format!("{error}"), message);
     assert_eq!(format!("{error:#}"), format!("{message}: not a directory"));
     assert_eq!(format!("{:#}", Error::Busy), Error::Busy.to_string());
+}
+
+#[test]
+fn errors_are_grouped_by_their_remedy() {
+    let store = Store::builder().tree_bytes(1).value_bytes(100).open().unwrap();
+    store.set("/dir/a", 1).unwrap();
+    let other = Store::in_memory();
+    other.set("/dir/a", 1).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let lost = |loss| Error::LeaseLost { key: Key::root(), loss };
+    for (error, kind) in [
+        (other.get("/b").unwrap_err(), ErrorKind::NotFound),
+        (other.mkdir("/dir").unwrap_err(), ErrorKind::Conflict),
+        (other.get("/dir/a/b").unwrap_err(), ErrorKind::Conflict),
+        (other.remove("/dir/a").if_value(2).send().unwrap_err(), ErrorKind::Conflict),
+        (other.set("/", 1).unwrap_err(), ErrorKind::Invalid),
+        (store.set("/b", [0; 101]).unwrap_err(), ErrorKind::Invalid),
+        (store.set("/b", 1).unwrap_err(), ErrorKind::NoSpace),
+        (Store::open(file.path().join("data")).unwrap_err(), ErrorKind::Storage),
+        (Error::Denied { reason: LeaderError::NotNow }, ErrorKind::Unavailable),
+        (lost(Loss::Expired), ErrorKind::LeaseLost),
+        (lost(Loss::Closed), ErrorKind::Stopped),
+    ] {
+        assert_eq!(error.kind(), kind, "{error}");
+        assert!(!error.may_have_applied(), "{error}");
+    }
+}
+
+#[test]
+fn the_kind_of_an_unavailable_store_is_that_of_the_reason() {
+    let unavailable =
+        |may_have_applied, cause| Error::Unavailable { may_have_applied, cause: Arc::new(cause) };
+    let (unknown, refused) = (unavailable(true, Error::TimedOut), unavailable(false, Error::Closed));
+    assert_eq!((unknown.kind(), unknown.may_have_applied()), (ErrorKind::Unavailable, true));
+    assert_eq!((refused.kind(), refused.may_have_applied()), (ErrorKind::Stopped, false));
+}
+
+/// Each `get` returns a `Result` of this size. Box the details of a variant that would exceed it.
+#[test]
+#[cfg(target_pointer_width = "64")]
+fn an_error_is_small() {
+    assert_eq!(size_of::<Error>(), 64);
 }

@@ -13,6 +13,7 @@ mod locks;
 mod manual;
 #[path = "../support/model/mod.rs"]
 mod model;
+mod paths;
 mod second_version;
 mod settings;
 mod store;
@@ -25,3 +26,4 @@ mod tree_model;
 mod tree_replay;
 mod tree_scripts;
 mod v2_conformance;
+mod waiting;

@@ -241,7 +241,7 @@ quick_and_long!(a_leader_that_closes_during_a_membership_change_leaves_a_working
 #[test]
 #[ignore = "long"]
 fn a_lease_ends_when_the_members_that_granted_it_are_gone() {
-    let cluster = start_cluster(3, Builder::leases);
+    let cluster = start_cluster(3, Builder::leader_leases);
     let leader = cluster.leader().unwrap();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     cluster.store(leader).set("/a", "1").unwrap();
