@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::Loss;
-use super::leases::Member;
+use super::leases::{self, Member};
 use super::ledger::{Kind, Status, Target};
 use super::renewer::{Listener, Ticket};
 use crate::error::Error;
@@ -53,8 +53,8 @@ impl Lease {
     ///
     /// [`Error::InvalidLock`] if `ttl` is too short. [`Error::NoThread`].
     pub(super) fn start(store: &Store, ttl: Duration, kind: Kind, key: Option<&Key>) -> Result<Self, Error> {
-        store.leases().check_ttl(ttl, key)?;
-        let ticket = store.leases().renewer(store)?.open(kind, ttl);
+        leases::check_ttl(store, ttl, key)?;
+        let ticket = leases::renewer(store)?.open(kind, ttl);
         Ok(Self(Arc::new(Owner { ticket, store: store.clone() })))
     }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::lease::Lease;
 use super::ledger::{Kind, Target};
-use super::queue::{self, Mode};
-use super::{Loss, TTL_DEFAULT};
+use super::{Loss, TTL_DEFAULT, leases, queue};
 use crate::error::Error;
 use crate::model::ids::Index;
 use crate::model::key::Key;
+use crate::node::leased::{self, Mode};
 use crate::store::{IntoValue, Store, Transaction, View, Waiter};
 use crate::watch::Watch;
 
@@ -100,7 +100,7 @@ impl LockBuilder {
         Waiter::new(async move {
             let (lock, mode) = self.check()?;
             // A lock that this process has dropped is free, also if the view still has its key.
-            let released = self.store.leases().released(&lock);
+            let released = leases::released(&self.store, &lock);
             let view = self.store.latest().await?;
             queue::check(&view, &lock)?;
             let mut queue = queue::read(&view, &lock);
@@ -135,7 +135,7 @@ impl LockBuilder {
     /// Adds a contender to the queue.
     async fn enter(&self, lock: &Key, mode: Mode) -> Result<Place, Error> {
         let lease = Lease::start(&self.store, self.ttl, Kind::Contender, Some(lock))?;
-        let value = queue::encode(mode, random_id(), &self.value);
+        let value = leased::encode(mode, random_id(), &self.value);
         let key = match lease.write(Target::InOrder(lock.clone()), value.clone()).await {
             Ok(change) => change.key().clone(),
             Err(error @ Error::Unavailable { may_have_applied: true, .. }) => {
@@ -144,7 +144,7 @@ impl LockBuilder {
             }
             Err(error) => return Err(error),
         };
-        let (token, ..) = queue::decode(key.name(), &value).expect("the key is a contender");
+        let (token, ..) = leased::decode(key.name(), &value).expect("the key is a contender");
         Ok(Place { lease, key, token, value })
     }
 }

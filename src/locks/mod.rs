@@ -53,7 +53,6 @@
 
 mod election;
 mod lease;
-mod leased;
 mod leases;
 pub(crate) mod ledger;
 mod lock;
@@ -66,18 +65,14 @@ use std::time::Duration;
 
 pub use election::{Election, Leader, Leaders};
 pub use lease::Lease;
-pub(crate) use leased::is_leased;
-#[cfg(feature = "client")]
-pub(crate) use leased::{is_contender, is_renewed};
-pub(crate) use leases::Leases;
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
 
-use crate::error::Error;
 #[doc(inline)]
 pub use crate::error::Loss;
-use crate::model::key::Key;
-use crate::store::{IntoValue, Store, Waiter};
+#[cfg(feature = "client")]
+pub(crate) use crate::node::leased::{is_contender, is_leased, is_renewed};
+use crate::store::{IntoValue, Store, Waiter, parse};
 
 /// TTL of locks and elections, unless the caller sets one.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
@@ -87,7 +82,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`] if `ttl` is shorter than three election timeouts, which are 1.8 s with default
+    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is shorter than three election timeouts, which are 1.8 s with default
     /// settings: a change of the leader would end the lease.
     pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
         let store = self.clone();
@@ -129,7 +124,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`] if `ttl` is too short. Otherwise those of [`Store::set`].
+    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is too short. Otherwise those of [`Store::set`].
     pub fn register(
         &self,
         key: impl AsRef<str>,
@@ -139,8 +134,4 @@ impl Store {
         let (store, key, value) = (self.clone(), key.as_ref().to_owned(), value.into_value());
         Waiter::new(async move { Registration::start(&store, &key, value, ttl).await })
     }
-}
-
-fn parse(text: &str) -> Result<Key, Error> {
-    Key::parse(text).map_err(|reason| Error::InvalidKey { text: text.to_owned(), reason })
 }

@@ -10,24 +10,12 @@
 //! The first line has the mode and a random id, the rest is the value of the contender. No contender watches
 //! more keys than it needs, so a release wakes only the next one.
 
-use std::fmt;
-
 use crate::error::Error;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
+use crate::node::leased::{Mode, decode};
 use crate::store::View;
-
-/// Way in which a contender holds a lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mode {
-    /// Alone.
-    Exclusive,
-    /// Together with other shared holders.
-    Shared,
-    /// As one of so many holders of a semaphore.
-    Permit(u32),
-}
 
 /// Contender for a lock. The first ones of a queue hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,22 +25,6 @@ pub(super) struct Contender {
     pub(super) mode: Mode,
     /// Value that the holder has set.
     pub(super) value: Vec<u8>,
-}
-
-/// Returns the value of a contender's key. By the random `id`, a contender finds its key if the response is lost.
-pub(super) fn encode(mode: Mode, id: u128, value: &[u8]) -> Vec<u8> {
-    let mut bytes = format!("{mode} {id:032x}\n").into_bytes();
-    bytes.extend_from_slice(value);
-    bytes
-}
-
-/// Returns token, mode and value of a contender's key. Returns `None` if the key is something else.
-pub(super) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, &'a [u8])> {
-    let token = Some(name).filter(|name| name.len() == 20)?.parse().ok()?;
-    let end = bytes.iter().position(|byte| *byte == b'\n')?;
-    let (mode, id) = std::str::from_utf8(&bytes[..end]).ok()?.split_once(' ')?;
-    u128::from_str_radix(id, 16).ok()?;
-    Some((Index::new(token), Mode::parse(mode)?, &bytes[end + 1..]))
 }
 
 impl Contender {
@@ -124,14 +96,6 @@ pub(super) fn blockers<'a>(
 }
 
 impl Mode {
-    fn parse(text: &str) -> Option<Self> {
-        match text {
-            "exclusive" => Some(Self::Exclusive),
-            "shared" => Some(Self::Shared),
-            _ => text.strip_prefix("permit-of-")?.parse().ok().map(Self::Permit),
-        }
-    }
-
     /// Whether contenders with both modes can be in one queue.
     fn fits(self, other: Self) -> bool {
         match (self, other) {
@@ -149,19 +113,10 @@ impl Mode {
     }
 }
 
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Exclusive => f.write_str("exclusive"),
-            Self::Shared => f.write_str("shared"),
-            Self::Permit(permits) => write!(f, "permit-of-{permits}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::leased::encode;
     use crate::store::Store;
 
     /// Returns the tokens that a contender waits for, behind others with these modes. Tokens count from 1.

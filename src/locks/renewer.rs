@@ -14,7 +14,7 @@ use super::ledger::{
     Answer, CallId, CallResult, Input, Kind, LeaseId, Ledger, Now, Output, Status, Target, Time, WriteId,
 };
 use super::sync_primitives::{Mutex, park, park_timeout};
-use crate::Key;
+use crate::model::key::Key;
 use crate::tree::Transaction;
 
 /// Store in which a renewer writes. Its functions neither wait for a write nor call the renewer.

@@ -12,6 +12,7 @@
 //! sorted by name, bytewise. Only directories have children. The root is a directory that never expires.
 
 mod children;
+pub(crate) mod leased;
 
 use std::fmt;
 use std::sync::Arc;
@@ -197,51 +198,6 @@ impl Node {
     #[must_use]
     pub fn parse<T: std::str::FromStr>(&self) -> Option<T> {
         self.text()?.parse().ok()
-    }
-
-    /// Reads this node as `T`: a directory as a struct, map or list, and a value as the type that `T` needs.
-    ///
-    /// | type | node |
-    /// | --- | --- |
-    /// | number, `bool`, unit variant of an enum | value; spaces and line ends around it are ignored |
-    /// | `String`, `char`, address, path | value, unchanged |
-    /// | `Duration` | value with units, such as `30s`, `250ms` or `1h30m` |
-    /// | `Option` | `None` if the node does not exist; an empty value is `Some` |
-    /// | struct, map | directory; nodes that a struct does not know are ignored |
-    /// | list | directory, sorted by name, or by number if all names are numbers; or a value in JSON, such as `["a", "b"]` |
-    /// | other variants of an enum | directory with one child: the name is the variant, the node its content |
-    ///
-    /// Hidden nodes are ignored. A map key that cannot be a name is percent-encoded: `a/b` is `a%2Fb`, `_x` is
-    /// `%5Fx`, and the empty key is `%`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unreadable`](crate::Error::Unreadable) with the key that does not fit, and the reason.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// #[derive(serde::Deserialize)]
-    /// struct App {
-    ///     port: u16,
-    ///     timeout: Duration,
-    /// }
-    ///
-    /// let store = spinney::Store::in_memory();
-    /// store.txn().set("/app/port", 8080).set("/app/timeout", "1.5s").commit()?;
-    /// let app: App = store.get("/app")?.deserialize()?;
-    /// assert_eq!((app.port, app.timeout), (8080, Duration::from_millis(1500)));
-    ///
-    /// store.set("/app/port", "http")?;
-    /// let error = store.get("/app")?.deserialize::<App>().err().expect("`http` is no port");
-    /// assert_eq!(
-    ///     error.to_string(),
-    ///     "cannot read /app/port: \"http\" is not a whole number from 0 to 65535",
-    /// );
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    pub fn deserialize<'de, T: serde::Deserialize<'de>>(&'de self) -> Result<T, crate::Error> {
-        crate::settings::read(self)
     }
 
     /// Whether this is a directory.

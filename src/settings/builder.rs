@@ -20,7 +20,7 @@ use super::ser;
 use super::source::Layers;
 use crate::error::Error;
 use crate::model::key::Key;
-use crate::store::{Store, Waiter};
+use crate::store::{self, Store, Waiter};
 
 /// Settings that are not started yet, from [`Store::settings`].
 #[must_use = "call `start` to read the settings"]
@@ -58,8 +58,7 @@ impl Store {
         &self,
         dir: impl AsRef<str>,
     ) -> SettingsBuilder<T> {
-        let text = dir.as_ref();
-        let dir = Key::parse(text).map_err(|reason| Error::InvalidKey { text: text.to_owned(), reason });
+        let dir = store::parse(dir.as_ref());
         let read = |layers: Layers<'_>| de::read_layers(layers);
         let reader = Reader {
             read,

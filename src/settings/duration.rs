@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::store::IntoValue;
+
 /// Units with their nanoseconds. A unit precedes those that are its suffix.
 const UNITS: [(&str, u128); 7] = [
     ("ns", 1),
@@ -38,6 +40,12 @@ pub(crate) fn format(duration: Duration) -> String {
     let fits = |(_, each): &&(&str, u128)| nanos.is_multiple_of(*each);
     let (unit, each) = UNITS[..4].iter().rev().find(fits).unwrap_or(&UNITS[0]);
     format!("{}{unit}", nanos / each)
+}
+
+impl IntoValue for Duration {
+    fn into_value(self) -> Vec<u8> {
+        format(self).into_bytes()
+    }
 }
 
 /// Multiplies a decimal number by `each`, rounded down.

@@ -7,7 +7,7 @@ use crate::engine::{GuardedDirectory, Refusal};
 use crate::error::Error;
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::store::{Store, Waiter, WeakStore};
+use crate::store::{Store, Waiter, WeakStore, parse};
 
 /// Guard of a directory, from [`Store::guard`]. It works until it is dropped.
 #[must_use = "dropping it ends the guard"]
@@ -89,7 +89,7 @@ impl Store {
     ) -> Waiter<Guard> {
         let (store, text) = (self.clone(), dir.as_ref().to_owned());
         Waiter::new(async move {
-            let dir = Key::parse(&text).map_err(|reason| Error::InvalidKey { text, reason })?;
+            let dir = parse(&text)?;
             let key = dir.clone();
             let check =
                 move |node: Option<&Node>| check(node).map_err(|reason| Refusal { key: key.clone(), reason });

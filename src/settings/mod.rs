@@ -92,7 +92,9 @@ mod update;
 mod write;
 
 pub use builder::SettingsBuilder;
+#[cfg(feature = "cli")]
 pub(crate) use de::read;
+#[cfg(feature = "cli")]
 pub(crate) use duration::format as format_duration;
 #[cfg(feature = "client")]
 pub(crate) use environment::variable_key;

@@ -11,11 +11,11 @@ use super::secret::{REDACTED, REDACTED_ERROR};
 use super::{de, ser};
 use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
-use crate::locks::is_leased;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::store::{Transaction, View};
+use crate::node::leased::is_leased;
+use crate::store::{Transaction, View, parse};
 
 impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` by `value`, and writes only the differences. So an
@@ -90,7 +90,7 @@ impl Transaction<'_> {
         check: impl FnOnce(&Key, &Content) -> Result<(), Error>,
     ) -> Self {
         let prepare = || {
-            let dir = Key::parse(dir).map_err(|reason| Error::InvalidKey { text: dir.to_owned(), reason })?;
+            let dir = parse(dir)?;
             let content = content.map_err(|error| error.refusal(&dir))?;
             let lost = content.parts().find(|(_, part)| matches!(part, Content::Missing(1..)));
             refuse_at(&dir, lost.map(|(path, _)| path), "`Some(None)` would be read as `None`")?;

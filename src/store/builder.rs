@@ -12,8 +12,6 @@ use crate::engine::ClockFaults;
 use crate::engine::{ClusterConfig, ClusterEngine};
 use crate::engine::{Durability, Engine, StandaloneEngine, StoreConfig};
 use crate::error::Error;
-#[cfg(feature = "cluster")]
-use crate::locks::Leases;
 use crate::model::ids::Index;
 use crate::tree::Command;
 use crate::wal::{Disk, FileDisk};
@@ -208,7 +206,7 @@ fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
     if builder.cluster.is_wanted() {
         let engine = ClusterEngine::open_on(disk, builder.config, &builder.cluster)?;
         let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
-        return Ok(Store::with_leases(engine, Leases::new(builder.cluster.election.1)));
+        return Ok(Store::with_election_timeout(engine, builder.cluster.election.1));
     }
     Ok(Store::new(
         without_cluster(StandaloneEngine::open_on(disk, builder.config)?)

@@ -90,12 +90,8 @@ impl<'a> Delete<'a> {
     pub(super) fn operation(self) -> Result<Operation, Error> {
         let Self { store, key, dir, recursive, condition } = self;
         let key = key?;
-        // Limits can change, so the key may be longer than the present limit. But the request must fit into a
-        // log record.
-        let compared = condition.value.as_ref().map_or(0, |value| value.0.len());
-        let room = store.engine().config().record_bytes_max();
-        store.limit("key to remove", key.len() + compared, room, "segment_bytes")?;
-        store.limit_values(0, &condition)?;
+        store.limits().key_to_remove(&key, &condition)?;
+        store.limits().values(&[], Some(&condition))?;
         let condition = (condition != Condition::default()).then_some(condition);
         if condition.is_some() && (dir || recursive) {
             return Err(Error::InvalidRequest { reason: "only files can have conditions on value or index" });

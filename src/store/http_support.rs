@@ -9,7 +9,7 @@ use crate::model::event::Change;
 use crate::model::ids::{Index, LogIndex, Term, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{Command, Condition, TreeError};
+use crate::tree::{Command, TreeError};
 use crate::wal::Identity;
 use crate::watch::{Past, Watch, WatchRequest};
 
@@ -39,7 +39,7 @@ impl Store {
 
     /// Checks the limits and submits a command.
     pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        match self.limit_command(&command) {
+        match self.limits().command(&command) {
             Ok(()) => self.engine().submit(command),
             Err(error) => Pending::ready(Err(error)),
         }
@@ -48,31 +48,10 @@ impl Store {
     /// Does the same as [`Store::submit`], from a thread that can block for a sync. The thread writes the
     /// command itself if that is faster.
     pub(crate) fn write_or_submit(&self, command: Command) -> Pending<Arc<Change>> {
-        match self.limit_command(&command) {
+        match self.limits().command(&command) {
             Ok(()) => self.engine().write_or_submit(command),
             Err(error) => Pending::ready(Err(error)),
         }
-    }
-
-    fn limit_command(&self, command: &Command) -> Result<(), Error> {
-        let no_condition = Condition::default();
-        let (key, condition, size) = match command {
-            Command::Put(put) => {
-                let condition = match &put.mode {
-                    crate::tree::PutMode::Swap(condition) => condition,
-                    _ => &no_condition,
-                };
-                (&put.key, condition, put.value.0.len())
-            }
-            Command::CreateInOrder(create) => (&create.directory, &no_condition, create.value.0.len()),
-            Command::Delete(delete) => {
-                return self.limit_values(0, delete.condition.as_ref().unwrap_or(&no_condition));
-            }
-            Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Expire => return Ok(()),
-        };
-        let name = if matches!(command, Command::CreateInOrder(_)) { 21 } else { 0 };
-        self.limit("key", key.len() + name, self.engine().config().key_bytes, "key_bytes")?;
-        self.limit_values(size, condition)
     }
 
     /// Starts a watch.

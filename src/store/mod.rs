@@ -10,10 +10,12 @@ mod delete;
 mod history;
 #[cfg(feature = "http")]
 mod http_support;
+mod limits;
 #[cfg(feature = "cluster")]
 mod membership_changes;
 mod put;
 mod recover;
+mod service;
 mod status;
 mod transaction;
 mod value;
@@ -26,6 +28,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) use backup::BackupInfo;
 #[cfg(feature = "testing")]
@@ -36,11 +39,14 @@ pub use cluster::{Cluster, MemberInfo};
 pub use delete::Delete;
 #[cfg(feature = "http")]
 pub(crate) use http_support::ReadResult;
+pub(crate) use limits::IN_ORDER_NAME_BYTES;
 pub use put::Put;
 pub(crate) use recover::ClusterRecovery;
 #[cfg(feature = "cli")]
 pub(crate) use recover::LostMember;
 pub use recover::recover_cluster_on;
+pub(crate) use service::Service;
+use service::Services;
 pub use status::{LogStatus, Status};
 pub use transaction::{CheckBuilder, Transaction};
 pub use value::IntoValue;
@@ -52,12 +58,14 @@ pub use weak::WeakStore;
 
 use crate::engine::{Engine, StandaloneEngine};
 use crate::error::Error;
-use crate::locks::Leases;
 use crate::model::event::Change;
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::{self, Key};
 use crate::node::Node;
-use crate::tree::Condition;
+
+/// Election timeout of a cluster with default settings. A store without a cluster has it too, so a program learns that
+/// the TTL of a lock is too short before it gets replicas.
+const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(600);
 
 /// Handle of a store: a tree of keys with watches, TTLs and a log.
 ///
@@ -87,7 +95,8 @@ pub struct Store(Arc<Handle>);
 /// State that the handles of a store share. It closes the engine when the last handle is dropped.
 struct Handle {
     engine: Engine,
-    leases: Leases,
+    services: Services,
+    election_timeout: Duration,
     /// The same engine, for handles of background threads. `None` in such a handle, which does not close it.
     background: Option<Arc<Engine>>,
 }
@@ -168,17 +177,17 @@ impl Store {
     }
 
     pub(super) fn new(engine: Engine) -> Self {
-        Self::with_leases(engine, Leases::default())
+        Self::with_election_timeout(engine, ELECTION_TIMEOUT_DEFAULT)
     }
 
-    pub(super) fn with_leases(engine: Engine, leases: Leases) -> Self {
+    fn with_election_timeout(engine: Engine, election_timeout: Duration) -> Self {
         let background = Some(Arc::new(engine.clone()));
-        Self(Arc::new(Handle { engine, leases, background }))
+        Self(Arc::new(Handle { engine, services: Services::default(), election_timeout, background }))
     }
 
-    /// Leases that this process holds in the store.
-    pub(crate) fn leases(&self) -> &Leases {
-        &self.0.leases
+    /// Longest time without a leader before a member of the cluster starts an election.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.0.election_timeout
     }
 
     pub(crate) fn engine(&self) -> &Engine {
@@ -460,44 +469,13 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn close(&self) {
-        self.leases().end_all();
+        self.0.services.close();
         self.engine().close();
-    }
-
-    /// Parses the key of a node that may be created, and checks its size.
-    fn key(&self, text: &str) -> Result<Key, Error> {
-        let key = parse(text)?;
-        self.limit("key", key.len(), self.engine().config().key_bytes, "key_bytes")?;
-        Ok(key)
-    }
-
-    /// Checks the size of a value and of the value that it is compared with.
-    fn limit_values(&self, size: usize, condition: &Condition) -> Result<(), Error> {
-        let config = self.engine().config();
-        let compared = condition.value.as_ref().map_or(0, |value| value.0.len());
-        self.limit("value", size, config.value_bytes, "value_bytes")?;
-        self.limit("value to compare with", compared, config.value_bytes, "value_bytes")?;
-        self.limit(
-            "value with one to compare with",
-            size + compared,
-            config.values_bytes_max(),
-            "segment_bytes",
-        )
-    }
-
-    fn limit(
-        &self,
-        what: &'static str,
-        actual: usize,
-        limit: usize,
-        setting: &'static str,
-    ) -> Result<(), Error> {
-        if actual > limit { Err(Error::TooLarge { what, actual, limit, setting }) } else { Ok(()) }
     }
 }
 
 /// Parses a key of any size.
-fn parse(text: &str) -> Result<Key, Error> {
+pub(crate) fn parse(text: &str) -> Result<Key, Error> {
     Key::parse(text).map_err(|reason| Error::InvalidKey { text: text.to_owned(), reason })
 }
 

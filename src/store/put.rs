@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Store;
 use super::value::{IntoValue, value};
+use super::{Store, parse};
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
 use crate::model::event::Change;
@@ -50,7 +50,7 @@ struct Options {
 
 impl<'a> Put<'a> {
     pub(super) fn new(store: &'a Store, key: &str) -> Self {
-        Self { store, key: store.key(key), options: Options::default() }
+        Self { store, key: parse(key), options: Options::default() }
     }
 
     /// Value of the file. Default: empty, even if the file had a value before. To keep that value and change the
@@ -144,9 +144,9 @@ impl<'a> Put<'a> {
     pub(super) fn operation(self) -> Result<Operation, Error> {
         let Self { store, key, options } = self;
         let key = key?;
-        let config = store.engine().config();
-        let size = options.value.as_ref().map_or(0, |value| value.0.len());
-        store.limit_values(size, &options.condition)?;
+        let limits = store.limits();
+        limits.key(&key)?;
+        limits.values(options.value.as_ref().map_or(&[], |value| &value.0), Some(&options.condition))?;
         if let Some(reason) = options.contradiction() {
             return Err(Error::InvalidRequest { reason });
         }
@@ -154,7 +154,7 @@ impl<'a> Put<'a> {
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(millis);
         if in_order {
-            store.limit("key", key.len() + 21, config.key_bytes, "key_bytes")?;
+            limits.key_in_order(&key)?;
             return Ok(Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir }));
         }
         let mode = match exists {

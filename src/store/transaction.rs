@@ -7,7 +7,6 @@ use super::value::{IntoValue, value};
 use super::{Delete, Put, Store, View, Waiter, parse};
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::model::codec;
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::node::Node;
@@ -265,8 +264,7 @@ impl<'a> Transaction<'a> {
             Some(to) => Command::AdvanceIndex(AdvanceIndex { transaction, to }),
             None => Command::Transaction(transaction),
         };
-        let limit = self.store.engine().config().transaction_bytes;
-        self.store.limit("transaction", codec::encoded_len(&command), limit, "transaction_bytes")?;
+        self.store.limits().transaction(&command)?;
         run(self.store, command)
     }
 }

@@ -1,10 +1,8 @@
 //! [`IntoValue`]: types that can be written as values.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use crate::model::ids::Index;
-use crate::settings;
 use crate::tree::Value;
 
 /// Type that can be written as the value of a file. Text and bytes are written unchanged, and numbers,
@@ -71,12 +69,6 @@ macro_rules! as_text {
 }
 
 as_text!(bool char f32 f64 i8 i16 i32 i64 i128 isize u8 u16 u32 u64 u128 usize IpAddr SocketAddr Index);
-
-impl IntoValue for Duration {
-    fn into_value(self) -> Vec<u8> {
-        settings::format_duration(self).into_bytes()
-    }
-}
 
 pub(super) fn value(from: impl IntoValue) -> Value {
     Value::new(from.into_value())

@@ -3,6 +3,7 @@
 use super::canonical;
 use crate::error::Error;
 use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
 
 /// All keys at one index, from [`Store::view`](super::Store::view). Later writes do not change a view, and
@@ -49,7 +50,7 @@ pub enum Difference {
 impl Difference {
     /// Key of the node.
     #[must_use]
-    pub fn key(&self) -> &crate::Key {
+    pub fn key(&self) -> &Key {
         match self {
             Self::Added(node) | Self::Removed(node) | Self::Changed { after: node, .. } => node.key(),
         }

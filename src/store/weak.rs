@@ -1,10 +1,10 @@
 //! [`WeakStore`]: a handle that does not keep the store open.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use super::{Handle, Store};
+use super::{Handle, Services, Store};
 use crate::engine::Engine;
-use crate::locks::Leases;
 
 /// Handle of a store that does not keep it open, from [`Store::downgrade`]. Use it in callbacks and
 /// background threads that must not outlive the store's owner.
@@ -38,10 +38,11 @@ impl WeakStore {
 
     /// Returns a handle for a background thread of the store itself. Dropping the last other handle closes the
     /// store even if this one is in use. Then its reads still work, and writes fail with
-    /// [`Error::Closed`](crate::Error::Closed).
+    /// [`Error::Closed`](crate::Error::Closed). Such a handle cannot start a lease.
     pub(crate) fn upgrade_in_background(&self) -> Option<Store> {
         let engine = self.engine.upgrade()?.as_ref().clone();
-        Some(Store(Arc::new(Handle { engine, leases: Leases::default(), background: None })))
+        let (services, election_timeout) = (Services::default(), Duration::ZERO);
+        Some(Store(Arc::new(Handle { engine, services, election_timeout, background: None })))
     }
 }
 

@@ -8,6 +8,7 @@
 mod errors;
 mod expiry;
 mod first_version;
+mod layers;
 mod limits;
 mod locks;
 mod manual;

@@ -5,15 +5,13 @@ use std::time::Duration;
 use super::Target;
 use crate::model::key::Key;
 use crate::node::Node;
+use crate::store::IN_ORDER_NAME_BYTES;
 use crate::tree::{
     Check, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
 };
 
 /// Upper bound of the encoded size of an operation, a check or an empty transaction, without key and value.
 pub(super) const OVERHEAD_BYTES: usize = 40;
-
-/// Length that a key in order adds to its directory: a slash and 20 digits.
-const IN_ORDER_BYTES: usize = 21;
 
 /// Upper bound of the encoded size of one operation on `key`, without a value.
 pub(super) fn bytes(key: &Key) -> usize {
@@ -22,7 +20,7 @@ pub(super) fn bytes(key: &Key) -> usize {
 
 /// Upper bound of the encoded size of [`put`], with a check and a later renewal of its key.
 pub(super) fn put_bytes(target: &Target, value: &[u8]) -> usize {
-    3 * (bytes(target.key()) + IN_ORDER_BYTES) + value.len()
+    3 * (bytes(target.key()) + IN_ORDER_NAME_BYTES) + value.len()
 }
 
 /// Writes a new file. The first operation makes the change that watchers see.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::engine::OWN_DIRECTORY;
-use crate::locks::is_leased;
 use crate::model::ids::Timestamp;
 use crate::model::key::Key;
 use crate::node::Node;
+use crate::node::leased::is_leased;
 use crate::store::Transaction;
 
 /// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.

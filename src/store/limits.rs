@@ -1,0 +1,86 @@
+//! [`Limits`]: checks of the size of each request, for the library and the HTTP API alike.
+
+use super::Store;
+use crate::engine::StoreConfig;
+use crate::error::Error;
+use crate::model::codec;
+use crate::model::key::Key;
+use crate::tree::{Command, Condition};
+
+/// Length that a node created in order adds to the key of its directory: a slash and 20 digits.
+pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
+
+/// Size limits of one store. Each check fails with [`Error::TooLarge`], which names the setting.
+#[derive(Clone, Copy)]
+pub(super) struct Limits<'a>(&'a StoreConfig);
+
+impl Store {
+    pub(super) fn limits(&self) -> Limits<'_> {
+        Limits(self.engine().config())
+    }
+}
+
+impl Limits<'_> {
+    /// Checks the key of a node that may be created.
+    pub(super) fn key(self, key: &Key) -> Result<(), Error> {
+        check("key", key.len(), self.0.key_bytes, "key_bytes")
+    }
+
+    /// Checks the key that a node gets if it is created in order in `directory`.
+    pub(super) fn key_in_order(self, directory: &Key) -> Result<(), Error> {
+        check("key", directory.len() + IN_ORDER_NAME_BYTES, self.0.key_bytes, "key_bytes")
+    }
+
+    /// Checks the key of a delete. It may be older than the current `key_bytes`, so it only has to fit into a record.
+    pub(super) fn key_to_remove(self, key: &Key, condition: &Condition) -> Result<(), Error> {
+        let bytes = key.len() + compared_bytes(Some(condition));
+        check("key to remove", bytes, self.0.record_bytes_max(), "segment_bytes")
+    }
+
+    /// Checks a value, the value of its condition, and both together.
+    pub(super) fn values(self, value: &[u8], condition: Option<&Condition>) -> Result<(), Error> {
+        let (written, compared) = (value.len(), compared_bytes(condition));
+        check("value", written, self.0.value_bytes, "value_bytes")?;
+        check("value to compare with", compared, self.0.value_bytes, "value_bytes")?;
+        check(
+            "value with one to compare with",
+            written + compared,
+            self.0.values_bytes_max(),
+            "segment_bytes",
+        )
+    }
+
+    /// Checks a transaction as a whole. Its operations are checked when they are added.
+    pub(super) fn transaction(self, command: &Command) -> Result<(), Error> {
+        check("transaction", codec::encoded_len(command), self.0.transaction_bytes, "transaction_bytes")
+    }
+
+    /// Checks a command of the HTTP API: first the key, then the values.
+    #[cfg(feature = "http")]
+    pub(super) fn command(self, command: &Command) -> Result<(), Error> {
+        match command {
+            Command::Put(put) => {
+                self.key(&put.key)?;
+                let condition = match &put.mode {
+                    crate::tree::PutMode::Swap(condition) => Some(condition),
+                    _ => None,
+                };
+                self.values(&put.value.0, condition)
+            }
+            Command::CreateInOrder(create) => {
+                self.key_in_order(&create.directory)?;
+                self.values(&create.value.0, None)
+            }
+            Command::Delete(delete) => self.values(&[], delete.condition.as_ref()),
+            Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Expire => Ok(()),
+        }
+    }
+}
+
+fn compared_bytes(condition: Option<&Condition>) -> usize {
+    condition.and_then(|condition| condition.value.as_ref()).map_or(0, |value| value.0.len())
+}
+
+fn check(what: &'static str, actual: usize, limit: usize, setting: &'static str) -> Result<(), Error> {
+    if actual > limit { Err(Error::TooLarge { what, actual, limit, setting }) } else { Ok(()) }
+}
