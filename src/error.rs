@@ -81,13 +81,13 @@ pub enum Error {
         /// Index of the tree.
         index: Index,
     },
-    /// A condition does not hold. The error contains the present node, so a retry need not read it.
+    /// A condition does not hold. The error contains the current node, so a retry need not read it.
     CompareFailed {
         /// Key with the condition.
         key: Key,
         /// Expected and actual state in etcd's form, such as `[one != two]`.
         cause: String,
-        /// Present node; `None` if it does not exist.
+        /// Current node; `None` if it does not exist.
         current: Option<Node>,
         /// Index of the tree.
         index: Index,
@@ -284,7 +284,7 @@ pub enum Error {
         /// Address of the member that reported this.
         known_at: String,
     },
-    /// This member has stopped for good: its disk has failed, its data is lost, or it was removed from the
+    /// This member has stopped permanently: its disk has failed, its data is lost, or it was removed from the
     /// cluster. Nothing was changed.
     Stopped {
         /// Reason.
@@ -642,7 +642,7 @@ impl fmt::Display for Error {
             Self::Forked => f.write_str(
                 "this process is a fork of the one that opened the store: write in that process, or open the store after the fork",
             ),
-            Self::NoLeader => f.write_str("the cluster has no leader at present"),
+            Self::NoLeader => f.write_str("the cluster has no leader"),
             Self::TimedOut => f.write_str("the cluster did not answer in time"),
             Self::LeaseLost { key, loss } => write!(f, "the lease of {key} is lost: {loss}"),
             Self::NotUpgraded { member } => write!(

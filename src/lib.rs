@@ -1,24 +1,112 @@
-//! Embedded, replicated configuration store: a tree of keys in memory, with watches, TTLs and a checksummed
-//! log on disk. A store works alone, or as a member of a small cluster. The data model is etcd's version 2.
+//! Settings, locks and service discovery for the replicas of a program, without a server to run.
 //!
-//! # Quick start
+//! Spinney is etcd's version 2 as a library: a tree of keys in memory, with watches, TTLs and transactions, and a
+//! checksummed log on disk. [`Store`] is the handle. Open one on a directory ([`Store::open`]) or in memory, and clone
+//! it for each thread or task. The same code runs alone and in a cluster, with or without an async runtime.
 //!
-//! [`Store`] is the handle. Open one on a directory ([`Store::open`]) or in memory ([`Store::in_memory`]),
-//! and clone it for every thread:
+//! # Typed settings
+//!
+//! A directory becomes a struct that follows each edit. The guard refuses edits that do not fit. See [`settings`].
+//!
+//! ```
+//! #[derive(serde::Deserialize)]
+//! struct App { workers: u32 }
+//!
+//! let store = spinney::Store::in_memory();
+//! store.set("/app/workers", 4)?;
+//! let app = store.settings::<App>("/app").guard().start().wait()?;
+//! let edit = store.set("/app/workers", 8)?;
+//! app.applied(edit.index()).wait()?; // All replicas have it now.
+//! assert_eq!(app.load().workers, 8);
+//! assert!(store.set("/app/workers", "many").is_err());
+//! # Ok::<(), spinney::Error>(())
+//! ```
+//!
+//! # A lock
+//!
+//! One replica runs the job. If it crashes, the lock expires. See [`locks`], also for elections and registrations.
+//!
+//! ```
+//! let store = spinney::Store::in_memory();
+//! if let Some(lock) = store.lock("/jobs/nightly").try_acquire().wait()? {
+//!     let report = "42 invoices sent";
+//!     // The write fails if the lock was lost during the job.
+//!     store.txn().check_held(&lock).set("/reports/nightly", report).commit()?;
+//! } // Dropping the lock releases it.
+//! # assert!(store.get("/reports/nightly").is_ok());
+//! # Ok::<(), spinney::Error>(())
+//! ```
+//!
+//! # A watch
+//!
+//! A [`Watch`] delivers the changes below a key in order, including the expiry of a TTL.
 //!
 //! ```
 //! use std::time::Duration;
-//! use spinney::{Event, Store};
+//! use spinney::{Action, Event, Store};
 //!
 //! let store = Store::in_memory();
-//! store.set("/services/web", "10.0.0.1:80")?;
-//! assert_eq!(store.get("/services/web")?.text(), Some("10.0.0.1:80"));
-//!
 //! let watch = store.watch("/services").recursive().start()?;
-//! store.put("/services/db").value("10.0.0.2:5432").ttl(Duration::from_secs(30)).send()?;
-//! let Ok(Event::Change(change)) = watch.recv() else { panic!() };
-//! assert_eq!(change.key(), "/services/db");
+//! store.put("/services/db").value("10.0.0.2:5432").ttl(Duration::from_millis(10)).send()?;
+//! for expected in [Action::Set, Action::Expire] {
+//!     let Event::Change(change) = watch.recv()? else { panic!("the watch fell behind") };
+//!     assert_eq!((change.action, change.key().as_str()), (expected, "/services/db"));
+//! }
 //! # Ok::<(), spinney::Error>(())
+//! ```
+//!
+//! # A cluster
+//!
+//! A store that listens is a member, and others can join it. Here all three are in one process. See [`cluster`].
+//!
+//! ```
+//! # #[cfg(feature = "cluster")] {
+//! # let directory = tempfile::tempdir().unwrap();
+//! # let data = directory.path();
+//! let member = |name| spinney::Store::builder().dir(data.join(name)).member(name).listen("127.0.0.1:0");
+//! let n1 = member("n1").open()?;
+//! let address = &n1.cluster().expect("it listens").members()[0].peer_addresses[0];
+//! let n2 = member("n2").join(address).open()?;
+//! let n3 = member("n3").join(address).open()?;
+//!
+//! n2.set("/greeting", "hello")?; // Returns when a majority has it on disk.
+//! assert_eq!(n3.get_latest("/greeting")?.text(), Some("hello"));
+//! # }
+//! # Ok::<(), spinney::Error>(())
+//! ```
+//!
+//! # The manual
+//!
+//! The manual is in the folder [`docs/`][manual] of the package. Begin with [the library][library], [settings][typed],
+//! [locks][locking] or [clusters][clusters]. [Guarantees][guarantees] lists each promise with the test that checks it.
+//!
+//! [manual]: https://docs.rs/crate/spinney/latest/source/docs/
+//! [library]: https://docs.rs/crate/spinney/latest/source/docs/library.md
+//! [typed]: https://docs.rs/crate/spinney/latest/source/docs/settings.md
+//! [locking]: https://docs.rs/crate/spinney/latest/source/docs/locks.md
+//! [clusters]: https://docs.rs/crate/spinney/latest/source/docs/cluster.md
+//! [guarantees]: https://docs.rs/crate/spinney/latest/source/docs/guarantees.md
+//!
+//! # Waiting
+//!
+//! [`Store::get`] reads from memory and returns at once. [`Store::set`], `send` and `commit` block until the write is
+//! durable. A call that serves both threads and async tasks returns one of two types. A thread calls `wait` on it, and
+//! a task awaits it, on any runtime.
+//!
+//! **A [`Pending`] has started, and goes on if you drop it. A [`Waiter`] starts when you wait for it, and stops if you
+//! drop it.**
+//!
+//! A `Pending` is a single write. It comes from `submit`, which `.await` on a put, a delete or a transaction calls for
+//! you. A `Waiter` is any other call, such as [`acquire`](locks::LockBuilder::acquire). Stopping it undoes no write
+//! that it has sent, except that it gives up a lock or registration that it has not returned yet. What a waiter owns is
+//! dropped with it, so dropping that of [`release`](locks::Lock::release) still releases the lock.
+//!
+//! ```
+//! async fn run_job(store: &spinney::Store) -> Result<(), spinney::Error> {
+//!     let lock = store.lock("/jobs/nightly").acquire().await?; // If cancelled, it leaves the queue.
+//!     store.txn().check_held(&lock).set("/jobs/last", "done").await?; // If cancelled, it is still written.
+//!     lock.release().await
+//! }
 //! ```
 //!
 //! # Terms
@@ -37,26 +125,22 @@
 //! | call | does |
 //! | --- | --- |
 //! | [`Store::get`], [`Store::list`] | read from memory, without waiting |
-//! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`] value |
+//! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`](settings::Live) value |
 //! | [`Store::history`], [`Store::get_at`], [`Store::revert`] | list changes, read earlier content, and restore it |
 //! | [`Store::guard`] | refuses edits that would leave a bad directory |
 //! | [`Store::view`] | shows all keys at one index; [`View::diff`] compares two views |
-//! | [`Store::latest`] | returns a view with all acknowledged writes, by a [`Waiter`]: for threads and for tasks |
+//! | [`Store::get_latest`], [`Store::latest`] | read with all acknowledged writes (linearizable) |
 //! | [`Store::set`], [`Store::delete`], [`Store::mkdir`], [`Store::create_in_order`] | write without options |
 //! | [`Store::put`], [`Store::remove`] | write with conditions and TTLs; directories |
 //! | [`Store::txn`] | changes several keys together, under conditions |
-//! | `submit()` instead of `send()` or `commit()` | returns a [`Pending`] at once: a future that can also block or call a function |
 //! | [`Store::watch`] | delivers changes, from now on or from a past index: a [`Watch`] |
-//! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`]; elect a leader |
+//! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`](locks::Lock); elect a leader |
 //! | [`Store::register`], [`Store::lease`] | keep keys alive as long as the process |
 //! | [`Store::backup`], [`Store::restore`], [`Store::verify`] | copy a store, and check copies |
 //! | [`Store::builder`] | opens a store with other settings |
 //! | [`Store::close`] | stops threads that wait while they hold a handle |
 //!
-//! # Errors
-//!
-//! An [`Error`] names the reason and the key or file. Errors of the tree have etcd's [`code`](Error::code).
-//! If the outcome of a write is unknown, the error [says so](Error::Unavailable).
+//! All of them fail with an [`Error`]: the module [`error`] shows how to handle it.
 //!
 //! # Features
 //!
@@ -73,12 +157,6 @@
 //! | `tracing` | events for the crate `tracing` when a problem starts and ends, with the target `spinney::health`; problems of settings, with `spinney::settings` |
 //! | `cli` | the program `spinney`: a server, and etcdctl's v2 commands |
 //! | `client` | that program without the server |
-//!
-//! # Clusters
-//!
-//! With `Builder::listen`, the store is a member of a cluster. A write returns when a majority of the members
-//! has it on disk. [`Store::get`] reads from this member; [`Store::get_latest`] is a linearizable read.
-//! `Store::cluster` returns and changes the members.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -48,10 +48,6 @@ struct Owner {
 
 impl Lease {
     /// Starts a lease without keys. `key` is the one that errors name.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidLock`] if `ttl` is too short. [`Error::NoThread`].
     pub(super) fn start(store: &Store, ttl: Duration, kind: Kind, key: Option<&Key>) -> Result<Self, Error> {
         leases::check_ttl(store, ttl, key)?;
         let ticket = leases::renewer(store)?.open(kind, ttl);
@@ -131,9 +127,7 @@ impl Lease {
 }
 
 impl Owner {
-    /// # Errors
-    ///
-    /// [`Error::Forked`] in a fork, which does not hold the lease and must not delete its keys.
+    /// Returns the ticket, except in a fork, which does not hold the lease and must not delete its keys.
     fn ticket(&self) -> Result<&Arc<Ticket<Member>>, Error> {
         self.ticket.renewer.backend.process.is_current().then_some(&self.ticket).ok_or(Error::Forked)
     }

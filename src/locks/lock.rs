@@ -177,10 +177,7 @@ impl Place {
     }
 
     /// Waits until one of `blockers` has changed after `view`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::LeaseLost`] if this contender has lost its own place.
+    /// Fails if this contender loses its own place meanwhile.
     async fn wait_for(&self, store: &Store, view: &View, blockers: &[Key]) -> Result<(), Error> {
         let since = view.index().next();
         let start = |key| store.watch(key).since(since).buffer(1).start();
@@ -265,7 +262,8 @@ impl Lock {
         self.0.lease.lost()
     }
 
-    /// Releases the lock and waits until the next contender can hold it.
+    /// Releases the lock and waits until the next contender can hold it. Dropping the waiter releases it without
+    /// waiting.
     ///
     /// # Errors
     ///

@@ -46,10 +46,6 @@ pub(super) fn read(view: &View, lock: &Key) -> Vec<Contender> {
 }
 
 /// Checks that the key `lock` is used for nothing but locks. Other locks may be below it.
-///
-/// # Errors
-///
-/// [`Error::InvalidLock`] if it holds something else.
 pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
     let is_other = |node: &&Node| !node.is_dir() && decode(node.name(), node.value()).is_none();
     let reason = match view.get(lock) {
@@ -69,10 +65,7 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
 
 /// Returns the keys that a contender with `mode` waits for, if `before` are those before it in the queue.
 /// While all of them exist, it cannot hold the lock. Returns none if it holds the lock.
-///
-/// # Errors
-///
-/// [`Error::InvalidLock`] if the contenders before it use the lock in another way.
+/// Fails if the contenders before it use the lock in another way.
 pub(super) fn blockers<'a>(
     lock: &Key,
     before: &'a [Contender],

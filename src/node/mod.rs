@@ -41,7 +41,6 @@ use crate::model::key::{self, Key};
 #[derive(Clone, PartialEq, Eq)]
 pub struct Node(Arc<NodeData>);
 
-/// Fields of a node.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct NodeData {
     pub(crate) key: Key,
@@ -71,7 +70,6 @@ impl From<Option<Timestamp>> for Deadline {
     }
 }
 
-/// Content of a node.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Content {
     File(Box<[u8]>),

@@ -339,7 +339,7 @@ mod linux {
         length: u64,
         flags: u32,
         count: u32,
-        room: u32,
+        capacity: u32,
         reserved: u32,
         extents: [Extent; 64],
     }
@@ -369,7 +369,7 @@ mod linux {
                 length: metadata.len() - from,
                 flags: 0,
                 count: 0,
-                room: 64,
+                capacity: 64,
                 reserved: 0,
                 extents: [Extent::default(); 64],
             };
@@ -490,7 +490,6 @@ static FORKS: AtomicU64 = AtomicU64::new(0);
 pub(crate) struct Process(u64);
 
 impl Process {
-    /// Returns the present process.
     pub(crate) fn current() -> Self {
         #[cfg(unix)]
         {

@@ -161,7 +161,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// In a cluster, the values are those of a linearizable read. If no leader answers within
     /// [`Builder::request_timeout`](crate::Builder::request_timeout), they are those that this member has.
     ///
-    /// If the store contains a bad value, the values from before are used: those that this member had in force,
+    /// If the store contains a bad value, the values from before are used: this member's last active ones,
     /// or else the newest of another member. [`Live::problem`] has the reason.
     ///
     /// # Errors

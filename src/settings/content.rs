@@ -154,10 +154,6 @@ fn is_permutation(left: &[Content], right: &[Content]) -> bool {
 }
 
 /// Returns the key at `path` below `key`: a name, or a path from [`Content`].
-///
-/// # Errors
-///
-/// [`Error::InvalidKey`].
 pub(super) fn below(key: &Key, path: &str) -> Result<Key, Error> {
     if path.is_empty() {
         return Ok(key.clone());

@@ -87,10 +87,6 @@ pub(super) struct Reading<T> {
 }
 
 /// Reads `layers` as `T`. Names of variables match without regard to case, and `_` matches `-`.
-///
-/// # Errors
-///
-/// [`Error::Unreadable`] with the key that does not fit.
 pub(super) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>, Error> {
     let hints = Hints::new(layers.content, layers.variables);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
@@ -108,7 +104,6 @@ pub(super) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
     Ok(Reading { value, unknown: hints.unknown.take(), plain })
 }
 
-/// Deserializer for one node.
 #[derive(Clone, Copy)]
 struct NodeDeserializer<'de, 'h> {
     source: Source<'de>,

@@ -40,10 +40,7 @@ pub(super) struct Edit<'a> {
 
 impl Edit<'_> {
     /// Returns the content of the store that the type reads as the edited value.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Refused`] if there is none, or if it contains a secret of another layer. [`Error::InvalidKey`].
+    /// Refuses the edit if there is none, or if it would contain a secret of another layer.
     pub(super) fn content(&self) -> Result<Content, Error> {
         let read_with =
             |directory: &Content, children| (self.read)(&replaced(&self.stored, directory, &children)).ok();

@@ -16,7 +16,6 @@ use crate::node::Node;
 /// Function that turns the text of the file into content.
 pub(super) type Parse = dyn Fn(&str) -> Result<Content, String> + Send + Sync;
 
-/// Layer from a file.
 pub(super) struct FileLayer {
     /// Path as the program gave it, for messages.
     pub(super) path: PathBuf,
@@ -29,9 +28,9 @@ pub(super) struct FileLayer {
 struct State {
     /// Text of the last read, or the reason why there was none.
     text: Result<String, String>,
-    /// Content in force.
+    /// Active content.
     content: Arc<Content>,
-    /// Content of a newer text, until it is in force. It can be parsed, but may not fit the type.
+    /// Content of a newer text, until it becomes active. It can be parsed, but may not fit the type.
     edited: Option<Arc<Content>>,
 }
 
@@ -44,11 +43,6 @@ pub(super) enum Reload {
 }
 
 impl FileLayer {
-    /// Reads the file.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidSetting`] if the file cannot be read or parsed.
     pub(super) fn read(path: PathBuf, parse: Box<Parse>) -> Result<Self, Error> {
         let invalid = |reason| Error::InvalidSetting {
             setting: "file",
@@ -84,17 +78,17 @@ impl FileLayer {
         }
     }
 
-    /// Returns the content in force.
+    /// Returns the active content.
     pub(super) fn content(&self) -> Arc<Content> {
         Arc::clone(&self.state.lock().content)
     }
 
-    /// Returns the content of a newer text that is not in force.
+    /// Returns the content of a newer text that is not active.
     pub(super) fn edited(&self) -> Option<Arc<Content>> {
         self.state.lock().edited.clone()
     }
 
-    /// Puts `edited` in force.
+    /// Activates `edited`.
     pub(super) fn accept(&self, edited: Arc<Content>) {
         let mut state = self.state.lock();
         state.edited.take_if(|newest| Arc::ptr_eq(newest, &edited));

@@ -60,10 +60,6 @@ enum Activity {
 
 impl FileWatcher {
     /// Starts a thread that calls `changed` once, and after each change of the file at the absolute `path`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidSetting`] if the system cannot observe the directory, and [`Error::NoThread`].
     pub(super) fn start(
         path: &Path,
         changed: impl Fn(Result<String, String>) + Send + 'static,
@@ -108,10 +104,7 @@ fn handler(
 impl Observer {
     /// Observes the way to the file as far as it exists. Each directory is observed before the next name is looked
     /// up in it, so no change is missed.
-    ///
-    /// # Errors
-    ///
-    /// That of the system if it cannot observe the last directory. Those above it may be unreadable.
+    /// Fails only if it cannot observe the last directory: those above it may be unreadable.
     fn observe(&self, path: &Path) -> notify::Result<()> {
         let watch = |path: &Path| self.watcher.lock().watch(path, RecursiveMode::NonRecursive);
         let (mut here, mut rest) = (PathBuf::new(), path.to_owned());

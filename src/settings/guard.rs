@@ -59,8 +59,8 @@ impl Store {
     ///
     /// - The result of `check` must depend on the directory only. It runs on the writer's thread or on one of the
     ///   store, and must not write to the directory. A panic counts as a refusal.
-    /// - Two edits at the same time cannot store a combination that `check` rejects. While members run an
-    ///   earlier version, or were not reached yet, they can.
+    /// - Two edits at the same time cannot store a combination that `check` rejects. While members run
+    ///   version 0.1, or were not reached yet, they can.
     /// - Members without the guard accept all edits.
     /// - If the directory is bad already, the guard accepts edits, so that it can be repaired step by step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.

@@ -150,10 +150,7 @@ impl<'de> Hints<'de> {
     }
 
     /// Makes the next choice of the newest step that has one, and undoes the steps after it.
-    ///
-    /// # Errors
-    ///
-    /// That of the pass that got furthest, if no choice is left.
+    /// If no choice is left, it fails with the error of the pass that got furthest.
     fn choose(&self, search: &mut Search) -> Result<(), ReadError> {
         let mut choices = self.choices.borrow_mut();
         while let Some(step) = search.steps.last_mut() {

@@ -1,4 +1,7 @@
 //! Lists in one value, as JSON.
+//!
+//! This parser keeps a number as its text, so the type decides how to read it, as with any other value. `serde_json`
+//! would refuse stored lists such as `[007]`, and add four crates to the build of each program.
 
 use std::borrow::Cow;
 
@@ -24,7 +27,6 @@ pub(super) enum Json {
     Object(Vec<(String, Self)>),
 }
 
-/// Parses a JSON value.
 pub(super) fn parse(text: &str) -> Result<Json, ReadError> {
     let mut parser = Parser { text, at: 0 };
     let value = parser.value(0).filter(|_| parser.peek().is_none());

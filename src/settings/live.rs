@@ -31,8 +31,8 @@ use crate::watch::Subscription;
 
 /// Settings that follow a directory of the store, from [`Store::settings`]. Clones share the value.
 ///
-/// After each change, the whole directory is read and checked, and then replaces the value in force at once. A
-/// bad edit changes nothing: the old value stays in force, also when the program starts again.
+/// After each change, the whole directory is read and checked, and then replaces the active value at once. A
+/// bad edit changes nothing: the old value stays active, also when the program starts again.
 ///
 /// The settings follow the store while it is open. They do not keep it open.
 ///
@@ -42,7 +42,7 @@ use crate::watch::Subscription;
 /// store.set("/workers", 4)?;
 /// let workers = store.settings::<u32>("/workers").start().wait()?;
 /// let mut updates = workers.updates();
-/// assert_eq!(*updates.recv().unwrap(), 4); // The present value comes first.
+/// assert_eq!(*updates.recv().unwrap(), 4); // The current value comes first.
 ///
 /// store.set("/workers", 8)?;
 /// assert_eq!(*updates.recv().unwrap(), 8);
@@ -86,12 +86,11 @@ pub(super) struct Shared<T> {
     follower: OnceLock<Subscription>,
 }
 
-/// Progress of the follower.
 struct Progress {
     /// Newest version that was read.
     seen: Version,
     problem: Option<Problem>,
-    /// Reason why the present text of the file is not in force.
+    /// Reason why the current text of the file is not active.
     #[cfg(feature = "settings-file")]
     file_problem: Option<Problem>,
     /// Tasks and threads that wait for the next value, by the number of their [`Updates`].
@@ -103,7 +102,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// The reason why an edit is not in force: one in the store, or else one of the file.
+    /// The reason why an edit is not active: one in the store, or else one of the file.
     fn any_problem(&self) -> Option<Problem> {
         #[cfg(feature = "settings-file")]
         return self.problem.clone().or_else(|| self.file_problem.clone());
@@ -179,13 +178,13 @@ impl<T: Send + Sync + 'static> Live<T> {
         Ok((Self(shared), recorded))
     }
 
-    /// Returns the value in force. This takes no lock, and costs a few nanoseconds.
+    /// Returns the active value. This takes no lock, and costs a few nanoseconds.
     #[must_use]
     pub fn load(&self) -> Current<T> {
         Current(self.0.current.load())
     }
 
-    /// Returns the value in force, and then the newest value after each change. Each `Updates` has its own
+    /// Returns the active value, and then the newest value after each change. Each `Updates` has its own
     /// position, so no change between two calls is lost.
     #[must_use]
     pub fn updates(&self) -> Updates<T> {
@@ -194,7 +193,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         Updates { shared: Arc::clone(&self.0), seen: None, number: progress.next_updates }
     }
 
-    /// Returns the reason why the newest edit is not in force. `None` if it is.
+    /// Returns the reason why the newest edit is not active. `None` if it is.
     #[must_use]
     pub fn problem(&self) -> Option<Problem> {
         self.0.progress.lock().any_problem()
@@ -226,7 +225,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 }
 
-/// Reports an edit that is not in force.
+/// Reports an edit that is not active.
 #[cfg(feature = "tracing")]
 fn report_problem(problem: &Problem) {
     tracing::warn!(
@@ -246,7 +245,7 @@ fn report_unknown(unknown: &[Key], before: &[Key]) {
 }
 
 impl<T: Send + Sync + 'static> Shared<T> {
-    /// Reads the directory in `view`, and puts it in force if it is good. No lock is held while the type's
+    /// Reads the directory in `view`, and activates it if it is good. No lock is held while the type's
     /// functions run.
     pub(super) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
         #[cfg(feature = "settings-file")]
@@ -296,7 +295,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     }
 
     /// Submits the record again if `recorded` fails for lack of a leader. Otherwise, the other members would not
-    /// learn of the value in force here until the next change.
+    /// learn of the active value here until the next change.
     pub(super) fn retry_record(self: &Arc<Self>, recorded: Pending<Arc<Change>>) {
         let shared = Arc::downgrade(self);
         recorded.on_done(move |result| {
@@ -342,8 +341,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         self.retry_record(recorded);
     }
 
-    /// Puts the newest edit of the file in force, if there is one and it is good with the store's values in
-    /// `view`. Otherwise, the values from before stay in force, and the next change of the store tries the
+    /// Activates the newest edit of the file, if there is one and it is good with the store's values in
+    /// `view`. Otherwise, the previous values stay active, and the next change of the store tries the
     /// edit again.
     #[cfg(feature = "settings-file")]
     fn accept_file_edit(&self, view: &View) -> Result<(), Problem> {
@@ -407,7 +406,7 @@ impl<T> Drop for Follower<T> {
 }
 
 impl<T: Send + Sync + 'static> Updates<T> {
-    /// Waits for a value that this `Updates` has not returned yet. The first call returns the value in force at
+    /// Waits for a value that this `Updates` has not returned yet. The first call returns the active value at
     /// once. Returns `None` when the store is closed.
     pub fn recv(&mut self) -> Option<Current<T>> {
         block_on(|context| self.poll_recv(context))
@@ -423,7 +422,7 @@ impl<T: Send + Sync + 'static> Updates<T> {
         next.ok_or(RecvTimeoutError::Disconnected)
     }
 
-    /// Returns the next value for an async task, or has the task woken when there is one: see
+    /// Returns the next value for an async task, or wakes the task when there is one: see
     /// [`Updates::recv`].
     ///
     /// ```

@@ -20,7 +20,7 @@ use crate::store::{Store, Waiter};
 pub struct Applied {
     /// Name of the member, or its id if it has none.
     pub member: String,
-    /// Index of the value that the member has in force. All changes up to it are included.
+    /// Index of the member's active value. All changes up to it are included.
     pub index: Index,
     /// Reason why the member does not apply the newest edit.
     pub problem: Option<Problem>,
@@ -51,7 +51,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         Ok(members(&store, &self.0.dir))
     }
 
-    /// Waits until all reachable members that follow the settings have the change `index` in force.
+    /// Waits until all reachable members that follow the settings have applied the change `index`.
     ///
     /// A member stops following them when its program drops the last [`Live`]. A member that reports nothing for
     /// 30 seconds is not awaited any longer: it has failed, or runs a version of the program without these
@@ -75,7 +75,7 @@ impl<T: Send + Sync + 'static> Live<T> {
                     if stored.record.index >= index || !stored.is_followed(&store) {
                         continue;
                     }
-                    // A bad edit does not matter to the changes before it that are in force.
+                    // A bad edit does not matter to the active changes before it.
                     if let Some(Problem { key, reason, .. }) =
                         stored.record.problem.as_ref().filter(|problem| problem.index >= index)
                     {
@@ -123,7 +123,7 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
         let Some((member, is_reachable)) = name_of(store, stored.member) else { continue };
         let Record { index, problem, has_guard, .. } = stored.record;
         match members.iter_mut().find(|(id, _)| *id == stored.member) {
-            // A program can follow the directory more than once. An edit is in force when all have it.
+            // A program can follow the directory more than once. An edit is applied when all have it.
             Some((_, state)) => {
                 state.index = state.index.min(index);
                 state.problem = state.problem.take().or(problem);
@@ -137,8 +137,8 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     members.into_iter().map(|(_, state)| state).collect()
 }
 
-/// Cleans up the records of earlier processes of this member. If the present values are good, also deletes those of
-/// members that have left the cluster. This member must know the present members.
+/// Cleans up the records of earlier processes of this member. If the current values are good, also deletes those of
+/// members that have left the cluster. This member must know the current members.
 pub(super) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
     for stored in record::read_all(store, dir, None) {
         if name_of(store, stored.member).is_some() {

@@ -40,10 +40,7 @@ pub(super) struct Place<'a> {
 
 impl Plan<'_> {
     /// Returns the content that the store needs at `key`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Refused`] for a list that a variable replaces, and [`Error::InvalidKey`].
+    /// Refuses to change a list that a variable replaces.
     pub(super) fn content(&self, key: &Key, mut place: Place<'_>) -> Result<Option<Content>, Error> {
         let is_pinned = self.pinned.contains(key);
         place.needs_defaults |= is_pinned;

@@ -15,7 +15,6 @@ pub(super) const MISSING: &str = "the key is missing, and has no default";
 /// Reason for a field that is there under two names.
 const DUPLICATE: &str = "the field is there twice: delete the key with its former name";
 
-/// Error of a type that cannot be read.
 #[derive(Debug)]
 pub(crate) struct ReadError {
     pub(super) reason: String,

@@ -22,7 +22,7 @@ use crate::model::key::{self, Key};
 use crate::node::Node;
 use crate::store::Store;
 
-/// Reason why the newest edit of settings is not in force.
+/// Reason why the newest edit of settings is not active.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
@@ -87,7 +87,7 @@ type Check<T> = dyn Fn(&T) -> Result<(), String> + Send + Sync;
 /// Version of a value: the index of the view that it was read from, and the number of changes of the file.
 pub(super) type Version = (Index, u64);
 
-/// Value in force, with its origin.
+/// Active value, with its origin.
 pub(super) struct Snapshot<T> {
     pub(super) value: T,
     pub(super) version: Version,
@@ -99,7 +99,6 @@ pub(super) struct Snapshot<T> {
 }
 
 impl<T> Snapshot<T> {
-    /// Returns the record of this value.
     pub(super) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
         Record::new(&self.node, &self.plain, self.version.0, problem, has_guard)
     }

@@ -1,4 +1,4 @@
-//! Records of the members about settings: the values that each has in force, and the problem with newer ones.
+//! Records of the members about settings: the active values of each, and the problem with newer ones.
 //!
 //! ```text
 //!   /_spinney/settings/DIR/MEMBER      DIR is percent-encoded, MEMBER an id
@@ -9,7 +9,7 @@
 //!
 //! A record has the values that the type of the settings reads as text, numbers and so on. Of secrets, and of
 //! keys that the type does not use, it has the keys only: a newer version of the type may read a secret there.
-//! Their values come from the history of the store, or else from its present content.
+//! Their values come from the history of the store, or else from its current content.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -134,7 +134,6 @@ impl Drop for OwnKey {
     }
 }
 
-/// Record in the store.
 pub(super) struct StoredRecord {
     pub(super) node: Node,
     pub(super) member: MemberId,
@@ -171,10 +170,6 @@ impl StoredRecord {
 
     /// Sets a TTL on the record, unless it has one. A member that still follows the settings writes its record
     /// again after each change, without a TTL.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Store::set`].
     pub(super) async fn let_expire(&self, store: &Store) -> Result<(), Error> {
         if self.node.deadline().is_some() {
             return Ok(());

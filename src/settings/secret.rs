@@ -54,7 +54,7 @@ impl<T> fmt::Debug for Secret<T> {
 }
 
 thread_local! {
-    /// Whether the present serializer writes to the store.
+    /// Whether the current serializer writes to the store.
     static IS_EXPOSED: Cell<bool> = const { Cell::new(false) };
     /// Whether a secret is being read, and whether its node is known.
     static READING: Cell<Reading> = const { Cell::new(Reading::Nothing) };

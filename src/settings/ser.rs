@@ -25,10 +25,7 @@ pub(super) struct WriteError {
 type Written = Result<Content, WriteError>;
 
 /// Returns the content for `value`, with its secrets.
-///
-/// # Errors
-///
-/// [`WriteError`] if the content could not be read again.
+/// Fails if the content could not be read again.
 pub(super) fn content<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::Typed.part(value))
 }

@@ -28,7 +28,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// stay in it. Returns the index of the store with the change; the edited value is active here by then.
     ///
     /// `edit` gets the value of a linearizable read. If another writer changes the directory at the same time,
-    /// `edit` runs again on the new value. While members run an earlier version, this holds only for the keys that
+    /// `edit` runs again on the new value. While members run version 0.1, this holds only for the keys that
     /// `edit` changes. A panic in `edit` reaches the caller, and nothing is written.
     ///
     /// # Errors
@@ -111,10 +111,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
 
     /// Returns the transaction that writes what `edit` changes in `view`. `None` if it changes nothing. If the value in
     /// `view` is bad, `edit` runs on the active one.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Edit::content`], and [`Error::Refused`] if the result does not pass the check.
+    /// Refuses a result that does not pass the check.
     fn edited<'a>(
         &self,
         store: &'a Store,

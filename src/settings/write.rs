@@ -139,10 +139,7 @@ enum Step {
 
 impl Changes {
     /// Returns the operations that give the directory `dir` below `root` this `content`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidKey`] if a name is no valid part of a key. [`Error::Refused`] for a hidden secret.
+    /// Refuses the placeholder of a secret.
     pub(super) fn new(dir: &Key, root: &Node, content: &Content) -> Result<Self, Error> {
         let mut changes = Self::default();
         changes.replace(dir, root.descendant(dir), content.existing())?;

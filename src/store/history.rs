@@ -54,7 +54,7 @@ impl Store {
 
     /// Returns the node that was at `key` after the change `index`. `None` if there was none.
     ///
-    /// Renewals are not in the history: a node that was renewed since then has its present TTL.
+    /// Renewals are not in the history: a node that was renewed since then has its current TTL.
     ///
     /// # Errors
     ///

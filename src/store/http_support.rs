@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::Store;
 use crate::engine::{Outcome, Pending, SyncTimes};
-use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::ids::{Index, LogIndex, Term, Timestamp};
 use crate::model::key::Key;
@@ -18,7 +17,7 @@ pub(crate) struct ReadResult {
     pub(crate) node: Result<Node, TreeError>,
     /// Index of the newest change.
     pub(crate) index: Index,
-    /// Present log time.
+    /// Current log time.
     pub(crate) now: Timestamp,
 }
 
@@ -54,7 +53,6 @@ impl Store {
         }
     }
 
-    /// Starts a watch.
     pub(crate) fn begin_watch(&self, request: WatchRequest) -> Watch {
         self.engine().watch(request)
     }
@@ -64,7 +62,7 @@ impl Store {
         self.engine().state().past(index, count)
     }
 
-    /// Reason why a write that needs room would fail at present. This may wait for a sync.
+    /// Reason why a write that needs space would fail now. This may wait for a sync.
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.engine().why_read_only()
     }
@@ -84,7 +82,7 @@ impl Store {
         self.engine().state().expired()
     }
 
-    /// Present term. Without a cluster, the term of the last change.
+    /// Current term. Without a cluster, the term of the last change.
     pub(crate) fn term(&self) -> Term {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -93,7 +91,7 @@ impl Store {
         self.position().1
     }
 
-    /// Reason why the log of this member has no room for data. Other members may have room.
+    /// Reason why the log of this member has no space for data. Other members may have space.
     pub(crate) fn why_full(&self) -> Option<String> {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -131,7 +129,7 @@ impl Store {
         self.engine().disk_space()
     }
 
-    /// Maximum size of the log at present, in bytes. A write beyond it waits for a snapshot.
+    /// Current maximum size of the log, in bytes. A write beyond it waits for a snapshot.
     pub(crate) fn log_bytes_max(&self) -> u64 {
         let config = self.engine().config();
         let growth = if config.log_grows { self.engine().state().tree_bytes() as u64 } else { 0 };
@@ -143,7 +141,6 @@ impl Store {
         self.engine().config().tree_bytes
     }
 
-    /// Number of watches.
     pub(crate) fn watchers(&self) -> usize {
         self.engine().state().watch_stats().watchers
     }

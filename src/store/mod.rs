@@ -112,7 +112,7 @@ impl Drop for Handle {
 impl Store {
     /// Opens the data directory at `path` with default settings. A missing directory is created.
     ///
-    /// All acknowledged writes are present, even if the last process crashed. Nodes whose TTL has ended
+    /// The store has all acknowledged writes, even if the last process crashed. Nodes whose TTL has ended
     /// meanwhile expire now.
     ///
     /// # Errors
@@ -387,7 +387,7 @@ impl Store {
         WatchBuilder::new(self, key.as_ref())
     }
 
-    /// Returns a consistent view of all keys at the present index. Its cost does not depend on the number of
+    /// Returns a consistent view of all keys at the current index. Its cost does not depend on the number of
     /// keys, and later writes do not change it.
     ///
     /// ```
@@ -412,7 +412,7 @@ impl Store {
         self.engine().tree().index()
     }
 
-    /// Present log time, in which deadlines are given: see [`Node::ttl_at`].
+    /// Current log time, in which deadlines are given: see [`Node::ttl_at`].
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.engine().now()

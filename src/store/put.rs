@@ -36,7 +36,6 @@ pub struct Put<'a> {
     options: Options,
 }
 
-/// Options of a write.
 #[derive(Debug, Default)]
 struct Options {
     value: Option<Value>,

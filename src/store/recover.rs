@@ -1,4 +1,4 @@
-//! Recovery of a cluster that has lost its majority for good.
+//! Recovery of a cluster that has permanently lost its majority.
 
 use std::fmt;
 use std::path::Path;
@@ -52,7 +52,7 @@ pub struct LostMember {
 }
 
 impl Store {
-    /// Opens the data directory at `path`, of a member whose cluster has lost its majority for good. Nothing
+    /// Opens the data directory at `path`, of a member whose cluster has permanently lost its majority. Nothing
     /// is changed before [`ClusterRecovery::recover`].
     ///
     /// If several members are left, choose the one with the greatest [`index`](ClusterRecovery::index). Empty

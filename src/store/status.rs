@@ -40,7 +40,7 @@ pub struct Status {
     pub waiting: usize,
     /// Status of the log; `None` for an in-memory store.
     pub log: Option<LogStatus>,
-    /// Present problems, as texts for people. For a member of a cluster, this includes a missing leader,
+    /// Current problems, as texts for people. For a member of a cluster, this includes a missing leader,
     /// members that are unreachable or far behind, a slow or full disk, and a clock that differs from the
     /// leader's by a second or more.
     pub problems: Vec<String>,

@@ -207,7 +207,8 @@ impl<'a> Transaction<'a> {
     }
 
     /// Checks the transaction without writing: returns the error that [`commit`](Transaction::commit) would
-    /// return at present, from a condition, an operation or a [guard](Store::guard). Use it in editors, to show a problem before anything is written.
+    /// return now, from a condition, an operation or a [guard](Store::guard). An editor can use it to show a problem
+    /// before anything is written.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -233,11 +234,7 @@ impl<'a> Transaction<'a> {
         self.run(|_, command| Ok(command))
     }
 
-    /// Returns the present view, and the root that the operations so far would leave there. Conditions are ignored.
-    ///
-    /// # Errors
-    ///
-    /// The first error of the request, or the one that an operation would have at present.
+    /// Returns the current view, and the root that the operations so far would leave there. Conditions are ignored.
     pub(crate) fn preview_operations(&self) -> Result<(View, Node), Error> {
         let operations = match &self.command {
             Ok(command) => command.operations.clone(),
@@ -300,7 +297,7 @@ impl fmt::Debug for Transaction<'_> {
     }
 }
 
-/// Returns the error that `command` would have at present.
+/// Returns the error that `command` would have now.
 fn check(store: Store, command: Result<Command, Error>) -> Waiter<()> {
     Waiter::new(async move {
         let command = command?;

@@ -14,7 +14,7 @@ use crate::error::Error;
 /// runtime.
 ///
 /// The call starts when the thread or task starts to wait. Dropping the waiter cancels the call. A write that
-/// was sent before may still be applied, as with [`Pending`](crate::Pending).
+/// was sent before may still be applied: see [Waiting](crate#waiting).
 ///
 /// ```
 /// use std::time::Duration;

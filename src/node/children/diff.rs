@@ -119,7 +119,7 @@ impl<'a, T: Named> Side<'a, T> {
         };
     }
 
-    /// Moves to the next item. Returns the present one if it is a child.
+    /// Moves to the next item. Returns the current one if it is a child.
     fn take(&mut self) -> Option<&'a T> {
         let front = self.front.take();
         self.advance();

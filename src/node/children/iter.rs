@@ -14,7 +14,7 @@ pub(crate) struct Iter<'a, T> {
     pub(super) items: Items<'a, T>,
 }
 
-/// Remaining children of the present page.
+/// Remaining children of the current page.
 pub(super) enum Items<'a, T> {
     Small(slice::Iter<'a, Option<T>>),
     Leaf(slice::Iter<'a, Slot<T>>),
@@ -71,7 +71,7 @@ impl<'a, T> Iter<'a, T> {
         }
     }
 
-    /// Returns the next page that was not entered yet. All children of the present page must have been
+    /// Returns the next page that was not entered yet. All children of the current page must have been
     /// returned.
     pub(super) fn next_branch(&mut self) -> Option<&'a Branch<T>> {
         loop {

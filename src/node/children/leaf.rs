@@ -106,7 +106,7 @@ impl<T: Named> Leaf<T> {
         self.slots.insert(position, Slot { prefix, child });
     }
 
-    /// Reduces `skip` to the number of bytes that `name` shares with the present names.
+    /// Reduces `skip` to the number of bytes that `name` shares with the existing names.
     fn reduce_skip_for(&mut self, name: &[u8]) {
         if self.skip > 0
             && let Some(first) = self.slots.first()

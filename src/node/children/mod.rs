@@ -67,17 +67,14 @@ impl<T> Default for Children<T> {
 }
 
 impl<T: Named + Clone> Children<T> {
-    /// Number of children.
     pub(crate) fn len(&self) -> usize {
         self.0.as_deref().map_or(0, Page::len)
     }
 
-    /// Whether there are no children.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Returns the child with this name.
     pub(crate) fn get(&self, name: &str) -> Option<&T> {
         self.0.as_deref()?.get(name.as_bytes())
     }

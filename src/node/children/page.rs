@@ -22,11 +22,10 @@ pub(super) enum Place {
     Within,
     /// In the last page of its level.
     Edge,
-    /// After all present children.
+    /// After all existing children.
     End,
 }
 
-/// Result of an insertion.
 pub(super) enum Inserted<T> {
     /// The name existed. Contains the replaced child.
     Replaced(T),

@@ -114,7 +114,7 @@ fn the_values_of_a_deleted_file_stay_in_force() {
     assert!(reason.ends_with("put it back, or restart the program without it"), "{reason}");
     // The file still counts below an edit of the store.
     store.set("/app/limits/free", 9).unwrap();
-    wait_until("the edit is in force", || app.load().limits["free"] == 9);
+    wait_until("the edit is active", || app.load().limits["free"] == 9);
     assert!(app.load().greeting == "hello" && app.problem().is_some());
     fs::write(&path, json("hello")).unwrap();
     wait_until("the problem is over", || app.problem().is_none());
@@ -255,10 +255,10 @@ fn a_bad_edit_of_the_file_does_not_stop_those_of_the_store() {
         app.problem().is_some_and(|problem| problem.key == "/app/limits/free")
     });
     store.set("/app/greeting", "bye").unwrap();
-    wait_until("the store's value is in force", || app.load().greeting == "bye");
+    wait_until("the store's value is active", || app.load().greeting == "bye");
     assert!(
         app.load().limits["paid"] == 2 && app.load().hosts.len() == 2,
-        "the file's last values stay in force"
+        "the file's last values stay active"
     );
     assert!(app.problem().unwrap().reason.ends_with("app.json)"));
 

@@ -75,7 +75,7 @@ fn without_a_leader_changes_fail_at_once() {
     });
     let at = cluster.members[survivor].clients;
     let no_leader = format!(
-        "client: etcd cluster is unavailable or misconfigured; error #0: client: etcd member {} cannot do it: the cluster has no leader at present\n",
+        "client: etcd cluster is unavailable or misconfigured; error #0: client: etcd member {} cannot do it: the cluster has no leader\n",
         url(at)
     );
     assert_eq!(

@@ -27,7 +27,7 @@ fn an_update_writes_only_what_has_changed() {
         app.update(edit).wait().unwrap();
         let mut expected = app.load().clone();
         edit(&mut expected);
-        assert_eq!(*app.load(), expected, "the value is in force when `update` returns");
+        assert_eq!(*app.load(), expected, "the value is active when `update` returns");
         keys()
     };
     assert_eq!(update(|_| ()), ["greeting=hello", "unknown=x"]);

@@ -115,7 +115,7 @@ fn a_store_can_be_opened_again_while_a_check_still_runs() {
     assert!(matches!(n.update(|n| *n += 1).wait(), Err(Error::Closed)));
 }
 
-/// The record of a member contains no secret, and yet the old one is in force after a restart.
+/// The record of a member contains no secret, and yet the old one is active after a restart.
 #[test]
 fn secrets_are_not_recorded() {
     #[derive(Deserialize)]
@@ -234,7 +234,7 @@ fn the_last_good_value_is_in_force_after_a_restart() {
     assert_eq!((app.load().greeting.as_str(), app.load().limits["free"]), ("hello", 7));
     assert_eq!(app.problem().unwrap().key, "/app/workers");
     store.set("/app/workers", 3).unwrap();
-    wait_until("the repaired value is in force", || app.load().workers == 3);
+    wait_until("the repaired value is active", || app.load().workers == 3);
     assert_eq!(app.problem(), None);
 }
 
@@ -295,7 +295,7 @@ fn the_origin_of_a_value_is_known() {
     let bad = store.set("/app/workers", "x").unwrap().index();
     let error = app.applied(bad).wait().unwrap_err();
     assert!(matches!(&error, Error::Refused { key, .. } if key == "/app/workers"), "{error}");
-    app.applied(index).wait().expect("the change before the bad one is in force");
+    app.applied(index).wait().expect("the change before the bad one is active");
 }
 
 /// A member does not read its settings again after such a change.

@@ -44,7 +44,7 @@ fn each_updates_has_its_own_position_and_ends_with_the_store() {
     assert_eq!(*n.updates().recv().unwrap(), 1);
     let waiting = thread::spawn(move || std::iter::from_fn(|| first.recv().map(|n| *n)).last());
     store.set("/n", 2).unwrap();
-    wait_until("the last value is in force", || *n.load() == 2);
+    wait_until("the last value is active", || *n.load() == 2);
     drop(store);
     assert!(matches!(waiting.join().unwrap(), Some(2) | None));
     assert_eq!(*n.load(), 2);
