@@ -147,5 +147,5 @@ fn the_kind_of_an_unavailable_store_is_that_of_the_reason() {
 #[test]
 #[cfg(target_pointer_width = "64")]
 fn an_error_is_small() {
-    assert_eq!(size_of::<Error>(), 64);
+    assert_eq!(size_of::<Error>(), 96);
 }

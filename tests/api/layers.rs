@@ -9,7 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["cli"],
     &["testing"],
     &["http"],
-    &["settings", "locks", "dial", "compat"],
+    &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
     &["store"],
     &["engine"],
     &["mirror"],
