@@ -2,7 +2,7 @@
 //! its late write is refused.
 //!
 //! ```text
-//!   cargo run --release --example lock
+//!   cargo run --example lock
 //! ```
 
 use std::thread;
