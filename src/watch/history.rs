@@ -37,7 +37,8 @@ const INITIAL_KEY: &str = "/_spinney";
 /// less than an hour.
 ///
 /// Invariants:
-/// - The indexes of the changes rise. Each one from `first` to `last` that is missing was a renewal.
+/// - The indexes of the changes rise. Each one from `first` to `last` that is missing was a renewal, or a change
+///   that a mirror does not get.
 /// - The history is as long as `limits` allow. So the changes are the same whether they are pushed or
 ///   restored.
 #[derive(Clone, Debug)]
@@ -135,6 +136,13 @@ impl History {
         *self = Self::new(self.limits, last);
     }
 
+    /// Records that the indexes up to `last` have no change for this history. Unlike [`History::skip_to`], this
+    /// clears nothing. An earlier index has no effect.
+    #[cfg(feature = "connect")]
+    pub(crate) fn pass_to(&mut self, last: Index) {
+        self.last = self.last.max(last);
+    }
+
     /// Loads the changes into the processor's cache that the next `count` ones will replace. The processor
     /// waits for all of them together here. When they are dropped, it would wait for one after the other.
     pub(crate) fn prefetch_oldest(&self, count: usize) {
@@ -184,6 +192,12 @@ impl History {
     /// Iterates over the changes from `index` on, oldest first.
     pub(crate) fn from(&self, index: Index) -> impl Iterator<Item = &Arc<Change>> {
         self.changes.range(self.changes.partition_point(|change| change.index() < index)..)
+    }
+
+    /// Returns the newest change whose index is at most `index`.
+    #[cfg(feature = "http")]
+    pub(crate) fn newest_until(&self, index: Index) -> Option<&Arc<Change>> {
+        self.changes.get(self.changes.partition_point(|change| change.index() <= index).checked_sub(1)?)
     }
 
     /// Returns all changes, oldest first, for a snapshot.
@@ -265,6 +279,28 @@ mod tests {
         // Earlier versions have saved renewals.
         let saved = vec![set("/a", 7), refresh("/a", 8), set("/a", 9)];
         assert_eq!(indexes(&History::restore(limits(2), Index::new(9), saved), 0), [7, 9]);
+    }
+
+    #[test]
+    #[cfg(feature = "connect")]
+    fn passing_indexes_clears_nothing() {
+        let mut history = History::new(limits(2), Index::new(0));
+        history.push(set("/a", 1));
+        [9, 4].into_iter().for_each(|last| history.pass_to(Index::new(last)));
+        assert_eq!((history.first_index(), history.last_index()), (Index::new(1), Index::new(9)));
+        history.push(set("/a", 10));
+        assert_eq!((indexes(&history, 0), indexes(&history, 2)), (vec![1, 10], vec![10]));
+    }
+
+    #[test]
+    #[cfg(feature = "http")]
+    fn the_newest_change_until_an_index_is_no_renewal() {
+        let mut history = History::new(limits(2), Index::new(0));
+        [set("/a", 1), set("/a", 2), refresh("/a", 3), set("/a", 4)]
+            .into_iter()
+            .for_each(|change| history.push(change));
+        let newest = |index| history.newest_until(Index::new(index)).map(|change| change.index().get());
+        assert_eq!([1, 2, 3, 4, 9].map(newest), [None, Some(2), Some(2), Some(4), Some(4)]);
     }
 
     #[test]

@@ -265,6 +265,13 @@ impl Hub {
         state.check_catch_up()
     }
 
+    /// Records that the indexes up to `last` have no change for this hub: see [`History::pass_to`]. No watcher misses
+    /// anything.
+    #[cfg(feature = "connect")]
+    pub(crate) fn pass_to(&self, last: Index) {
+        self.state.lock().history.pass_to(last);
+    }
+
     /// Records that the catch-up thread could not be started. The next call that needs it returns
     /// [`CatchUp::Start`] again.
     pub(crate) fn catch_up_not_started(&self) {
@@ -299,6 +306,14 @@ impl Hub {
         Past { first: state.history.first_index(), last: state.history.last_index(), changes }
     }
 
+    /// Returns the newest change of the history whose index is at most `index`, if there is one.
+    #[cfg(feature = "http")]
+    pub(crate) fn newest_until(&self, index: Index) -> Past {
+        let history = &self.state.lock().history;
+        let changes = history.newest_until(index).cloned().into_iter().collect();
+        Past { first: history.first_index(), last: history.last_index(), changes }
+    }
+
     /// Returns the changes of the history from `index` on.
     pub(crate) fn recorded(&self, index: Index) -> Recorded {
         let state = self.state.lock();
@@ -317,6 +332,16 @@ impl Hub {
         if let Some(watcher) = self.state.lock().watchers.get_mut(id, filter) {
             watcher.is_polled = true;
         }
+    }
+
+    /// Returns the index up to which a watcher has been sent all its events. `None` if the watcher is gone.
+    #[cfg(feature = "http")]
+    pub(super) fn position(&self, id: WatcherId, filter: &Filter) -> Option<Index> {
+        let mut state = self.state.lock();
+        let last = state.history.last_index();
+        let watcher = state.watchers.get_mut(id, filter)?;
+        let checked = Index::new(watcher.next.get() - 1);
+        Some(if watcher.lagging { checked } else { checked.max(last) })
     }
 
     /// Removes a watcher, which ends its stream.

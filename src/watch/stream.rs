@@ -15,6 +15,8 @@ use super::subscription::Subscription;
 use super::waker::WatchWaker;
 use super::watcher::WatcherId;
 use crate::model::event::Event;
+#[cfg(feature = "http")]
+use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::os::calls::Process;
 
@@ -71,6 +73,16 @@ impl Watch {
     #[must_use]
     pub fn key(&self) -> &Key {
         &self.registration.filter.key
+    }
+
+    /// Index up to which all events were received or are in the channel. It also advances with changes that do not
+    /// match. `None` when the store is closed.
+    ///
+    /// Read the position first, and then empty the channel: in the other order, an event can arrive in between.
+    #[cfg(feature = "http")]
+    pub(crate) fn position(&self) -> Option<Index> {
+        let Registration { hub, id, filter, .. } = &self.registration;
+        hub.upgrade()?.position(*id, filter)
     }
 
     /// Waits for the next event.

@@ -2,6 +2,8 @@
 
 mod lifecycle;
 mod matching;
+#[cfg(all(feature = "http", feature = "connect"))]
+mod position;
 mod race;
 mod slow;
 

@@ -1,0 +1,54 @@
+//! Positions of watches, and indexes without a change.
+
+use proptest::prelude::*;
+
+use super::*;
+
+#[test]
+fn a_position_advances_with_all_changes_unless_the_watcher_lags() {
+    let hub = hub(100);
+    let watch = begin(&hub, capacity(1, watch("/a")));
+    let positions = [("/b", 1), ("/a", 2), ("/b", 3), ("/a", 4), ("/b", 5)].map(|(path, index)| {
+        let _ = publish(&hub, path, index);
+        watch.position().unwrap().get()
+    });
+    assert_eq!(positions, [1, 2, 3, 3, 3]);
+    hub.close();
+    assert_eq!(watch.position(), None);
+}
+
+proptest! {
+    /// A subscriber that reads the position and then empties the channel has all its changes up to the position. It
+    /// gets no resync, however many indexes are passed.
+    #[test]
+    fn no_change_before_the_position_is_missing(
+        slots in 1_usize..4,
+        steps in proptest::collection::vec(0_u8..5, 0..60),
+    ) {
+        let hub = hub(100);
+        let watch = begin(&hub, capacity(slots, watch("/a")));
+        let mut slow = hub.slow_watchers().unwrap();
+        let (mut last, mut published, mut received) = (0, Vec::new(), Vec::new());
+        for step in steps {
+            match step {
+                0 | 1 => {
+                    last += 1;
+                    let _ = publish(&hub, if step == 0 { "/a" } else { "/b" }, last);
+                    published.extend((step == 0).then_some(last));
+                }
+                2 => {
+                    last += 1_000;
+                    hub.pass_to(Index::new(last));
+                }
+                3 => _ = slow.serve_all(&hub, &|_| panic!("the history contains all changes")),
+                _ => {
+                    let position = watch.position().unwrap().get();
+                    received.extend(queued(&watch));
+                    let due: Vec<u64> = published.iter().copied().filter(|&index| index <= position).collect();
+                    prop_assert_eq!(&received, &due);
+                    prop_assert_eq!(position == last, hub.stats().lagging == 0);
+                }
+            }
+        }
+    }
+}
