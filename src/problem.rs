@@ -1,44 +1,90 @@
-//! Reports the start and end of a store's problems, which [`Status::problems`](crate::Status::problems) lists
-//! as texts.
+//! Problems of a member. Code decides by their kinds; [`Status::problems`](crate::Status::problems) lists their texts.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the server has all kinds of problems"))]
 
-/// Whether two texts describe the same problem. They may differ in numbers, such as a duration.
-pub(crate) fn is_same(one: &str, other: &str) -> bool {
-    let is_number = |word: &str| word.trim_matches(|c: char| c.is_ascii_punctuation()).parse::<f64>().is_ok();
-    let words = |text| str::split(text, ' ').filter(|word: &&str| !is_number(word));
-    words(one).eq(words(other))
+use std::fmt;
+
+/// A condition that an operator should know of, for as long as it lasts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) kind: ProblemKind,
+    /// The peer or file that has the problem. Empty for this member.
+    subject: String,
+    /// Message for people. It may change while the problem lasts, as when it has a duration.
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProblemKind {
+    // Disk and memory.
+    /// The log cannot be written any more, and may lack the newest writes.
+    LogFailed,
+    /// The log of this member, or of the subject, has no space for data.
+    LogFull,
+    /// A store without a cluster has no space even for deletes.
+    DiskFull,
+    OnlyDeletes,
+    TreeFull,
+    SnapshotFailed,
+    SlowDisk,
+    StalledSync,
+    /// The writer or the driver makes no progress.
+    Stalled,
+
+    // This member in its cluster.
+    Stopped,
+    Bootstrapping,
+    NotCaughtUp,
+    NoLeader,
+    Learner,
+    MembershipChange,
+    ClockDiffers,
+    LaterBoot,
+
+    // The subject is a peer.
+    PeerUnreachable,
+    PeerRefused,
+    PeerLags,
+    SnapshotUndeliverable,
+
+    // The subject is a file.
+    CertificateExpires,
+    CertificateExpired,
+    CertificateRefused,
+
+    NoDescriptors,
+}
+
+impl Problem {
+    pub(crate) fn new(kind: ProblemKind, text: impl Into<String>) -> Self {
+        Self { kind, subject: String::new(), text: text.into() }
+    }
+
+    pub(crate) fn about(self, subject: impl fmt::Display) -> Self {
+        Self { subject: subject.to_string(), ..self }
+    }
+
+    /// Whether both are reports of one problem, perhaps from different times.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.subject == other.subject
+    }
 }
 
 /// Problems that were reported to `tracing`.
 #[cfg(feature = "tracing")]
 #[derive(Debug, Default)]
-pub(crate) struct ReportedProblems(Vec<String>);
+pub(crate) struct ReportedProblems(Vec<Problem>);
 
 #[cfg(feature = "tracing")]
 impl ReportedProblems {
     /// Reports problems that have started or ended since the last call.
-    pub(crate) fn update(&mut self, problems: Vec<String>) {
-        let is_in = |list: &[String], problem: &str| list.iter().any(|other| is_same(other, problem));
+    pub(crate) fn update(&mut self, problems: Vec<Problem>) {
+        let is_in = |list: &[Problem], problem: &Problem| list.iter().any(|other| other.is_same(problem));
         for problem in problems.iter().filter(|problem| !is_in(&self.0, problem)) {
-            tracing::warn!(target: "spinney::health", problem = problem.as_str(), "a problem has begun");
+            tracing::warn!(target: "spinney::health", problem = problem.text.as_str(), "a problem has begun");
         }
         for problem in self.0.iter().filter(|problem| !is_in(&problems, problem)) {
-            tracing::info!(target: "spinney::health", problem = problem.as_str(), "a problem is over");
+            tracing::info!(target: "spinney::health", problem = problem.text.as_str(), "a problem is over");
         }
         self.0 = problems;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_same_problem_may_have_other_numbers() {
-        let expired =
-            |second| format!("not valid at {second} (UNIX), but until 90 ({} seconds ago)", second - 90);
-        assert!(is_same(&expired(100), &expired(101)));
-        assert!(is_same("a sync takes 110 ms, mostly", "a sync takes 98.5 ms, mostly"));
-        assert!(!is_same("member n2 is unreachable", "member n3 is unreachable"));
-        assert!(!is_same("cannot reach 127.0.0.1:1", "cannot reach 127.0.0.1:2"));
     }
 }

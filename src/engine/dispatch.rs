@@ -27,6 +27,7 @@ use crate::model::ids::{Index, Timestamp};
 use crate::model::ids::{LogIndex, Term};
 use crate::node::Node;
 use crate::os::calls::Process;
+use crate::problem::Problem;
 use crate::replica::StateMachine;
 use crate::tree::{self, Command, Transaction, Tree};
 use crate::wal::{Disk, Identity};
@@ -355,8 +356,8 @@ impl Engine {
         dispatch!(self, engine => engine.pending_requests())
     }
 
-    /// State of the log, if there is one, and the problems of this member, as messages.
-    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<String>) {
+    /// State of the log, if there is one, and the problems of this member.
+    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
         dispatch!(self, engine => engine.log_status())
     }
 

@@ -53,6 +53,8 @@ pub(crate) use clock::ClockFaults;
 pub(crate) use clock::{Clock, Moment};
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::join_protocol;
+#[cfg(feature = "cli")]
+pub(crate) use cluster::join_request::has_refusal;
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::{ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus};
 #[cfg(feature = "cluster")]

@@ -9,6 +9,7 @@ use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
 use super::result::callbacks::Callbacks;
+use crate::problem::{Problem, ProblemKind};
 use crate::replica::StateMachine;
 use crate::wal::Identity;
 
@@ -62,8 +63,13 @@ impl Shared {
     }
 
     /// Returns a problem if the tree has reached `tree_bytes`.
-    pub(super) fn why_tree_full(&self) -> Option<String> {
+    pub(super) fn tree_problem(&self) -> Option<Problem> {
         let is_full = self.state.tree_bytes() >= self.config.tree_bytes;
-        is_full.then(|| "the tree is full (setting `tree_bytes`): only deletes are accepted".to_owned())
+        is_full.then(|| {
+            Problem::new(
+                ProblemKind::TreeFull,
+                "the tree is full (setting `tree_bytes`): only deletes are accepted",
+            )
+        })
     }
 }

@@ -97,7 +97,7 @@ impl Status {
             watches,
             waiting,
             log,
-            problems,
+            problems: problems.into_iter().map(|problem| problem.text).collect(),
             warnings,
         }
     }

@@ -34,6 +34,7 @@ use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use super::validity::Validity;
 use super::{provider, verifier};
 use crate::model::ids::Timestamp;
+use crate::problem::{Problem, ProblemKind};
 
 /// Label of the keying material that identifies a connection.
 const BINDING_LABEL: &[u8] = b"EXPORTER-spinney-peers";
@@ -183,11 +184,12 @@ impl PeerTls {
     }
 
     /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
-    pub(crate) fn certificate_problem(&self) -> Option<String> {
+    pub(crate) fn certificate_problem(&self) -> Option<Problem> {
         let file = shown(self.0.certificate.as_ref()?);
         // Members connect seldom, so the file may have been replaced since the last connection.
         let Configs { validity, why_unfit, .. } = self.configs(REPORT_INTERVAL);
         let unfit = why_unfit.map(|why| format!("other members refuse the certificate in {file}: {why}"));
+        let unfit = unfit.map(|text| Problem::new(ProblemKind::CertificateRefused, text).about(file));
         unfit.or_else(|| validity.problem())
     }
 

@@ -17,6 +17,7 @@ use super::pem::shown;
 use super::subject::common_name_in;
 use super::verifier::timestamp;
 use crate::model::ids::Timestamp;
+use crate::problem::{Problem, ProblemKind};
 
 /// Maximum time before the end of a certificate at which its file should have been replaced.
 const RENEWAL_TIME: Duration = Duration::from_secs(21 * 24 * 3600);
@@ -73,7 +74,7 @@ impl Validity {
     }
 
     /// Describes the first certificate to end, among those that have expired or should have been replaced.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
         self.problem_at(timestamp(UnixTime::now()))
     }
 
@@ -82,7 +83,7 @@ impl Validity {
         self.ends_at(timestamp(UnixTime::now()))
     }
 
-    fn problem_at(&self, now: Timestamp) -> Option<String> {
+    fn problem_at(&self, now: Timestamp) -> Option<Problem> {
         let due = self.in_use(now).filter(|dates| dates.is_due(now));
         due.min_by_key(|dates| dates.end).map(|dates| dates.describe(now))
     }
@@ -117,15 +118,22 @@ impl Dates {
         now.after(RENEWAL_TIME.min(self.end.since(self.begin) / RENEWAL_PART)) > self.end
     }
 
-    fn describe(&self, now: Timestamp) -> String {
+    fn describe(&self, now: Timestamp) -> Problem {
         let Self { file, role, name, end, .. } = self;
         let owner = match role {
             Role::Own => String::new(),
             Role::Intermediate => format!(" of the intermediate CA {name:?}"),
             Role::Issuer | Role::OtherCa => format!(" of the CA {name:?}"),
         };
-        let expires = if now > *end { "has expired" } else { "expires" };
-        format!("the certificate in {file}{owner} {expires} at {end}: replace the file; no restart is needed")
+        let (kind, expires) = if now > *end {
+            (ProblemKind::CertificateExpired, "has expired")
+        } else {
+            (ProblemKind::CertificateExpires, "expires")
+        };
+        let text = format!(
+            "the certificate in {file}{owner} {expires} at {end}: replace the file; no restart is needed"
+        );
+        Problem::new(kind, text).about(format_args!("{file}{owner}"))
     }
 }
 
@@ -163,7 +171,9 @@ mod tests {
     #[test]
     fn a_certificate_is_a_problem_three_weeks_before_its_end_or_in_the_last_fifth_of_its_lifetime() {
         let problem = |first_year, days| {
-            validity(&[certificate("n1", "ca", [first_year, 2027])], &[]).problem_at(days_before_end(days))
+            validity(&[certificate("n1", "ca", [first_year, 2027])], &[])
+                .problem_at(days_before_end(days))
+                .map(|problem| problem.text)
         };
         assert_eq!(problem(2026, 22), None);
         let expires = "the certificate in n1.pem expires at 2027-03-01T00:00:00Z: replace the file; no restart is needed";
@@ -181,12 +191,12 @@ mod tests {
             validity(&chain, &[certificate("root", "root", root)])
         };
         assert_eq!(with(long, long).problem_at(now), None);
-        let problem = with(short, long).problem_at(now).unwrap();
+        let problem = with(short, long).problem_at(now).unwrap().text;
         assert!(
             problem.contains("n1.pem of the intermediate CA \"middle\" expires at 2027-03-01"),
             "{problem}"
         );
-        let problem = with(long, short).problem_at(now).unwrap();
+        let problem = with(long, short).problem_at(now).unwrap().text;
         assert!(problem.contains("ca.pem of the CA \"root\" expires at 2027-03-01"), "{problem}");
         let [(ca, ca_end), (own, own_end)] = &with(short, long).ends_at(now)[..] else { panic!() };
         assert_eq!((ca.as_str(), own.as_str(), *own_end), ("ca.pem", "n1.pem", END));

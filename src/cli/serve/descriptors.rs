@@ -6,6 +6,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::http::Limits;
+use crate::problem::{Problem, ProblemKind};
 
 /// Number of descriptors reserved for the log, other members and snapshots.
 const RESERVE: usize = 256;
@@ -37,16 +38,17 @@ impl Descriptors {
     }
 
     /// Describes the problem if no descriptor is left for another client.
-    pub(super) fn problem(self) -> Option<String> {
+    pub(super) fn problem(self) -> Option<Problem> {
         // The system assigns the lowest free number.
         let next = io::stderr().as_fd().try_clone_to_owned().map(|copy| copy.as_raw_fd());
         let is_full = next.is_ok_and(|next| usize::try_from(next).is_ok_and(|next| next < self.for_clients));
         (!is_full).then(|| {
-            format!(
+            let text = format!(
                 "new clients may have to wait, because {} of {} file descriptors are in use; raise the limit with LimitNOFILE= \
                  in the systemd unit, or with `ulimit -n`",
                 self.for_clients, self.limit
-            )
+            );
+Problem::new(ProblemKind::NoDescriptors, text)
         })
     }
 }

@@ -32,9 +32,11 @@ use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
 use crate::cli::signals;
 use crate::cli::transfer::reject_etcd_directory;
+use crate::engine::has_refusal;
 use crate::error::Error;
 use crate::http::{Limits, Server, Startup};
 use crate::net::{NetError, Refusal, RejectedConnections, Rejection};
+use crate::problem::ProblemKind;
 use crate::store::{Cluster, Status, Store};
 use crate::wal::WalError;
 use config::ServeConfig;
@@ -140,7 +142,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     }
     drop(startup);
     let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| ExitReason::of(&cluster)));
-    let failure = store.status().problems.into_iter().find(|what| what.starts_with("nothing can be written"));
+    let (_, problems) = store.engine().log_status();
     let other_cluster = store.cluster().and_then(|cluster| cluster.other_cluster());
     drop(store);
     if let Some(reason) = other_cluster {
@@ -161,8 +163,8 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
             config.data_dir.display()
         )));
     }
-    if let Some(failure) = failure {
-        let (index, path) = (index.get(), config.data_dir.display());
+    if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
+        let (index, path, failure) = (index.get(), config.data_dir.display(), &problem.text);
         return Err(Failure::plain(format_args!(
             "stopped at index {index}, but {path} may lack the newest writes: {failure}"
         )));
@@ -348,8 +350,7 @@ fn open_error(path: &Path, error: &Error) -> String {
         Error::Net(NetError::Insecure { .. }) => {
             "; for certificates, use --peer-trusted-ca-file; if only members can reach the port, use --allow-insecure-peers"
         }
-        // A member that was reached has given the reason.
-        Error::NotJoined { why } if !why.contains("refuse") => "; check the members in --initial-cluster",
+        Error::NotJoined { why } if !has_refusal(why) => "; check the members in --initial-cluster",
         Error::Forgotten { .. } => ", with --initial-cluster-state existing",
         Error::Log(WalError::InUse { .. }) => "; is a server running on it?",
         Error::Log(error) if error.is_damage() => {
@@ -358,10 +359,13 @@ fn open_error(path: &Path, error: &Error) -> String {
         _ => "",
     };
     let reason = store_limits::with_flags(&explain(error));
-    if reason.starts_with("cannot ") {
-        return format!("{reason}{hint}"); // such as `cannot create DIR: Permission denied`
+    match error {
+        // These name their action, as in `cannot create DIR: Permission denied`.
+        Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })
+        | Error::Net(NetError::Io { .. })
+        | Error::NoThread { .. } => reason,
+        _ => format!("cannot open {}: {reason}{hint}", path.display()),
     }
-    format!("cannot open {}: {reason}{hint}", path.display())
 }
 
 /// Maximum time for which the server waits until its log can take another line.

@@ -9,7 +9,7 @@ use super::log;
 use super::store_limits::with_flags;
 use crate::http::Tls;
 use crate::model::ids::Timestamp;
-use crate::problem::is_same;
+use crate::problem::Problem;
 use crate::store::Store;
 
 /// Time after the start of a cluster's member without reports, since others may still be starting.
@@ -38,8 +38,8 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
     }
     let mut problem_log = ProblemLog::default();
     loop {
-        let problems = store.status().problems;
-        let mut problems: Vec<_> = problems.iter().map(|problem| with_flags(problem)).collect();
+        let (_, mut problems) = store.engine().log_status();
+        problems.iter_mut().for_each(|problem| problem.text = with_flags(&problem.text));
         problems.extend(tls.iter().filter_map(Tls::certificate_problem));
         problems.extend(descriptors.problem());
         let now = read_clocks();
@@ -82,14 +82,14 @@ impl Clocks {
 
 /// Problems that are not resolved yet.
 #[derive(Default)]
-struct ProblemLog(Vec<Problem>);
+struct ProblemLog(Vec<Tracked>);
 
-struct Problem {
-    /// Description at the first check that found the problem.
-    text: String,
+struct Tracked {
+    /// Report of the first check that found the problem.
+    first: Problem,
     /// Time of that check.
     began: Clocks,
-    /// Number of consecutive checks with the present value of `is_present`.
+    /// Number of consecutive checks with the current value of `is_present`.
     checks: u32,
     /// Whether the last check found the problem.
     is_present: bool,
@@ -98,30 +98,30 @@ struct Problem {
 
 impl ProblemLog {
     /// Compares with the problems at `now`. Returns the lines to log.
-    fn update(&mut self, found: Vec<String>, now: Clocks) -> Vec<String> {
+    fn update(&mut self, found: Vec<Problem>, now: Clocks) -> Vec<String> {
         let mut lines = Vec::new();
         for problem in &mut self.0 {
-            let is_present = found.iter().any(|text| is_same(text, &problem.text));
+            let is_present = found.iter().any(|found| found.is_same(&problem.first));
             problem.checks =
                 if is_present == problem.is_present { problem.checks.saturating_add(1) } else { 1 };
             problem.is_present = is_present;
         }
-        for text in found {
-            if !self.0.iter().any(|problem| is_same(&text, &problem.text)) {
-                self.0.push(Problem { text, began: now, checks: 1, is_present: true, is_logged: false });
+        for first in found {
+            if !self.0.iter().any(|problem| first.is_same(&problem.first)) {
+                self.0.push(Tracked { first, began: now, checks: 1, is_present: true, is_logged: false });
             }
         }
         for problem in self.0.iter_mut().filter(|problem| problem.is_present && !problem.is_logged) {
             if problem.checks >= CHECKS_MIN {
                 problem.is_logged = true;
-                lines.push(format!("{} problem: {}", problem.began.time(), problem.text));
+                lines.push(format!("{} problem: {}", problem.began.time(), problem.first.text));
             }
         }
         self.0.retain(|problem| {
             let is_resolved = !problem.is_present && (problem.checks >= CHECKS_MIN || !problem.is_logged);
             if is_resolved && problem.is_logged {
                 let seconds = now.running.saturating_sub(problem.began.running).as_secs();
-                lines.push(format!("{} resolved after {seconds} s: {}", now.time(), problem.text));
+                lines.push(format!("{} resolved after {seconds} s: {}", now.time(), problem.first.text));
             }
             !is_resolved
         });
@@ -132,6 +132,7 @@ impl ProblemLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::problem::ProblemKind;
 
     fn clocks(wall: u64, running: u64) -> Clocks {
         Clocks { wall: Duration::from_secs(wall), running: Duration::from_secs(running) }
@@ -155,26 +156,30 @@ mod tests {
 
     #[test]
     fn a_problem_is_logged_when_it_begins_and_when_it_is_resolved() {
+        let stall = |text| Problem::new(ProblemKind::StalledSync, text);
+        // The names differ only in a number.
+        let away = |member| {
+            Problem::new(ProblemKind::PeerUnreachable, format!("member {member} is away")).about(member)
+        };
         let mut problem_log = ProblemLog::default();
-        let mut check = |second, problems: &[&str]| {
-            let problems = problems.iter().map(|&problem| problem.to_owned()).collect();
+        let mut check = |second, problems: &[Problem]| {
             // The machine's clock is set ahead by an hour after the first seconds.
             let wall = if second < 3 { second } else { 3600 + second };
-            problem_log.update(problems, clocks(wall, second))
+            problem_log.update(problems.to_vec(), clocks(wall, second))
         };
-        assert!(check(0, &["the disk stalls for 1.0 s"]).is_empty(), "one check is not enough");
+        assert!(check(0, &[stall("the disk stalls for 1.0 s")]).is_empty(), "one check is not enough");
         let begins = "1970-01-01T00:00:00Z problem: the disk stalls for 1.0 s";
-        assert_eq!(check(1, &["the disk stalls for 2.0 s", "member n2 is away"]), [begins]);
-        assert!(check(2, &["the disk stalls for 3.0 s"]).is_empty());
-        assert!(check(3, &["member n3 is away"]).is_empty());
-        let lines = check(4, &["member n3 is away"]);
+        assert_eq!(check(1, &[stall("the disk stalls for 2.0 s"), away(2)]), [begins]);
+        assert!(check(2, &[stall("it still stalls")]).is_empty());
+        assert!(check(3, &[away(3)]).is_empty());
+        let lines = check(4, &[away(3)]);
         assert_eq!(
             lines,
             [
-                "1970-01-01T01:00:03Z problem: member n3 is away",
+                "1970-01-01T01:00:03Z problem: member 3 is away",
                 "1970-01-01T01:00:04Z resolved after 4 s: the disk stalls for 1.0 s"
             ]
         );
-        assert!(check(5, &["member n3 is away"]).is_empty());
+        assert!(check(5, &[away(3)]).is_empty());
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::super::SyncTimes;
 use crate::model::ids::Timestamp;
+use crate::problem::{Problem, ProblemKind};
 use crate::replica::ClockReading;
 
 /// Minimum duration of a sync that is reported while it runs. Elections take less time.
@@ -75,27 +76,30 @@ impl Health {
         (self.clocks, self.clocks_differ_since) = (None, None);
     }
 
-    /// Messages about slow syncs and clock differences.
-    pub(super) fn problems(&self, now: Duration) -> Vec<String> {
+    /// Reports slow syncs and clock differences.
+    pub(super) fn problems(&self, now: Duration) -> Vec<Problem> {
         let mut problems = Vec::new();
         let running = self.sync_start.map(|began| now.saturating_sub(began));
         if let Some(long) = running.filter(|long| *long >= STALL_MIN) {
-            problems.push(format!("the disk stalls: a sync has not finished for {}", seconds(long)));
+            let text = format!("the disk stalls: a sync has not finished for {}", seconds(long));
+            problems.push(Problem::new(ProblemKind::StalledSync, text));
         } else if self.mean_sync >= SLOW_SYNC_MIN
             && now.saturating_sub(self.last_sync) < SLOW_SYNC_REPORT_TIME
         {
-            problems.push(format!("the disk is slow: a sync takes {} ms", self.mean_sync.as_millis()));
+            let text = format!("the disk is slow: a sync takes {} ms", self.mean_sync.as_millis());
+            problems.push(Problem::new(ProblemKind::SlowDisk, text));
         }
         let is_lasting = |since: Duration| now.saturating_sub(since) >= CLOCK_REPORT_DELAY;
         if let Some((leader, own)) = self.clocks
             && self.clocks_differ_since.is_some_and(is_lasting)
         {
             let (ahead, behind) = (own.since(leader), leader.since(own));
-            problems.push(if ahead > behind {
+            let text = if ahead > behind {
                 format!("this member's clock is {} ahead of the leader's", seconds(ahead))
             } else {
                 format!("this member's clock is {} behind the leader's", seconds(behind))
-            });
+            };
+            problems.push(Problem::new(ProblemKind::ClockDiffers, text));
         }
         problems
     }
@@ -109,6 +113,10 @@ fn seconds(duration: Duration) -> String {
 mod tests {
     use super::*;
 
+    fn texts(problems: Vec<Problem>) -> Vec<String> {
+        problems.into_iter().map(|problem| problem.text).collect()
+    }
+
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
@@ -118,9 +126,9 @@ mod tests {
         let mut health = Health::default();
         health.sync_started(ms(10));
         assert!(health.problems(ms(900)).is_empty());
-        assert_eq!(health.problems(ms(3_510)), ["the disk stalls: a sync has not finished for 3.5 s"]);
+        assert_eq!(texts(health.problems(ms(3_510))), ["the disk stalls: a sync has not finished for 3.5 s"]);
         health.sync_ended(ms(3_530));
-        assert_eq!(health.problems(ms(3_540)), ["the disk is slow: a sync takes 440 ms"]);
+        assert_eq!(texts(health.problems(ms(3_540))), ["the disk is slow: a sync takes 440 ms"]);
         assert_eq!(health.problems(ms(63_529)).len(), 1);
         assert!(health.problems(ms(63_530)).is_empty(), "no sync since then");
         for n in 0..20 {
@@ -136,7 +144,7 @@ mod tests {
         // The leader's clock is at 10 s.
         let mut note = |own, running| {
             health.note_clocks(Timestamp::new(10_000), ClockReading { wall: Timestamp::new(own), running });
-            health.problems(running)
+            texts(health.problems(running))
         };
         assert!(note(10_900, ms(0)).is_empty(), "a heartbeat may be late");
         assert!(note(12_300, ms(100)).is_empty(), "a message may be old");

@@ -78,7 +78,18 @@ fn send_to(
     secret: Option<&Secret>,
     config: &net::NetConfig,
 ) -> Result<Identity, JoinFailure> {
-    let response = net::join(without_scheme(address), request, secret, config).map_err(|error| {
+    read_response(address, net::join(without_scheme(address), request, secret, config))
+}
+
+/// Whether a member was reached and has given a reason, by the text of [`Error::NotJoined`]. That variant cannot gain
+/// a field, so this function reads what [`read_response`] writes.
+#[cfg(any(feature = "cli", test))]
+pub(crate) fn has_refusal(why: &str) -> bool {
+    why.contains(" refuses: ") || why.contains(": refused: ")
+}
+
+fn read_response(address: &str, response: Result<Vec<u8>, NetError>) -> Result<Identity, JoinFailure> {
+    let response = response.map_err(|error| {
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
         let is_final = match error {
             NetError::Refused(refusal) => refusal != Refusal::Busy,
@@ -98,4 +109,21 @@ fn send_to(
         }
     };
     Err(JoinFailure { why, is_final: true })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_a_member_that_was_reached_refuses() {
+        let refuses = |response| has_refusal(&read_response("h:1", response).err().unwrap().why);
+        assert!(refuses(Ok(codec::encode(&JoinResponse::stopped()))));
+        assert!(refuses(Err(NetError::Refused(Refusal::SecretDiffers))));
+        assert!(!refuses(Err(NetError::TimedOut)));
+        let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);
+        assert!(!refuses(Err(NetError::Io { action: "connect", source })));
+    }
 }

@@ -52,7 +52,7 @@ mod forwarded;
 mod health;
 mod join;
 pub(crate) mod join_protocol;
-mod join_request;
+pub(super) mod join_request;
 mod local;
 mod message_codec;
 mod open;
@@ -89,6 +89,7 @@ use crate::model::ids::{LogIndex, Term};
 #[cfg(feature = "tls")]
 use crate::net::PeerTls;
 use crate::net::{Endpoint, RejectedConnections, wire};
+use crate::problem::Problem;
 use crate::raft::{LeaderError, LeaderResponse, Request};
 use crate::tree::Command;
 use crate::wal::Identity;
@@ -230,8 +231,8 @@ impl ClusterEngine {
         watch
     }
 
-    /// State of the log, and the problems of this member and its cluster, as messages.
-    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<String>) {
+    /// State of the log, and the problems of this member and its cluster.
+    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
         let cluster = self.status.get();
         let stats = LogStats {
             bytes: self.status.log_bytes(),
@@ -242,18 +243,18 @@ impl ClusterEngine {
             commits: cluster.commits,
         };
         let mut problems = cluster.problems(self.shared.identity.member);
-        problems.extend(self.shared.why_tree_full());
+        problems.extend(self.shared.tree_problem());
         #[cfg(feature = "tls")]
         problems.extend(self.peer_tls().and_then(PeerTls::certificate_problem));
         let is_open = !self.threads.lock().is_empty();
-        problems.extend(cluster.why_stalled().filter(|_| is_open));
+        problems.extend(cluster.stall().filter(|_| is_open));
         (Some(stats), problems)
     }
 
     /// Reason why a write that needs room would fail at present, as far as this member knows.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
-        self.status.get().why_read_only().or_else(|| self.shared.why_tree_full())
+        self.status.get().why_read_only().or_else(|| Some(self.shared.tree_problem()?.text))
     }
 
     /// Position and term of the last applied entry.

@@ -7,6 +7,7 @@ use super::local::Local;
 use super::status::PeerStatus;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::{LogIndex, MemberId, Term};
+use crate::problem::{Problem, ProblemKind};
 use crate::raft::Role;
 
 /// Problem of a member that other members refuse, because they have seen a newer process of it.
@@ -65,7 +66,7 @@ impl Publisher {
         let has_new_leader = new.leader.is_some() && has_leader_changed;
         let (peers, mut problems) = (peer_statuses(local), local.health.problems(now.running));
         if local.endpoint.has_later_boot() {
-            problems.push(LATER_BOOT.to_owned());
+            problems.push(Problem::new(ProblemKind::LaterBoot, LATER_BOOT));
         }
         problems.extend(snapshot_problems(local));
         let (why_full, refusal) = (local.replica.space_report().full.clone(), local.replica.why_read_only());
@@ -82,7 +83,7 @@ impl Publisher {
             status.traffic = Arc::new(traffic);
             (status.syncs, status.commits) = (local.health.syncs, local.health.commits);
             (status.why_full, status.refusal) = (why_full, refusal);
-            status.unsaved = local.replica.snapshot_error().map(str::to_owned);
+            status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);
         });
         #[cfg(feature = "tracing")]
@@ -94,16 +95,17 @@ impl Publisher {
 }
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.
-fn snapshot_problems(local: &Local) -> Vec<String> {
+fn snapshot_problems(local: &Local) -> Vec<Problem> {
     let (raft, saved) = (local.replica.raft(), local.replica.last_snapshot().index);
     let problem_of = |(&member, addresses): (&MemberId, &MemberAddresses)| {
         let needs_snapshot = raft.matched(member).is_some_and(|matched| matched < saved);
         let error = local.endpoint.bulk_error(member).filter(|_| needs_snapshot)?;
         let name = &addresses.name;
-        Some(format!(
+        let text = format!(
             "member {name} needs a snapshot, but cannot be reached at its address, {error}: restart it with one \
-                 where it listens (setting `advertise`)"
-        ))
+             where it listens (setting `advertise`)"
+        );
+        Some(Problem::new(ProblemKind::SnapshotUndeliverable, text).about(member))
     };
     let members = raft.membership().contacts.iter();
     members.filter(|(member, _)| local.sessions.contains_key(member)).filter_map(problem_of).collect()

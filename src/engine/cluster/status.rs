@@ -13,6 +13,7 @@ use super::replication_stats::Traffic;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::net::{Refusal, RefusedConnection};
+use crate::problem::{Problem, ProblemKind};
 use crate::raft::{Role, StopReason};
 use crate::replica::Replica;
 
@@ -63,13 +64,12 @@ pub(crate) struct ClusterStatus {
     pub(crate) commits: SyncTimes,
     pub(crate) peers: Vec<PeerStatus>,
     /// Problems of this member's disk and clock.
-    pub(crate) problems: Vec<String>,
+    pub(crate) problems: Vec<Problem>,
     /// Reason why the log of this member has no room for data.
     pub(crate) why_full: Option<String>,
     /// Reason why data that is written through this member is refused.
     pub(crate) refusal: Option<String>,
-    /// Reason why the last snapshot failed.
-    pub(crate) unsaved: Option<String>,
+    pub(crate) snapshot_error: Option<String>,
 }
 
 impl ClusterStatus {
@@ -95,14 +95,15 @@ impl ClusterStatus {
         Some(why.to_owned())
     }
 
-    /// Message if the driver has published no status for long: it does so at each tick.
-    pub(super) fn why_stalled(&self) -> Option<String> {
+    /// Returns a problem if the driver has published no status for long: it does so at each tick.
+    pub(super) fn stall(&self) -> Option<Problem> {
         let silence = Clock::since(self.published);
         (silence >= STALL_MIN).then(|| {
             let seconds = silence.as_secs_f64();
-            format!(
+            let text = format!(
                 "this member has not worked for {seconds:.1} s: its disk stalls, or the machine is overloaded"
-            )
+            );
+            Problem::new(ProblemKind::Stalled, text)
         })
     }
 
@@ -122,35 +123,60 @@ impl ClusterStatus {
         !self.stays_learner && self.membership.learners.contains(&local)
     }
 
-    /// Messages about all problems of the member `local` and its cluster.
-    pub(crate) fn problems(&self, local: MemberId) -> Vec<String> {
+    /// Returns all problems of the member `local` and its cluster.
+    pub(crate) fn problems(&self, local: MemberId) -> Vec<Problem> {
         let mut problems = self.problems.clone();
-        problems.extend(self.why_stopped());
-        problems.extend(self.why_full.as_ref().map(|why| format!("the log is full: {why}")));
-        problems.extend(self.refusal.as_ref().map(|why| format!("only deletes are accepted: {why}")));
-        problems.extend(self.unsaved.as_ref().map(|why| format!("the last snapshot failed: {why}")));
+        let mut add = |kind, text| problems.push(Problem::new(kind, text));
+        if let Some(why) = self.why_stopped() {
+            add(if self.failure.is_some() { ProblemKind::LogFailed } else { ProblemKind::Stopped }, why);
+        }
+        if let Some(why) = &self.why_full {
+            add(ProblemKind::LogFull, format!("the log is full: {why}"));
+        }
+        if let Some(why) = &self.refusal {
+            add(ProblemKind::OnlyDeletes, format!("only deletes are accepted: {why}"));
+        }
+        if let Some(why) = &self.snapshot_error {
+            add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
+        }
         if !self.bootstrap_waiting_for.is_empty() {
             let names: Vec<String> =
                 self.bootstrap_waiting_for.iter().map(|&member| self.name_of(member)).collect();
-            problems.push(format!(
+            let text = format!(
                 "this member's directory was empty: before it takes part, it needs replies from {}; \
                  if these never come back, empty the directory and let it join as a new member",
                 names.join(" and ")
-            ));
-        }
-        if !self.is_caught_up && self.bootstrap_waiting_for.is_empty() && self.stopped.is_none() {
-            problems
-                .push("the data may be old: this member has not caught up with its cluster yet".to_owned());
+            );
+            add(ProblemKind::Bootstrapping, text);
+        } else if !self.is_caught_up && self.stopped.is_none() {
+            let text = "the data may be old: this member has not caught up with its cluster yet";
+            add(ProblemKind::NotCaughtUp, text.to_owned());
         }
         if self.leader.is_none() && self.stopped.is_none() && self.failure.is_none() {
             let reachable = self.peers.iter().filter(|peer| peer.is_connected).count() + 1;
             let members = self.membership.contacts.len();
-            problems.push(format!("no leader is known; {reachable} of {members} members are reachable"));
+            add(
+                ProblemKind::NoLeader,
+                format!("no leader is known; {reachable} of {members} members are reachable"),
+            );
         }
+        self.add_peer_problems(&mut problems);
+        if self.membership.is_joint() {
+            problems.push(Problem::new(ProblemKind::MembershipChange, "a membership change is in progress"));
+        }
+        if self.awaits_vote(local) {
+            problems.push(Problem::new(ProblemKind::Learner, "this member is a learner: it has no vote yet"));
+        }
+        problems
+    }
+
+    fn add_peer_problems(&self, problems: &mut Vec<Problem>) {
+        let mut add =
+            |kind, peer: &PeerStatus, text| problems.push(Problem::new(kind, text).about(peer.member));
         for peer in self.peers.iter().filter(|peer| !peer.is_connected) {
             let name = self.name_of(peer.member);
             let Some(RefusedConnection { refusal, message }) = &peer.refused else {
-                problems.push(format!("member {name} is unreachable"));
+                add(ProblemKind::PeerUnreachable, peer, format!("member {name} is unreachable"));
                 continue;
             };
             let way_out = if *refusal == Refusal::Cluster && self.leader.is_none() {
@@ -159,23 +185,19 @@ impl ClusterStatus {
             } else {
                 ""
             };
-            problems.push(format!("member {name} is running, but not connected: {message}{way_out}"));
+            let text = format!("member {name} is running, but not connected: {message}{way_out}");
+            add(ProblemKind::PeerRefused, peer, text);
         }
         for peer in self.peers.iter().filter(|peer| peer.is_connected && peer.is_lagging) {
-            problems.push(format!("member {} lags behind, and is catching up", self.name_of(peer.member)));
+            let name = self.name_of(peer.member);
+            add(ProblemKind::PeerLags, peer, format!("member {name} lags behind, and is catching up"));
         }
         for peer in self.peers.iter().filter(|peer| peer.is_connected) {
-            let name = self.name_of(peer.member);
-            problems
-                .extend(peer.why_full.as_ref().map(|why| format!("the log of member {name} is full: {why}")));
+            if let Some(why) = &peer.why_full {
+                let name = self.name_of(peer.member);
+                add(ProblemKind::LogFull, peer, format!("the log of member {name} is full: {why}"));
+            }
         }
-        if self.membership.is_joint() {
-            problems.push("a membership change is in progress".to_owned());
-        }
-        if self.awaits_vote(local) {
-            problems.push("this member is a learner: it has no vote yet".to_owned());
-        }
-        problems
     }
 
     /// Name of a member; its id if it has no name.

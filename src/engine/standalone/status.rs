@@ -12,6 +12,7 @@ use super::StandaloneEngine;
 use super::write_batch::Writer;
 use crate::engine::LogStats;
 use crate::error::explain;
+use crate::problem::{Problem, ProblemKind};
 use crate::raft::Role;
 
 /// Maximum time from the start of the writer's step for which callers wait for its end. Without a sync, a step takes
@@ -24,7 +25,7 @@ const STALL_MIN: Duration = Duration::from_secs(1);
 const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
 
 /// State of the log, if there is one, and the problems that keep writes from working.
-type LogStatus = (Option<LogStats>, Vec<String>);
+type LogStatus = (Option<LogStats>, Vec<Problem>);
 
 /// State of the writer that other threads read without its lock.
 #[derive(Default)]
@@ -65,7 +66,7 @@ impl StandaloneEngine {
             return status;
         }
         let (stats, mut problems) = published.status.lock().clone();
-        problems.extend((busy_for > STALL_MIN).then(|| STALLED.to_owned()));
+        problems.extend((busy_for > STALL_MIN).then(|| Problem::new(ProblemKind::Stalled, STALLED)));
         (stats, problems)
     }
 
@@ -73,7 +74,7 @@ impl StandaloneEngine {
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         let (_, problems) = self.log_status();
-        (!problems.is_empty()).then(|| problems.join("; "))
+        problems.into_iter().map(|problem| problem.text).reduce(|all, text| format!("{all}; {text}"))
     }
 
     /// Runs `sync`, while other threads get the status from before it.
@@ -102,17 +103,21 @@ impl StandaloneEngine {
             commits: *syncs,
         });
         let mut problems = Vec::new();
-        problems.extend(replica.snapshot_error().map(|why| format!("the last snapshot failed: {why}")));
-        if let Some(failure) = failure {
-            problems.push(format!("nothing can be written: {}", explain(failure)));
-        } else if is_log_removed {
-            problems.push("nothing can be written: the data directory was removed".to_owned());
-        } else if replica.raft().role() != Role::Leader {
-            problems.push("the disk is full: the store is read-only until there is free space".to_owned());
-        } else {
-            problems.extend(replica.why_log_full().map(|why| format!("only deletes are accepted: {why}")));
+        let mut add = |kind, text| problems.push(Problem::new(kind, text));
+        if let Some(why) = replica.snapshot_error() {
+            add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
         }
-        problems.extend(self.shared.why_tree_full());
+        if let Some(failure) = failure {
+            add(ProblemKind::LogFailed, format!("nothing can be written: {}", explain(failure)));
+        } else if is_log_removed {
+            add(ProblemKind::LogFailed, "nothing can be written: the data directory was removed".to_owned());
+        } else if replica.raft().role() != Role::Leader {
+            let text = "the disk is full: the store is read-only until there is free space";
+            add(ProblemKind::DiskFull, text.to_owned());
+        } else if let Some(why) = replica.why_log_full() {
+            add(ProblemKind::OnlyDeletes, format!("only deletes are accepted: {why}"));
+        }
+        problems.extend(self.shared.tree_problem());
         (stats, problems)
     }
 }
@@ -138,7 +143,7 @@ mod tests {
         let writer = engine.queue.lock_writer();
         let (stats, problems) = engine.while_published(&writer, || engine.log_status());
         assert_eq!(stats.unwrap().applied, writer.replica.applied());
-        assert_eq!(problems, [""; 0]);
+        assert_eq!(problems, []);
         drop(writer);
         engine.close();
     }
@@ -151,7 +156,8 @@ mod tests {
         let is_reported = (0..1_000).any(|_| {
             thread::sleep(Duration::from_millis(20));
             let (stats, problems) = engine.log_status();
-            stats.is_some_and(|stats| stats.bytes > 0) && problems == [STALLED]
+            stats.is_some_and(|stats| stats.bytes > 0)
+                && problems == [Problem::new(ProblemKind::Stalled, STALLED)]
         });
         engine.finish(&mut writer);
         drop(writer);

@@ -156,8 +156,8 @@ impl ApiContext {
             #[cfg(feature = "tls")]
             for problem in tls.iter().filter_map(Tls::certificate_problem) {
                 // Listeners and members may have the same certificate.
-                if !status.problems.contains(&problem) {
-                    status.problems.push(problem);
+                if !status.problems.contains(&problem.text) {
+                    status.problems.push(problem.text);
                 }
             }
             status

@@ -3,6 +3,7 @@
 use crate::http::transport::own_thread::run_on_own_thread;
 use crate::http::transport::tls::Tls;
 use crate::model::ids::Timestamp;
+use crate::problem::Problem;
 use crate::tls::client::TlsClient;
 use crate::tls::member_tls::MemberTls;
 use crate::tls::renewal::REPORT_INTERVAL;
@@ -30,14 +31,17 @@ impl Certificates {
         loop {
             let certificates = self.clone();
             let problems = run_on_own_thread(move || certificates.problems()).await;
-            problems.iter().filter(|problem| !logged.contains(*problem)).for_each(|problem| log(problem));
+            problems
+                .iter()
+                .filter(|problem| !logged.contains(*problem))
+                .for_each(|problem| log(&problem.text));
             logged = problems;
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }
 
     /// Describes the certificates that have expired, or expire soon. May read the files.
-    fn problems(&self) -> Vec<String> {
+    fn problems(&self) -> Vec<Problem> {
         // Connections are kept, so the files may have been replaced since the last new one.
         let for_members =
             self.for_members.iter().inspect(|tls| tls.check()).map(|tls| tls.validity().problem());

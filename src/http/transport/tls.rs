@@ -22,6 +22,7 @@ use super::certificate_user::CertificateUser;
 use super::connection::{ServerContext, wait_for_stop};
 use super::own_thread::run_on_own_thread;
 use crate::model::ids::Timestamp;
+use crate::problem::Problem;
 use crate::tls::pem::{certificates, mismatched, private_key, shown, unusable};
 use crate::tls::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use crate::tls::validity::Validity;
@@ -162,7 +163,7 @@ impl Tls {
     }
 
     /// Describes the problem if a certificate in use has expired, or expires soon. May read the files.
-    pub(crate) fn certificate_problem(&self) -> Option<String> {
+    pub(crate) fn certificate_problem(&self) -> Option<Problem> {
         if self.0.config.is_check_due(REPORT_INTERVAL) {
             // Invalid files are reported when a client connects.
             let _ = self.read_again();

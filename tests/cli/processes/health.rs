@@ -4,6 +4,7 @@ use std::fs;
 
 use super::cluster::{Cluster, json, spinney, url};
 use super::encryption::with_certificates;
+use crate::servers::Server;
 use crate::support::certificates::Authority;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
@@ -45,6 +46,30 @@ fn a_member_whose_directory_was_removed_says_so_and_leads_no_more() {
     let refused = spinney().args(["--endpoints", &endpoint, "--no-sync", "set", "/a", "1"]).run();
     let err = String::from_utf8(refused.stderr).unwrap();
     assert!(refused.status.code() == Some(4) && err.contains(why), "{err}");
+}
+
+#[test]
+fn a_member_whose_disk_has_failed_exits_with_an_error() {
+    let mut cluster = Cluster::of_three(&[]);
+    // The member may create a spare segment meanwhile.
+    wait_until("the directory is removed", || fs::remove_dir_all(cluster.data(0)).is_ok());
+    wait_until("the log has failed", || {
+        cluster.ask(0, "GET", "/health", None).is_ok_and(|health| health.text().contains("it was removed"))
+    });
+    cluster.signal(0, "TERM");
+    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
+    assert!(cluster.said(0).contains("may lack the newest writes"), "{}", cluster.said(0));
+    // Other problems, such as an unreachable member, are no errors.
+    cluster.stop(1);
+}
+
+#[test]
+fn a_server_without_a_cluster_whose_disk_has_failed_exits_with_an_error() {
+    let server = Server::spinney(&[]);
+    wait_until("the directory is removed", || fs::remove_dir_all(server.data()).is_ok());
+    server.signal("TERM");
+    let (status, log, _) = server.wait();
+    assert!(status.code() == Some(1) && log.contains("may lack the newest writes"), "{status}: {log}");
 }
 
 #[test]

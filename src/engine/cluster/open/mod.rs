@@ -381,6 +381,6 @@ fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
         problems: Vec::new(),
         why_full: None,
         refusal: None,
-        unsaved: None,
+        snapshot_error: None,
     }
 }
