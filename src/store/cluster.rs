@@ -339,7 +339,7 @@ impl std::fmt::Debug for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Cluster")
             .field("id", &self.id())
-            .field("this", &self.member_id())
+            .field("member", &self.member_id())
             .finish_non_exhaustive()
     }
 }

@@ -223,3 +223,12 @@ fn the_status_of_the_cluster_has_the_warnings_of_the_store() {
     assert_eq!(store.status().warnings.len(), 1);
     assert_eq!(store.cluster().unwrap().status().warnings, store.status().warnings);
 }
+
+#[test]
+fn a_cluster_is_printed_with_its_id_and_this_member() {
+    let root = directory();
+    let store = member(root.path(), "n1").open().unwrap();
+    let cluster = store.cluster().unwrap();
+    let expected = format!("Cluster {{ id: {:?}, member: {:?}, .. }}", cluster.id(), cluster.member_id());
+    assert_eq!(format!("{cluster:?}"), expected);
+}
