@@ -75,7 +75,7 @@ pub(crate) struct GuardedDirectory {
 
 /// Guards of a store, and the thread for queued writes.
 #[derive(Default)]
-pub(crate) struct Guards {
+pub(super) struct Guards {
     /// Whether there has been a guard. Most stores never have one, and need no lock to find that out.
     is_used: AtomicBool,
     directories: RwLock<Vec<Arc<GuardedDirectory>>>,

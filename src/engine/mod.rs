@@ -41,6 +41,7 @@ mod cluster;
 mod config;
 mod dispatch;
 mod guards;
+mod ids;
 mod offline;
 mod result;
 mod shared;

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::load::recover_committed;
 use super::restored_index::restored_index;
+use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
-use crate::engine::standalone::open::{self, FIRST_MEMBER, random, random_cluster};
-use crate::engine::{StandaloneEngine, StoreConfig};
+use crate::engine::ids::{FIRST_MEMBER, random, random_cluster};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
@@ -29,17 +30,9 @@ pub(crate) struct BackupFacts {
     pub(crate) files: usize,
 }
 
-impl StandaloneEngine {
-    /// Writes a backup of the current content to `writer`. Concurrent writes go on.
-    pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupFacts, Error> {
-        let (header, content) = self.queue.lock_writer().replica.capture();
-        write(header, content, self.now(), writer)
-    }
-}
-
 /// Writes captured content as a backup of the time `now`. After a restore, TTLs go on from that time, even if
 /// the newest entry is much older.
-pub(crate) fn write(
+pub(in crate::engine) fn write(
     mut header: SnapshotHeader,
     mut content: SnapshotContent,
     now: Timestamp,
@@ -77,7 +70,7 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(Tree, Timestamp), Error>
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
-    let (tree, saved) = read_backup(reader)?;
+    let (tree, backed_up) = read_backup(reader)?;
     // The snapshot covers one entry that was never written, and the log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(path, true)?);
@@ -88,7 +81,8 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         return Err(Error::Backup { what, source: None });
     }
     let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
-    let meta = SnapshotMeta { index: restored_index(tree.index(), saved, tree.time()), time: tree.time() };
+    let meta =
+        SnapshotMeta { index: restored_index(tree.index(), backed_up, tree.time()), time: tree.time() };
     let header = SnapshotHeader {
         kind: SnapshotKind::Snapshot,
         identity,
@@ -117,7 +111,7 @@ pub(crate) fn verify_directory(path: &Path) -> Result<BackupFacts, Error> {
     let Some(identity) = recovery.identity() else {
         return Err(Error::Log(wal::WalError::NoLog { path: path.to_owned() }));
     };
-    let (Recovered { tree, .. }, _) = open::recover_committed(&disk, &recovery, &StoreConfig::default())?;
+    let (Recovered { tree, .. }, _) = recover_committed(&disk, &recovery, &StoreConfig::default())?;
     let meta = SnapshotMeta { index: tree.index(), time: tree.time() };
     Ok(BackupFacts { identity, meta, files: tree.file_count() })
 }

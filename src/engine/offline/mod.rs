@@ -1,5 +1,6 @@
-//! Work on data that no engine has open: backups, and the recovery of a cluster.
+//! Work on data that no engine has open: loading a directory, backups, and the recovery of a cluster.
 
 pub(super) mod backup;
+pub(super) mod load;
 pub(super) mod recover;
 pub(super) mod restored_index;

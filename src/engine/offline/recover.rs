@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::backup::BackupFacts;
+use super::load::recover;
 use super::restored_index::restored_index;
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
-use crate::engine::standalone::open::{random, random_cluster, recover};
+use crate::engine::ids::{random, random_cluster};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;

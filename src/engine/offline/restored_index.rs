@@ -29,9 +29,9 @@ const INDEXES_PER_MS: u64 = 1_000;
 /// exactly.
 const CLOCK_INDEX_MAX: u64 = 1 << 52;
 
-/// Returns the index for data that had `index` at the time `saved`, and is restored at `now`.
-pub(crate) fn restored_index(index: Index, saved: Timestamp, now: Timestamp) -> Index {
-    let (then, now) = (clock_index(saved), clock_index(now));
+/// Returns the index for data that had `index` at the time `backed_up`, and is restored at `now`.
+pub(in crate::engine) fn restored_index(index: Index, backed_up: Timestamp, now: Timestamp) -> Index {
+    let (then, now) = (clock_index(backed_up), clock_index(now));
     if index.get() < then.min(now) {
         // Nothing of the backup is added: a later restore of an older backup has to get a greater index.
         return Index::new(now);
@@ -52,8 +52,8 @@ mod tests {
 
     const TODAY_MS: u64 = 1_800_000_000_000;
 
-    fn restored(index: u64, saved_ms: u64, now_ms: u64) -> u64 {
-        restored_index(Index::new(index), Timestamp::new(saved_ms), Timestamp::new(now_ms)).get()
+    fn restored(index: u64, backed_up_ms: u64, now_ms: u64) -> u64 {
+        restored_index(Index::new(index), Timestamp::new(backed_up_ms), Timestamp::new(now_ms)).get()
     }
 
     #[test]
@@ -80,16 +80,16 @@ mod tests {
                 (now_ms, index) = (now_ms + running_ms, index + running_ms * changes_per_ms);
                 backups.push((index, now_ms));
                 (now_ms, index) = (now_ms + running_ms, index + running_ms * changes_per_ms);
-                let &(saved_index, saved_ms) = choice.get(&backups);
-                let next = restored(saved_index, saved_ms, now_ms);
+                let &(backed_up_index, backed_up_ms) = choice.get(&backups);
+                let next = restored(backed_up_index, backed_up_ms, now_ms);
                 prop_assert!(next > index, "{next} after {index}");
                 index = next;
             }
         }
 
         #[test]
-        fn any_clock_gives_a_greater_index_below_2_to_the_53(index in 0_u64..1 << 51, saved: u64, now: u64) {
-            let next = restored(index, saved >> (saved % 64), now >> (now % 64));
+        fn any_clock_gives_a_greater_index_below_2_to_the_53(index in 0_u64..1 << 51, backed_up: u64, now: u64) {
+            let next = restored(index, backed_up >> (backed_up % 64), now >> (now % 64));
             prop_assert!(index < next && next < 1 << 53, "{next}");
         }
     }

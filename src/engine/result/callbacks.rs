@@ -13,7 +13,7 @@ type Call = Box<dyn FnOnce() + Send>;
 
 /// The callback thread. It starts with the first callback, and ends when the store is closed.
 #[derive(Default)]
-pub(crate) struct Callbacks(Mutex<State>);
+pub(in crate::engine) struct Callbacks(Mutex<State>);
 
 #[derive(Default)]
 enum State {
@@ -25,7 +25,7 @@ enum State {
 
 impl Callbacks {
     /// Starts the thread, unless it was started before.
-    pub(crate) fn start(&self) {
+    pub(in crate::engine) fn start(&self) {
         let mut state = self.0.lock();
         if let State::Unused = *state {
             let (sender, calls) = unbounded::<Call>();
@@ -38,7 +38,7 @@ impl Callbacks {
 
     /// Runs `call` on the callback thread, after those that were queued before. Without that thread, runs it
     /// here.
-    pub(crate) fn run(&self, call: Call) {
+    pub(in crate::engine) fn run(&self, call: Call) {
         let state = self.0.lock();
         let call = match &*state {
             State::Running(calls, _) => calls.send(call).err().map(|unsent| unsent.0),
@@ -51,7 +51,7 @@ impl Callbacks {
     }
 
     /// Waits until the queued callbacks have run. Later ones run on the calling thread.
-    pub(crate) fn close(&self) {
+    pub(in crate::engine) fn close(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), State::Closed);
         if let State::Running(calls, runner) = state {
             drop(calls);

@@ -23,7 +23,7 @@ pub enum WriteResult {
 
 impl WriteResult {
     /// Creates the result of a write with these changes.
-    pub(crate) fn new(mut changes: impl ExactSizeIterator<Item = Arc<Change>>) -> Self {
+    pub(in crate::engine) fn new(mut changes: impl ExactSizeIterator<Item = Arc<Change>>) -> Self {
         match (changes.len(), changes.next()) {
             (1, Some(change)) => Self::One(change),
             (_, first) => Self::Many(first.into_iter().chain(changes).collect()),
@@ -126,7 +126,7 @@ impl<T: Outcome> Pending<T> {
     /// Waits for a result that does not depend on a sync. With many callers, a few yields take as long as the
     /// result does, and cost less than parking and waking the thread.
     #[cfg(feature = "cluster")]
-    pub(crate) fn wait_soon(self) -> Result<T, Error> {
+    pub(in crate::engine) fn wait_soon(self) -> Result<T, Error> {
         for _ in 0..YIELDS {
             if self.is_done() {
                 break;
@@ -199,7 +199,7 @@ impl<T: Outcome> Future for Pending<T> {
 }
 
 /// Waits for the result, without a timeout.
-pub(crate) fn wait(result: &Oneshot<Answer>) -> Answer {
+pub(in crate::engine) fn wait(result: &Oneshot<Answer>) -> Answer {
     result.wait(|| None).expect("without a timeout, only a result ends the wait")
 }
 

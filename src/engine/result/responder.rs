@@ -10,7 +10,7 @@ use crate::error::Error;
 
 /// Sender of a request's result. If it is dropped before, it sends [`ResultIfDropped::result_if_dropped`], so
 /// that no caller waits for ever.
-pub(crate) struct Responder<R: ResultIfDropped> {
+pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     oneshot: Option<Arc<Oneshot<R>>>,
     /// Opener of the latch at which the caller waits, if it does. Dropped after the result is sent.
     opener: Option<Opener>,
@@ -19,7 +19,7 @@ pub(crate) struct Responder<R: ResultIfDropped> {
 }
 
 /// Result of a request whose responder is dropped, as when the store is closed.
-pub(crate) trait ResultIfDropped: Send + 'static {
+pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
 }
 
@@ -31,30 +31,30 @@ impl ResultIfDropped for Answer {
 
 impl<R: ResultIfDropped> Responder<R> {
     /// Creates a responder and the channel that receives its result.
-    pub(crate) fn new() -> (Self, Arc<Oneshot<R>>) {
+    pub(in crate::engine) fn new() -> (Self, Arc<Oneshot<R>>) {
         Self::with_opener(None)
     }
 
     /// Does the same as [`Responder::new`], for a caller that may wait at a latch.
-    pub(crate) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
+    pub(in crate::engine) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
         (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: Ticket::default() }, oneshot)
     }
 
     /// Keeps the reservations of a write until it has its result.
-    pub(crate) fn holding(mut self, ticket: Ticket) -> Self {
+    pub(in crate::engine) fn holding(mut self, ticket: Ticket) -> Self {
         self.ticket = ticket;
         self
     }
 
     /// Sends one of the results of a batch. A caller at a latch wakes when the returned opener is dropped.
-    pub(crate) fn send_in_batch(mut self, result: R) -> Option<Opener> {
+    pub(in crate::engine) fn send_in_batch(mut self, result: R) -> Option<Opener> {
         let opener = self.opener.take();
         self.send(result);
         opener
     }
 
-    pub(crate) fn send(mut self, result: R) {
+    pub(in crate::engine) fn send(mut self, result: R) {
         self.ticket = Ticket::default();
         if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(result);

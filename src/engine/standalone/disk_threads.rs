@@ -24,7 +24,7 @@ const SYNC_DELAY: Duration = Duration::from_millis(100);
 const JOB_THREADS: usize = 2;
 
 /// Channels to the threads. The threads end when these are dropped.
-pub(crate) struct DiskThreads {
+pub(super) struct DiskThreads {
     jobs: Sender<BackgroundJob>,
     /// Has a capacity of one: the signal that something is written and not synced.
     unsynced: Sender<()>,
@@ -34,12 +34,12 @@ pub(crate) struct DiskThreads {
 
 impl DiskThreads {
     /// Runs a job on one of the threads.
-    pub(crate) fn run(&self, job: BackgroundJob) {
+    pub(super) fn run(&self, job: BackgroundJob) {
         let _ = self.jobs.send(job);
     }
 
     /// Has the log synced after a delay.
-    pub(crate) fn request_sync(&self) {
+    pub(super) fn request_sync(&self) {
         let _ = self.unsynced.try_send(());
     }
 }
@@ -50,7 +50,7 @@ impl StandaloneEngine {
     /// # Errors
     ///
     /// When the system cannot start a thread.
-    pub(crate) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
+    pub(super) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
         if !writer.replica.has_log() {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl StandaloneEngine {
     }
 
     /// Takes a snapshot of the current content. Returns when it is on disk and the log begins after it.
-    pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
+    pub(in crate::engine) fn take_snapshot(&self) -> Result<(), Error> {
         let mut writer = self.queue.lock_writer();
         // A snapshot that began before this call may lack the newest writes.
         while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
@@ -106,14 +106,14 @@ impl StandaloneEngine {
     }
 
     /// Ends the threads, and cancels a snapshot in progress.
-    pub(crate) fn stop_disk_threads(&self) {
+    pub(super) fn stop_disk_threads(&self) {
         let mut writer = self.queue.lock_writer();
         writer.threads = None;
         writer.replica.cancel_snapshot();
     }
 
     /// Closes the log. Later writes fail.
-    pub(crate) fn close_log(&self) {
+    pub(super) fn close_log(&self) {
         let mut writer = self.queue.lock_writer();
         writer.failure.get_or_insert_with(|| Arc::new(Error::Closed));
         // An error here leaves what a crash would leave, and the next start recovers it.

@@ -1,12 +1,12 @@
 //! The engine of a store without a cluster: its state, its threads, and the calls of the store.
 
-pub(super) mod disk_threads;
-pub(super) mod open;
+mod disk_threads;
+mod open;
 mod status;
 mod write_batch;
 mod write_queue;
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
@@ -17,6 +17,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::QUEUED_WRITE_BYTES;
 use super::admission::Ticket;
+use super::offline::backup::{self, BackupFacts};
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Answer, Queued};
 #[cfg(feature = "http")]
@@ -30,7 +31,7 @@ use crate::model::ids::{LogIndex, Term};
 use crate::os::threads::spawn;
 use crate::tree::{Command, Tree};
 use crate::watch::{CatchUp, Watch, WatchRequest};
-pub(super) use status::PublishedStatus;
+use status::PublishedStatus;
 use write_batch::{QueuedWrite, Writer};
 use write_queue::{Closed, WriteQueue};
 
@@ -41,24 +42,24 @@ const BATCH_WRITES_MAX: usize = 1024;
 /// Engine of a store without a cluster, from opening until [`StandaloneEngine::close`].
 pub(crate) struct StandaloneEngine {
     pub(super) shared: Arc<Shared>,
-    pub(super) queue: WriteQueue<Writer, QueuedWrite>,
+    queue: WriteQueue<Writer, QueuedWrite>,
     /// Latch for callers that wait for a queued write.
-    pub(super) next_latch: NextLatch,
-    pub(super) published: PublishedStatus,
+    next_latch: NextLatch,
+    published: PublishedStatus,
     /// Notified when a thread for the disk has ended a job. Belongs to the writer lock.
-    pub(super) job_ended: Condvar,
+    job_ended: Condvar,
     /// Log time before which no key expires, because the log had no space for it.
-    pub(super) expire_after: AtomicU64,
+    expire_after: AtomicU64,
     /// Position and term of the last applied entry.
-    pub(super) applied: AtomicU64,
-    pub(super) term: AtomicU64,
+    applied: AtomicU64,
+    term: AtomicU64,
     /// Whether the last batch took so little time that an async runtime's thread may write by itself.
-    pub(super) is_quick: AtomicBool,
-    pub(super) threads: Mutex<Vec<JoinHandle<()>>>,
+    is_quick: AtomicBool,
+    threads: Mutex<Vec<JoinHandle<()>>>,
     /// Thread that writes what is in the queue.
-    pub(super) worker: Mutex<Option<JoinHandle<()>>>,
+    worker: Mutex<Option<JoinHandle<()>>>,
     /// Reference to this engine for threads that start later.
-    pub(super) weak_self: Weak<Self>,
+    weak_self: Weak<Self>,
 }
 
 impl From<Closed> for Error {
@@ -120,23 +121,29 @@ impl StandaloneEngine {
     }
 
     /// The current log time.
-    pub(crate) fn now(&self) -> Timestamp {
+    pub(super) fn now(&self) -> Timestamp {
         self.shared.clock.now()
     }
 
     /// Number of queued writes.
-    pub(crate) fn pending_requests(&self) -> usize {
+    pub(super) fn pending_requests(&self) -> usize {
         self.queue.len()
     }
 
-    pub(crate) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {
+    pub(super) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {
         let (watch, catch_up) = self.shared.state.begin_watch(request);
         self.start_catch_up(catch_up);
         watch
     }
 
+    /// Writes a backup of the current content to `writer`. Concurrent writes go on.
+    pub(super) fn backup(&self, writer: impl Write) -> Result<BackupFacts, Error> {
+        let (header, content) = self.queue.lock_writer().replica.capture();
+        backup::write(header, content, self.now(), writer)
+    }
+
     /// Runs the worker thread: writes a batch whenever writes are queued or keys are due to expire.
-    pub(super) fn run_worker(&self) {
+    fn run_worker(&self) {
         while self.queue.wait_for_work(|| self.next_expiry()) {
             self.write_queued();
             // The callers with a result send their next write at once. Let them do so before the next sync.
@@ -170,13 +177,13 @@ impl StandaloneEngine {
 
     /// Position and term of the last applied entry.
     #[cfg(feature = "http")]
-    pub(crate) fn position(&self) -> (LogIndex, Term) {
+    pub(super) fn position(&self) -> (LogIndex, Term) {
         let (index, term) = (self.applied.load(Ordering::Relaxed), self.term.load(Ordering::Relaxed));
         (LogIndex::new(index), Term::new(term))
     }
 
     /// Starts the thread that serves slow watchers, if `catch_up` asks for it.
-    pub(super) fn start_catch_up(&self, catch_up: CatchUp) {
+    fn start_catch_up(&self, catch_up: CatchUp) {
         if catch_up == CatchUp::Start {
             let run = |engine: &Arc<Self>| engine.shared.state.run_catch_up();
             if self.start_thread("spinney-watch", run).is_err() {
@@ -186,11 +193,7 @@ impl StandaloneEngine {
     }
 
     /// Starts a thread that [`close`](Self::close) joins.
-    pub(super) fn start_thread(
-        &self,
-        name: &str,
-        run: impl FnOnce(&Arc<Self>) + Send + 'static,
-    ) -> io::Result<()> {
+    fn start_thread(&self, name: &str, run: impl FnOnce(&Arc<Self>) + Send + 'static) -> io::Result<()> {
         let thread = self.spawn(name, run)?;
         let mut threads = self.threads.lock();
         // The system keeps the stack of a finished thread until its handle is joined or dropped.
@@ -199,18 +202,14 @@ impl StandaloneEngine {
         Ok(())
     }
 
-    pub(super) fn spawn(
-        &self,
-        name: &str,
-        run: impl FnOnce(&Arc<Self>) + Send + 'static,
-    ) -> io::Result<JoinHandle<()>> {
+    fn spawn(&self, name: &str, run: impl FnOnce(&Arc<Self>) + Send + 'static) -> io::Result<JoinHandle<()>> {
         let engine = self.weak_self.upgrade().ok_or_else(|| io::Error::other("the store is being closed"))?;
         spawn(name, move || run(&engine))
     }
 
     /// Closes the store: writes what is queued, ends all watches, joins the threads, and closes the log.
     /// Further calls do nothing.
-    pub(crate) fn close(&self) {
+    pub(super) fn close(&self) {
         self.queue.close();
         if let Some(worker) = self.worker.lock().take() {
             let _ = worker.join();

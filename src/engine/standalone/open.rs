@@ -1,8 +1,7 @@
 //! Opens a store without a cluster: in memory, from a directory, or read-only.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -12,19 +11,18 @@ use super::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
 use crate::engine::clock::Clock;
+use crate::engine::ids::{FIRST_MEMBER, random, random_cluster};
+use crate::engine::offline::load::{damaged, recover, recover_committed, replica_config, wal_config};
 use crate::engine::result::latch::NextLatch;
 use crate::engine::shared::Shared;
-use crate::engine::{Durability, StandaloneEngine, StoreConfig};
+use crate::engine::{StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::model::entry::{EntryId, Membership};
-use crate::model::ids::{ClusterId, Index, LogIndex, MemberId};
+use crate::model::ids::{Index, MemberId};
 use crate::raft::InitialState;
-use crate::replica::{self, Recovered, Replica};
+use crate::replica::{Recovered, Replica};
 use crate::tree::Command;
-use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, Wal, WalConfig, WalError};
-
-/// Id of the member that starts a cluster alone.
-pub(crate) const FIRST_MEMBER: MemberId = MemberId::new(1);
+use crate::wal::{self, Disk, FileDisk, Identity, Recovery, Wal, WalError};
 
 impl StandaloneEngine {
     /// Opens an empty store without a directory.
@@ -152,23 +150,6 @@ fn empty(config: &StoreConfig) -> Recovered {
     Recovered::start(InitialState::found(Membership::alone(FIRST_MEMBER)), config.history)
 }
 
-fn wal_config(config: &StoreConfig) -> WalConfig {
-    WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() }
-}
-
-fn replica_config(config: &StoreConfig) -> replica::ReplicaConfig {
-    replica::ReplicaConfig {
-        wal: wal_config(config),
-        history: config.history,
-        log_bytes: config.log_bytes,
-        log_grows: config.log_grows,
-        log_entries: u64::MAX,
-        is_standalone: true,
-        defers_syncs: config.durability == Durability::Process,
-        ..replica::ReplicaConfig::default()
-    }
-}
-
 /// Checks that a directory belongs to a cluster of one.
 ///
 /// # Errors
@@ -188,54 +169,6 @@ fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
     Err(Error::InvalidSetting { setting: "listen", reason })
 }
 
-/// Loads the snapshot that the log marks, and applies the entries after it.
-///
-/// Each entry is applied, because in a cluster of one each entry in the log is committed.
-pub(crate) fn recover(
-    disk: &Arc<dyn Disk>,
-    recovery: &Recovery,
-    config: &StoreConfig,
-) -> Result<Recovered, Error> {
-    recover_to(disk, recovery, config, LogIndex::new(u64::MAX))
-}
-
-/// Like [`recover`], but without entries that may not be committed. These are the last entries of a cluster's
-/// member, after the commit index that it knows. Returns their number, too.
-pub(crate) fn recover_committed(
-    disk: &Arc<dyn Disk>,
-    recovery: &Recovery,
-    config: &StoreConfig,
-) -> Result<(Recovered, u64), Error> {
-    // The newest membership may be in the last entry.
-    let recovered = recover(disk, recovery, config)?;
-    let is_alone =
-        recovery.identity().is_some_and(|identity| recovered.known.membership().is_alone(identity.member));
-    let last = recovered.known.last().index;
-    let committed = recovery.committed().max(recovered.snapshot.index).min(last);
-    if is_alone || committed == last {
-        return Ok((recovered, 0));
-    }
-    Ok((recover_to(disk, recovery, config, committed)?, last.get() - committed.get()))
-}
-
-/// Applies the log up to `end`. Entries after it only count for the membership.
-fn recover_to(
-    disk: &Arc<dyn Disk>,
-    recovery: &Recovery,
-    config: &StoreConfig,
-    end: LogIndex,
-) -> Result<Recovered, Error> {
-    let mark = recovery.snapshot_mark();
-    for index in wal::snapshots(disk)? {
-        if mark.is_none_or(|mark| mark.index != index) {
-            check_unmarked_snapshot(disk, index, recovery)?;
-        }
-    }
-    let member = recovery.identity().map_or(FIRST_MEMBER, |identity| identity.member);
-    let start = InitialState::found(Membership::alone(member));
-    Ok(replica::recover(disk, recovery, &replica_config(config), start, end)?)
-}
-
 /// Message about the data in the directory of a cluster's member.
 fn describe_extent(member: MemberId, membership: &Membership, index: Index, left_out: u64) -> String {
     let name = membership.contacts.get(&member).map(|addresses| addresses.name.as_str());
@@ -248,32 +181,4 @@ fn describe_extent(member: MemberId, membership: &Membership, index: Index, left
         extent += &format!("; the last {entries} of its log may not be committed, and is left out");
     }
     extent
-}
-
-/// Checks a snapshot that the log does not mark. Such a snapshot is ignored: it may belong to another log, or
-/// an interrupted transfer may have left it. But the log was synced before a snapshot of this member was
-/// written, so a shorter log has lost entries.
-fn check_unmarked_snapshot(disk: &Arc<dyn Disk>, index: LogIndex, recovery: &Recovery) -> Result<(), Error> {
-    let snapshot = wal::open_snapshot(disk, index)?;
-    let SnapshotHeader { identity, last, .. } = snapshot.header();
-    if recovery.identity() == Some(*identity) && *last > recovery.last() {
-        return Err(damaged(
-            wal::snapshot_path(disk, index),
-            "the log ends before the snapshot's last entry",
-        ));
-    }
-    Ok(())
-}
-
-fn damaged(path: PathBuf, what: &'static str) -> Error {
-    Error::Log(WalError::damaged(path, 0_u64, what))
-}
-
-/// Unpredictable number, from the random keys of the standard library's hasher.
-pub(crate) fn random() -> u64 {
-    RandomState::new().hash_one(0u8)
-}
-
-pub(crate) fn random_cluster() -> ClusterId {
-    ClusterId::new(u128::from(random()) << 64 | u128::from(random()))
 }

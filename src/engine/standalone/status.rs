@@ -29,7 +29,7 @@ type LogStatus = (Option<LogStats>, Vec<Problem>);
 
 /// State of the writer that other threads read without its lock.
 #[derive(Default)]
-pub(in crate::engine) struct PublishedStatus {
+pub(super) struct PublishedStatus {
     status: Mutex<LogStatus>,
     /// Whether the writer waits for a sync. `status` is current then.
     is_syncing: AtomicBool,
@@ -38,11 +38,11 @@ pub(in crate::engine) struct PublishedStatus {
 }
 
 impl PublishedStatus {
-    pub(in crate::engine) fn note_busy(&self, running: Duration) {
+    pub(super) fn note_busy(&self, running: Duration) {
         self.busy_since.store(u64::try_from(running.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    pub(in crate::engine) fn note_idle(&self) {
+    pub(super) fn note_idle(&self) {
         self.busy_since.store(0, Ordering::Relaxed);
     }
 
@@ -55,7 +55,7 @@ impl PublishedStatus {
 
 impl StandaloneEngine {
     /// State of the log, if there is one, and the problems that keep writes from working.
-    pub(crate) fn log_status(&self) -> LogStatus {
+    pub(in crate::engine) fn log_status(&self) -> LogStatus {
         let published = &self.published;
         let busy_for = published.busy_for(self.shared.clock.log_reading().running);
         if !published.is_syncing.load(Ordering::Acquire)
@@ -72,13 +72,13 @@ impl StandaloneEngine {
 
     /// Reason why a write that needs space would fail at present.
     #[cfg(feature = "http")]
-    pub(crate) fn why_read_only(&self) -> Option<String> {
+    pub(in crate::engine) fn why_read_only(&self) -> Option<String> {
         let (_, problems) = self.log_status();
         problems.into_iter().map(|problem| problem.text).reduce(|all, text| format!("{all}; {text}"))
     }
 
     /// Runs `sync`, while other threads get the status from before it.
-    pub(in crate::engine) fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
+    pub(super) fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
         // To look for the directory takes a system call. The sync does that, and fails if it was removed.
         *self.published.status.lock() = self.describe(writer, false);
         self.published.is_syncing.store(true, Ordering::Release);
@@ -87,7 +87,7 @@ impl StandaloneEngine {
         result
     }
 
-    pub(in crate::engine) fn log_status_of(&self, writer: &Writer) -> LogStatus {
+    pub(super) fn log_status_of(&self, writer: &Writer) -> LogStatus {
         self.describe(writer, writer.replica.is_log_removed())
     }
 

@@ -37,8 +37,8 @@ const EXPIRY_PAUSE: Duration = Duration::from_millis(500);
 const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
 
 /// State behind the writer lock.
-pub(crate) struct Writer {
-    pub(crate) replica: Replica,
+pub(super) struct Writer {
+    pub(super) replica: Replica,
     /// Time that the replica gets. Read again after each sync.
     now: ClockReading,
     /// Writes of the next batch.
@@ -58,7 +58,7 @@ pub(crate) struct Writer {
 }
 
 /// One write on its way to the replica.
-pub(crate) struct QueuedWrite {
+pub(super) struct QueuedWrite {
     command: Command,
     /// The encoded command, as the log stores it.
     pub(super) payload: Arc<[u8]>,

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use super::sync_primitives::{Condvar, Mutex, MutexGuard};
 
 /// A lock around `W`, which writes, and a queue of items `T` to be written.
-pub(crate) struct WriteQueue<W, T> {
+pub(super) struct WriteQueue<W, T> {
     writer: Mutex<W>,
     queue: Mutex<Queue<T>>,
     /// Wakes the worker thread. Belongs to `queue`.
@@ -49,12 +49,12 @@ impl<W, T> WriteQueue<W, T> {
     }
 
     /// Waits for the writer lock.
-    pub(crate) fn lock_writer(&self) -> MutexGuard<'_, W> {
+    pub(super) fn lock_writer(&self) -> MutexGuard<'_, W> {
         self.writer.lock()
     }
 
     /// Waits for the writer lock, but not longer than `timeout`.
-    pub(crate) fn lock_writer_within(&self, timeout: Duration) -> Option<MutexGuard<'_, W>> {
+    pub(super) fn lock_writer_within(&self, timeout: Duration) -> Option<MutexGuard<'_, W>> {
         self.writer.try_lock_for(timeout)
     }
 

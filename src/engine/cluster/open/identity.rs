@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::listen::configured_addresses;
 use crate::engine::ClusterConfig;
-use crate::engine::standalone::open::{FIRST_MEMBER, random_cluster};
+use crate::engine::ids::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
 use crate::model::entry::{EntryId, HardState, MemberAddresses, Membership};
 use crate::model::ids::{ClusterId, MemberId, Term};

@@ -1,0 +1,98 @@
+//! Reads the snapshot and the log of a data directory into a tree, without asking any peer.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::engine::config::{Durability, StoreConfig};
+use crate::engine::ids::{FIRST_MEMBER, random};
+use crate::error::Error;
+use crate::model::entry::Membership;
+use crate::model::ids::LogIndex;
+use crate::raft::InitialState;
+use crate::replica::{self, Recovered};
+use crate::wal::{self, Disk, Recovery, SnapshotHeader, WalConfig, WalError};
+
+/// Loads the snapshot that the log marks, and applies the entries after it.
+///
+/// Each entry is applied, because in a cluster of one each entry in the log is committed.
+pub(in crate::engine) fn recover(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    config: &StoreConfig,
+) -> Result<Recovered, Error> {
+    recover_to(disk, recovery, config, LogIndex::new(u64::MAX))
+}
+
+/// Like [`recover`], but without entries that may not be committed. These are the last entries of a cluster's
+/// member, after the commit index that it knows. Returns their number, too.
+pub(in crate::engine) fn recover_committed(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    config: &StoreConfig,
+) -> Result<(Recovered, u64), Error> {
+    // The newest membership may be in the last entry.
+    let recovered = recover(disk, recovery, config)?;
+    let is_alone =
+        recovery.identity().is_some_and(|identity| recovered.known.membership().is_alone(identity.member));
+    let last = recovered.known.last().index;
+    let committed = recovery.committed().max(recovered.snapshot.index).min(last);
+    if is_alone || committed == last {
+        return Ok((recovered, 0));
+    }
+    Ok((recover_to(disk, recovery, config, committed)?, last.get() - committed.get()))
+}
+
+/// Applies the log up to `end`. Entries after it only count for the membership.
+fn recover_to(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    config: &StoreConfig,
+    end: LogIndex,
+) -> Result<Recovered, Error> {
+    let mark = recovery.snapshot_mark();
+    for index in wal::snapshots(disk)? {
+        if mark.is_none_or(|mark| mark.index != index) {
+            check_unmarked_snapshot(disk, index, recovery)?;
+        }
+    }
+    let member = recovery.identity().map_or(FIRST_MEMBER, |identity| identity.member);
+    let start = InitialState::found(Membership::alone(member));
+    Ok(replica::recover(disk, recovery, &replica_config(config), start, end)?)
+}
+
+/// Checks a snapshot that the log does not mark. Such a snapshot is ignored: it may belong to another log, or
+/// an interrupted transfer may have left it. But the log was synced before a snapshot of this member was
+/// written, so a shorter log has lost entries.
+fn check_unmarked_snapshot(disk: &Arc<dyn Disk>, index: LogIndex, recovery: &Recovery) -> Result<(), Error> {
+    let snapshot = wal::open_snapshot(disk, index)?;
+    let SnapshotHeader { identity, last, .. } = snapshot.header();
+    if recovery.identity() == Some(*identity) && *last > recovery.last() {
+        return Err(damaged(
+            wal::snapshot_path(disk, index),
+            "the log ends before the snapshot's last entry",
+        ));
+    }
+    Ok(())
+}
+
+pub(in crate::engine) fn damaged(path: PathBuf, what: &'static str) -> Error {
+    Error::Log(WalError::damaged(path, 0_u64, what))
+}
+
+pub(in crate::engine) fn wal_config(config: &StoreConfig) -> WalConfig {
+    WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() }
+}
+
+/// Config of a replica without peers.
+pub(in crate::engine) fn replica_config(config: &StoreConfig) -> replica::ReplicaConfig {
+    replica::ReplicaConfig {
+        wal: wal_config(config),
+        history: config.history,
+        log_bytes: config.log_bytes,
+        log_grows: config.log_grows,
+        log_entries: u64::MAX,
+        is_standalone: true,
+        defers_syncs: config.durability == Durability::Process,
+        ..replica::ReplicaConfig::default()
+    }
+}
