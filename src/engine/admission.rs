@@ -78,9 +78,7 @@ impl Admission {
     /// Reserves the memory of a submitted command. A command that blocks its caller needs no reservation: the
     /// number of threads limits those.
     ///
-    /// # Errors
-    ///
-    /// [`Error::Busy`] if the submitted writes exceed the setting `queue_bytes` already.
+    /// Fails with [`Error::Busy`] if the submitted writes exceed the setting `queue_bytes` already.
     pub(super) fn reserve_queue(&self, command: &Command) -> Result<Reservation, Error> {
         let mut operations = command.operations().peekable();
         let (counter, limit) = match operations.peek().is_some() && operations.all(OperationRef::is_renewal) {
@@ -93,9 +91,7 @@ impl Admission {
 
     /// Reserves the space in the tree that `command` needs.
     ///
-    /// # Errors
-    ///
-    /// [`Error::NoSpace`] if the tree is full, or would exceed the setting `tree_bytes` with the writes in progress.
+    /// Fails with [`Error::NoSpace`] if the tree is full, or would exceed the setting `tree_bytes` with the writes in progress.
     pub(super) fn reserve_growth(&self, command: &Command) -> Result<Reservation, Error> {
         let bound = growth_bound(command.operations());
         if bound == 0 {
@@ -116,10 +112,8 @@ impl Admission {
 
     /// Reserves the memory for a preview of `transaction` on the view of `root`.
     ///
-    /// # Errors
-    ///
-    /// [`Error::NoSpace`] if the tree has no space for the transaction. [`Error::Busy`] if it is a large one, and
-    /// other previews take that space.
+    /// Fails with [`Error::NoSpace`] if the tree has no space for the transaction, and with [`Error::Busy`] if it is
+    /// large and other previews take that space.
     pub(super) fn reserve_preview(
         &self,
         root: &Node,

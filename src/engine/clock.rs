@@ -47,7 +47,7 @@ impl Clock {
         Self { base: Self::wall().max(newest), started: Instant::now(), faults: ClockFaults::NONE }
     }
 
-    /// The same clock with the faults of a test.
+    /// Adds the faults of a test.
     #[cfg(feature = "cluster")]
     pub(crate) fn with_faults(self, faults: ClockFaults) -> Self {
         Self { started: faults.instant(Instant::now), faults, ..self }

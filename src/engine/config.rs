@@ -1,9 +1,9 @@
-//! Settings of a store, with their defaults and limits.
+//! Config of a store, with its defaults and limits.
 
 use crate::error::Error;
 use crate::watch::HistoryLimits;
 
-/// Settings that a store has with or without a cluster.
+/// Options that a store has with or without a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreConfig {
     /// Name that the program has given to this store.
@@ -60,7 +60,7 @@ impl Default for StoreConfig {
 }
 
 /// Maximum overhead of an encoded command besides its keys and values, and of a segment besides its records.
-/// It is more than the real overhead, and limits settings only.
+/// It is more than the real overhead, and only limits the options.
 const OVERHEAD_BYTES: usize = 16 << 10;
 
 /// Space for the writes in progress that `queue_bytes` does not count. It holds the renewals of 100,000 small leases.
@@ -94,11 +94,7 @@ impl StoreConfig {
         self.queue_bytes.saturating_add(self.record_bytes_max()).saturating_add(UNQUEUED_BYTES) as u64
     }
 
-    /// Checks each setting, and the settings together.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidSetting`].
+    /// Checks the range of each option, and that a segment holds the largest write.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let refuse = |setting, reason: String| Err(Error::InvalidSetting { setting, reason });
         if self.key_bytes < 1 {

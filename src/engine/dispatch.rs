@@ -113,7 +113,6 @@ impl Engine {
         Self { warning, ..self }
     }
 
-    /// The same engine, with a reference to its disk.
     pub(crate) fn on_disk(self, disk: Weak<dyn Disk>) -> Self {
         Self { disk: Some(disk), ..self }
     }
@@ -169,7 +168,7 @@ impl Engine {
         self.guards.remove(directory);
     }
 
-    /// Queues a write whose command depends on the present content: see [`Guards::submit_prepared`]. There must be
+    /// Queues a write whose command depends on the current content: see [`Guards::submit_prepared`]. There must be
     /// a guard of what it depends on.
     pub(crate) fn submit_prepared<T: Outcome>(
         &self,
@@ -179,17 +178,13 @@ impl Engine {
         self.guards.submit_prepared(prepare, deadline)
     }
 
-    /// Returns the error that the guards or the tree have for `command` at present.
+    /// Returns the error that the guards or the tree currently have for `command`.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         let guards = self.guards.concerned(command, self.state());
         guards::check(self, command.transaction().cloned().unwrap_or_default(), &guards).map(drop)
     }
 
     /// Runs `transaction` on a view of the tree. Other reads and writes do not wait for it.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Admission::reserve_preview`], and that of the tree.
     pub(crate) fn preview(&self, transaction: Transaction) -> Result<Preview, Error> {
         let tree = self.tree();
         let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
@@ -241,7 +236,6 @@ impl Engine {
         }
     }
 
-    /// Queues a write.
     pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
         self.submit_until(command, self.deadline())
     }
@@ -361,7 +355,7 @@ impl Engine {
         dispatch!(self, engine => engine.log_status())
     }
 
-    /// Reason why a write that needs room would fail at present.
+    /// Reason why a write that needs space would fail now.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         dispatch!(self, engine => engine.why_read_only())

@@ -12,7 +12,7 @@
 //!
 //! Guarded writes of one member run one after the other, so they do not disturb each other. A lone caller runs
 //! its write on its own thread. Submitted writes, and those that have to wait, run on the guard thread. So do writes
-//! whose command depends on the present content, if other writers were faster: see [`Guards::submit_prepared`].
+//! whose command depends on the current content, if other writers were faster: see [`Guards::submit_prepared`].
 //!
 //! In a cluster, the wait in the queue and all tries of a write count towards its one deadline.
 //!
@@ -110,10 +110,6 @@ struct Job {
 
 impl Guards {
     /// Adds a guard. `engine` must have no guards itself.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::NoThread`].
     pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
         let mut worker = self.worker.lock();
         if worker.is_none() {
@@ -180,7 +176,7 @@ impl Guards {
         Pending::new(self.queue(write, ticket), &self.callbacks)
     }
 
-    /// Queues a write whose command depends on the present content. No other write to a guarded directory runs at
+    /// Queues a write whose command depends on the current content. No other write to a guarded directory runs at
     /// this member meanwhile. If another member is faster, `prepare` runs again. It returns `None` if there is
     /// nothing to write. If it panics, the write fails.
     pub(super) fn submit_prepared<T: Outcome>(
@@ -357,11 +353,7 @@ impl Content {
     }
 }
 
-/// Checks the content that `transaction` would lead to at present.
-///
-/// # Errors
-///
-/// [`Error::Refused`], and those of [`Engine::preview`].
+/// Previews `transaction` on the current tree, and runs the checks of `directories` on the result.
 pub(super) fn check(
     engine: &Engine,
     transaction: Transaction,

@@ -1,38 +1,20 @@
-//! Engines: each owns a store's [`Replica`](crate::replica::Replica), with its threads and its clock.
-//!
-//! A store calls its [`Engine`], which is a [`StandaloneEngine`] or, with the feature `cluster`, a
-//! `ClusterEngine`. Both step a replica and execute its outputs. The replica makes the decisions: what a write
-//! does, which writes are refused, and when a snapshot is taken. This page describes the standalone engine.
-//! The other has its own: `cluster/mod.rs`.
+//! Engines: the threads and the clock around a store's state.
 //!
 //! ```text
-//!   Store::put    ──► no concurrent write: this thread takes the writer lock ─┐
-//!   Store::submit ──► queue ──► worker thread takes the writer lock ──────────┴─► one batch:
-//!
-//!   replica: propose, append ─► sync on this thread ─► replica: committed, applied, published ─► result
+//!   Store ──► Engine: checks a write, then dispatches it ──┬─► standalone/ ─┬─► Replica
+//!               │         (admission, guards)              └─► cluster/ ────┘
+//!               └─► Shared: config, tree, watchers
 //! ```
-//! | thread | runs |
-//! | --- | --- |
-//! | a caller's | its own write, if there is no concurrent one ([`write_queue`]) |
-//! | `spinney` | batches of queued writes, and expiry when a key is due ([`standalone`]) |
-//! | `spinney-log` | two threads for new segments and snapshots ([`log_maintenance`]) |
-//! | `spinney-sync` | delayed syncs, with [`Durability::Process`] |
-//! | `spinney-callback` | callbacks of [`Pending::on_done`], from the first one on ([`callbacks`]) |
-//! | `spinney-guard` | queued writes to guarded directories, from the first guard on ([`guards`]) |
-//! | `spinney-watch` | slow watchers, while there are any |
-//!
-//! Lock order: the writer lock, the queue lock, the tree lock. The hub's lock is taken under the writer lock,
-//! but never together with the tree lock. No callback runs under any of them.
-//!
-//! Callers that wait for the same batch are woken together: see [`latch`].
+//! The [`Replica`](crate::replica::Replica) decides what a write does, and when a snapshot is taken. An engine steps
+//! it, executes its outputs, and sends each caller a [`result`]. There are two such engines, because a store without a
+//! cluster needs no tick and no socket, and writes on the caller's thread. Each folder describes its threads and locks.
+//! [`offline`] works on directories and backups that no engine has open.
 //!
 //! A full queue or tree is refused before a write is queued ([`admission`]), a full disk or log by the replica
 //! (`replica/admission.rs`).
 //!
-//! Invariants:
-//! - Writes enter the log in the order of the queue.
-//! - Each write gets one result. If it succeeded, the write is durable, applied and published by then.
-//! - After the log has failed, no write succeeds. Reads go on.
+//! Two threads belong to no kind of engine, and start when they are first needed: `spinney-callback` runs the callbacks
+//! of [`Pending::on_done`], and `spinney-guard` the queued writes to guarded directories ([`guards`]).
 
 mod admission;
 mod clock;

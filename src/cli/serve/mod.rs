@@ -100,9 +100,9 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         ));
         let differing =
             config.peers.membership.as_ref().and_then(|flags| flags.differing(member, &cluster.members()));
-        if let Some(present) = differing {
+        if let Some(current) = differing {
             log(&format!(
-                "note: --initial-cluster is ignored after the first start; the members are {present}"
+                "note: --initial-cluster is ignored after the first start; the members are {current}"
             ));
         }
     }

@@ -25,7 +25,7 @@ const CHECKS_MIN: u32 = 2;
 /// Minimum change of the machine's clock that is logged. Most TTLs are longer.
 const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(10);
 
-/// Logs the problems of `store`, and those of its server with the listeners' `tls` settings, for as long as the future
+/// Logs the problems of `store`, and those of its server with the listeners' `tls` configs, for as long as the future
 /// is polled.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
 pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors) -> Infallible {

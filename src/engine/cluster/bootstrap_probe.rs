@@ -5,6 +5,8 @@
 //! rules. The first round of questions runs before this member listens, so that opening it fails at once if
 //! another member knows it from before. Later rounds run on the thread `spinney-probe`. Two members that both
 //! start may ask each other.
+//!
+//! Without the probe, a member whose disk was wiped could vote twice in one term.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -82,11 +84,7 @@ impl BootstrapProbe {
     }
 
     /// Asks all other initial members once, each on a thread of its own, so that a slow one does not delay
-    /// the others.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Forgotten`] when one of them knows this member from before.
+    /// the others. Fails with [`Error::Forgotten`] if one of them knows this member from before.
     pub(super) fn ask_all(&mut self) -> Result<(), Error> {
         let probe = &*self;
         let replies: Vec<_> = thread::scope(|scope| {

@@ -19,10 +19,8 @@ impl ClusterEngine {
     /// the member is stopped, or receives nothing from a leader for the timeout of a request. Then the data
     /// may be old.
     ///
-    /// # Errors
-    ///
-    /// [`Error::NoDataYet`] when a new member has received nothing, because its empty store is no copy of the
-    /// cluster's. [`Error::InvalidSetting`] when a peer runs in another cluster.
+    /// Fails with [`Error::NoDataYet`] if a new member has received nothing, because its empty store is no copy of the
+    /// cluster's, and with [`Error::InvalidSetting`] if a peer runs in another cluster.
     pub(crate) fn catch_up(&self) -> Result<(), Error> {
         // Each question to a peer has a timeout of its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);

@@ -46,7 +46,7 @@ impl<T> Combiner<T> {
         *self.state.lock() = Some(state);
     }
 
-    /// Has the events handled that were pushed before this call, by this thread or by the lock holder. `turn`
+    /// Handles the events that were pushed before this call, or leaves them to the lock holder. `turn`
     /// returns whether it left any.
     pub(super) fn run(&self, turn: impl Fn(&mut T) -> bool) -> TurnResult {
         self.is_wanted.store(true, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! Settings of a cluster's member, besides those of every store.
+//! Config of a cluster's member, besides that of every store.
 
 use std::time::Duration;
 #[cfg(feature = "testing")]
@@ -10,7 +10,7 @@ use crate::model::redact::Redacted;
 use crate::net::{NetError, PeerTls, Secret};
 use crate::raft;
 
-/// Duration of a tick.
+/// Resolution of all timeouts of the Raft core.
 pub(super) const TICK: Duration = Duration::from_millis(10);
 
 /// Clock assumptions of leases: two ticks are never closer than `TICK`.
@@ -100,11 +100,7 @@ impl ClusterConfig {
         self.peers_timeout.filter(|_| self.peers.iter().any(|(name, _)| *name != self.name))
     }
 
-    /// Checks each setting, and the settings together.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidSetting`].
+    /// Checks the range of each option, and the options that need or exclude each other.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let refuse =
             |setting, reason: &str| Err(Error::InvalidSetting { setting, reason: reason.to_owned() });
@@ -137,10 +133,6 @@ impl ClusterConfig {
 
     /// Checks the addresses for the first start. Later ones do not use them, so a member with an invalid one still
     /// starts.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidSetting`].
     pub(super) fn check_addresses(&self) -> Result<(), Error> {
         let others = self.peers.iter().filter(|(name, _)| *name != self.name);
         let others = others.map(|(_, address)| ("peers", address));
@@ -155,10 +147,6 @@ impl ClusterConfig {
     }
 
     /// The secret, with the previous ones.
-    ///
-    /// # Errors
-    ///
-    /// [`NetError::WeakSecret`].
     pub(super) fn net_secret(&self) -> Result<Option<Secret>, NetError> {
         let Some(secret) = &self.secret else { return Ok(None) };
         let mut secret = Secret::new(secret)?;
@@ -168,7 +156,7 @@ impl ClusterConfig {
         Ok(Some(secret))
     }
 
-    /// Settings of the Raft core, with times in ticks.
+    /// Config of the Raft core, with times in ticks.
     pub(super) fn raft(&self) -> raft::RaftConfig {
         let ticks =
             |time: Duration| u32::try_from(time.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u32::MAX);

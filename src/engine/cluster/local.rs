@@ -132,7 +132,7 @@ impl Local {
     }
 }
 
-/// The addresses that a member has published, then those that the settings have for its name. So members find each
+/// The addresses that a member has published, then those that the config has for its name. So members find each
 /// other even if all of them have moved. The handshake checks that the right member answers.
 fn addresses_to_dial(member: &MemberAddresses, known_peers: &[(String, String)]) -> Vec<String> {
     let mut addresses = member.peer_addresses.clone();

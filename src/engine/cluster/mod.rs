@@ -122,7 +122,6 @@ pub(crate) struct ClusterEngine {
 }
 
 impl ClusterEngine {
-    /// Writes and waits for the result.
     pub(super) fn write(&self, command: &Command, deadline: Deadline) -> Answer {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
@@ -156,10 +155,6 @@ impl ClusterEngine {
     }
 
     /// Checks that all members know the commands of this `version` of the protocol.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::NotUpgraded`].
     pub(crate) fn check_versions(&self, version: u16) -> Result<(), Error> {
         if version <= wire::VERSION_MIN {
             return Ok(());
@@ -251,7 +246,7 @@ impl ClusterEngine {
         (Some(stats), problems)
     }
 
-    /// Reason why a write that needs room would fail at present, as far as this member knows.
+    /// Reason why a write that needs space would fail now, as far as this member knows.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.status.get().why_read_only().or_else(|| Some(self.shared.tree_problem()?.text))
@@ -275,7 +270,6 @@ impl ClusterEngine {
         self.endpoint.url_scheme()
     }
 
-    /// TLS settings of the connections between members.
     #[cfg(feature = "tls")]
     pub(crate) fn peer_tls(&self) -> Option<&PeerTls> {
         self.endpoint.tls()
@@ -309,10 +303,6 @@ impl ClusterEngine {
     }
 
     /// Waits until `condition` holds for the published status.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::TimedOut`].
     pub(crate) fn wait_for(
         &self,
         timeout: Duration,

@@ -96,9 +96,9 @@ impl Publisher {
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.
 fn snapshot_problems(local: &Local) -> Vec<Problem> {
-    let (raft, saved) = (local.replica.raft(), local.replica.last_snapshot().index);
+    let (raft, snapshot) = (local.replica.raft(), local.replica.last_snapshot().index);
     let problem_of = |(&member, addresses): (&MemberId, &MemberAddresses)| {
-        let needs_snapshot = raft.matched(member).is_some_and(|matched| matched < saved);
+        let needs_snapshot = raft.matched(member).is_some_and(|matched| matched < snapshot);
         let error = local.endpoint.bulk_error(member).filter(|_| needs_snapshot)?;
         let name = &addresses.name;
         let text = format!(

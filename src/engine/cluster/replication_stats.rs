@@ -33,9 +33,9 @@ pub struct Flow {
     pub messages: u64,
     /// Size of the messages.
     pub bytes: u64,
-    /// Messages a second, in the last complete second.
+    /// Messages per second, in the last complete second.
     pub messages_per_second: f64,
-    /// Bytes a second, in the last complete second.
+    /// Bytes per second, in the last complete second.
     pub bytes_per_second: f64,
 }
 

@@ -44,9 +44,9 @@ pub(crate) struct ClusterStatus {
     pub(super) peers_setting: &'static str,
     /// The other cluster that has stopped this member, with the way out. The text follows `peers_setting`.
     pub(crate) other_cluster: Option<String>,
-    /// URLs of a server for clients, which are published if the settings have none.
+    /// URLs of a server for clients, which are published if the config has none.
     pub(super) offered_client_urls: Vec<String>,
-    /// Whether this member stays a learner, because its settings say so.
+    /// Whether this member stays a learner, because its config says so.
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
     pub(crate) has_published_addresses: bool,
@@ -65,7 +65,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) peers: Vec<PeerStatus>,
     /// Problems of this member's disk and clock.
     pub(crate) problems: Vec<Problem>,
-    /// Reason why the log of this member has no room for data.
+    /// Reason why the log of this member has no space for data.
     pub(crate) why_full: Option<String>,
     /// Reason why data that is written through this member is refused.
     pub(crate) refusal: Option<String>,
@@ -222,7 +222,7 @@ pub(crate) struct PeerStatus {
     pub(crate) matched: Option<LogIndex>,
     /// Whether the member lacks many entries.
     pub(crate) is_lagging: bool,
-    /// Reason why its log has no room for data, if it has reported one.
+    /// Reason why its log has no space for data, if it has reported one.
     pub(crate) why_full: Option<String>,
 }
 
@@ -317,7 +317,7 @@ impl SharedStatus {
         self.snapshot_term.store(term.get(), Ordering::Relaxed);
     }
 
-    /// Lets the member publish these URLs, unless its settings have any.
+    /// Offers URLs that the member publishes, unless its config has any.
     #[cfg(feature = "http")]
     pub(crate) fn offer_client_urls(&self, urls: Vec<String>) {
         self.cluster.lock().offered_client_urls = urls;

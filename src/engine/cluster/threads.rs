@@ -33,7 +33,7 @@ impl EventQueue {
         Arc::new(Self { events, combiner: Combiner::new(), tick_thread })
     }
 
-    /// Pushes an event and has it handled. Returns false if the driver was closed.
+    /// Pushes an event and runs the driver. Returns false if the driver was closed.
     pub(super) fn push(&self, event: DriverEvent) -> bool {
         let is_open = self.events.send(event).is_ok();
         self.run_pending();
@@ -47,7 +47,7 @@ impl EventQueue {
         is_open
     }
 
-    /// Has the waiting events handled: those of this queue and those of the network.
+    /// Runs the driver on the events of this queue and of the network, unless another thread runs it.
     pub(super) fn run_pending(&self) {
         if self.combiner.run(Driver::turn) == TurnResult::MoreEvents {
             self.tick_thread.wake();

@@ -1,7 +1,8 @@
 //! One-shot channel for the result of a request.
 //!
 //! The result may be sent before or after the receiver begins to wait. The receiver is a thread, an async
-//! task, or a callback.
+//! task, or a callback. The common channel crates lack the last, and `tests/thread_orders` could not run their code
+//! under shuttle, as it runs this file and `latch`.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -78,7 +79,7 @@ impl<T> Oneshot<T> {
         }
     }
 
-    /// Receives the value for an async task, or has the task woken when there is one.
+    /// Receives the value for an async task, or stores the task's waker until there is one.
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<T> {
         match self.take_or_register(State::Polled(context.waker().clone())) {
             Some(value) => Poll::Ready(value),

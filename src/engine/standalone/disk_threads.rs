@@ -26,19 +26,18 @@ const JOB_THREADS: usize = 2;
 /// Channels to the threads. The threads end when these are dropped.
 pub(super) struct DiskThreads {
     jobs: Sender<BackgroundJob>,
-    /// Has a capacity of one: the signal that something is written and not synced.
+    /// Signals that something is written and not synced. Its capacity is one.
     unsynced: Sender<()>,
     /// Never sent to: disconnecting it ends the delay before a sync.
     _is_open: Sender<Infallible>,
 }
 
 impl DiskThreads {
-    /// Runs a job on one of the threads.
     pub(super) fn run(&self, job: BackgroundJob) {
         let _ = self.jobs.send(job);
     }
 
-    /// Has the log synced after a delay.
+    /// Schedules a sync of the log, unless one is scheduled already.
     pub(super) fn request_sync(&self) {
         let _ = self.unsynced.try_send(());
     }
@@ -46,10 +45,6 @@ impl DiskThreads {
 
 impl StandaloneEngine {
     /// Starts the threads, if there is a log.
-    ///
-    /// # Errors
-    ///
-    /// When the system cannot start a thread.
     pub(super) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
         if !writer.replica.has_log() {
             return Ok(());
@@ -86,15 +81,15 @@ impl StandaloneEngine {
         if !writer.replica.has_log() {
             return Ok(());
         }
-        writer.saved = None;
+        writer.snapshot_result = None;
         if writer.failure.is_none() {
             writer.read_clock(self);
             writer.call(self, |replica, _, outputs| replica.snapshot_now(outputs));
             self.finish(&mut writer);
         }
         loop {
-            let result = match (&writer.saved, &writer.failure) {
-                (Some(saved), _) => saved.clone(),
+            let result = match (&writer.snapshot_result, &writer.failure) {
+                (Some(result), _) => result.clone(),
                 (None, Some(failure)) => Err(explain(failure)),
                 (None, None) => {
                     self.job_ended.wait(&mut writer);

@@ -1,4 +1,28 @@
 //! The engine of a store without a cluster: its state, its threads, and the calls of the store.
+//!
+//! ```text
+//!   Store::put    ──► no concurrent write: this thread takes the writer lock ─┐
+//!   Store::submit ──► queue ──► worker thread takes the writer lock ──────────┴─► one batch:
+//!
+//!   replica: propose, append ─► sync on this thread ─► replica: committed, applied, published ─► result
+//! ```
+//! | thread | runs |
+//! | --- | --- |
+//! | a caller's | its own write, if there is no concurrent one ([`write_queue`]) |
+//! | `spinney` | batches of queued writes, and expiry when a key is due |
+//! | `spinney-log` | two threads for new segments and snapshots ([`disk_threads`]) |
+//! | `spinney-sync` | delayed syncs, with `Durability::Process` |
+//! | `spinney-watch` | slow watchers, while there are any |
+//!
+//! Lock order: the writer lock, the queue lock, the tree lock. The hub's lock is taken under the writer lock,
+//! but never together with the tree lock. No callback runs under any of them.
+//!
+//! Callers that wait for the same batch are woken together: see [`latch`](super::result::latch).
+//!
+//! Invariants:
+//! - Writes enter the log in the order of the queue.
+//! - Each write gets one result. If it succeeded, the write is durable, applied and published by then.
+//! - After the log has failed, no write succeeds. Reads go on.
 
 mod disk_threads;
 mod open;
@@ -115,7 +139,6 @@ impl StandaloneEngine {
         self.queue.push(write, weight)
     }
 
-    /// Locks the tree for reading.
     pub(crate) fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.shared.state.tree()
     }
@@ -125,7 +148,6 @@ impl StandaloneEngine {
         self.shared.clock.now()
     }
 
-    /// Number of queued writes.
     pub(super) fn pending_requests(&self) -> usize {
         self.queue.len()
     }

@@ -151,10 +151,6 @@ fn empty(config: &StoreConfig) -> Recovered {
 }
 
 /// Checks that a directory belongs to a cluster of one.
-///
-/// # Errors
-///
-/// [`Error::InvalidSetting`].
 fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
     let membership = known.membership();
     let has_entries = known.last() != EntryId::default();

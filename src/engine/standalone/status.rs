@@ -70,7 +70,7 @@ impl StandaloneEngine {
         (stats, problems)
     }
 
-    /// Reason why a write that needs space would fail at present.
+    /// Reason why a write that needs space would fail now.
     #[cfg(feature = "http")]
     pub(in crate::engine) fn why_read_only(&self) -> Option<String> {
         let (_, problems) = self.log_status();
@@ -79,7 +79,7 @@ impl StandaloneEngine {
 
     /// Runs `sync`, while other threads get the status from before it.
     pub(super) fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
-        // To look for the directory takes a system call. The sync does that, and fails if it was removed.
+        // Looking for the directory takes a system call. The sync does that, and fails if it was removed.
         *self.published.status.lock() = self.describe(writer, false);
         self.published.is_syncing.store(true, Ordering::Release);
         let result = sync();

@@ -51,7 +51,7 @@ pub(super) struct Writer {
     pub(super) threads: Option<DiskThreads>,
     pub(super) syncs: SyncTimes,
     /// Result of the last snapshot, until a caller takes it.
-    pub(super) saved: Option<Result<(), String>>,
+    pub(super) snapshot_result: Option<Result<(), String>>,
     /// Problems that were reported to `tracing`.
     #[cfg(feature = "tracing")]
     reported: crate::problem::ReportedProblems,
@@ -72,7 +72,7 @@ impl QueuedWrite {
         Self { command, payload, responder: None }
     }
 
-    /// Has the result sent to the returned channel. `opener` is for a caller that waits at a latch.
+    /// Adds a responder, and returns the channel of the result. `opener` is for a caller that waits at a latch.
     pub(super) fn respond(&mut self, opener: Option<Opener>, ticket: Ticket) -> Arc<Oneshot<Answer>> {
         let (responder, result) = Responder::with_opener(opener);
         self.responder = Some(responder.holding(ticket));
@@ -122,7 +122,7 @@ impl WaitingCallers {
         responder.send_in_batch(result)
     }
 
-    /// Returns the result of this thread's own write. If the write waits for room in the log, returns the
+    /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
     /// channel that will have the result.
     fn take_own_result(&mut self, ticket: Ticket) -> Result<Answer, Arc<Oneshot<Answer>>> {
         self.own_result.take().ok_or_else(|| {
@@ -185,13 +185,13 @@ impl Writer {
             failure: None,
             threads: None,
             syncs: SyncTimes::default(),
-            saved: None,
+            snapshot_result: None,
             #[cfg(feature = "tracing")]
             reported: crate::problem::ReportedProblems::default(),
         }
     }
 
-    /// Calls the replica, which gets the time and a receiver of outputs.
+    /// Calls the replica with the last reading of the clock. [`StandaloneEngine::finish`] executes the outputs.
     pub(super) fn call(
         &mut self,
         engine: &StandaloneEngine,
@@ -216,7 +216,7 @@ impl Writer {
 
 impl StandaloneEngine {
     /// Writes on this thread, which holds the writer lock. Returns the result, or the channel that will have
-    /// it when the log has room.
+    /// it when the log has space.
     pub(super) fn write_here(
         &self,
         mut writer: MutexGuard<'_, Writer>,
@@ -263,7 +263,7 @@ impl StandaloneEngine {
         }
     }
 
-    /// Expires the keys that are due. If the log has no room for that, tries again later.
+    /// Expires the keys that are due. If the log has no space for that, tries again later.
     pub(super) fn expire(&self, writer: &mut Writer) {
         if self.begin_term(writer).is_ok() {
             self.step(writer, Input::Tick);
@@ -280,11 +280,8 @@ impl StandaloneEngine {
     }
 
     /// Makes this member the leader, if it is not yet. As the only voter, it wins the election at once. The new
-    /// term needs room in the log: with a full disk the store stays readable, and the next batch tries again.
-    ///
-    /// # Errors
-    ///
-    /// The error of all writes, if nothing can be written.
+    /// term needs space in the log: with a full disk the store stays readable, and the next batch tries again.
+    /// If nothing can be written, the error creates the refusal for each write.
     pub(super) fn begin_term(&self, writer: &mut Writer) -> Result<(), impl Fn() -> Error + use<>> {
         let mut full = None;
         if writer.failure.is_none() && writer.replica.raft().role() != Role::Leader {
@@ -356,7 +353,7 @@ impl StandaloneEngine {
                 };
                 writer.callers.answer(token, Err(error));
             }
-            Output::SnapshotWritten(result) => writer.saved = Some(result),
+            Output::SnapshotWritten(result) => writer.snapshot_result = Some(result),
             Output::Failed(_) => {
                 writer.cause();
             }

@@ -45,7 +45,7 @@ impl Standing {
     pub(super) fn reaction(self) -> Reaction {
         match self.phase {
             Phase::Stopped => Reaction::Stay,
-            // With any settings: a leftover may have joined its cluster, and the outsider may have only `join`.
+            // With any config: a leftover may have joined its cluster, and the outsider may have only `join`.
             Phase::Leaderless if self.is_superseded => Reaction::Stop,
             _ if !self.has_same_peers => Reaction::Deny,
             Phase::Empty => Reaction::Rejoin,

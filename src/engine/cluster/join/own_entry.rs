@@ -17,7 +17,7 @@ pub(super) struct OwnEntry {
     /// This member's name and addresses.
     addresses: MemberAddresses,
     stays_learner: bool,
-    /// Whether the settings have no client URLs, so that those of a server are published.
+    /// Whether the config has no client URLs, so that those of a server are published.
     takes_offered_urls: bool,
     /// Whether the cluster has committed `addresses`. Later changes by other members hold until this one
     /// restarts.
@@ -59,7 +59,7 @@ impl OwnEntry {
         let (id, membership) = (raft.id(), raft.applied_membership());
         let Some(known) = membership.contacts.get(&id) else { return };
         if raft.applied().index < raft.membership_index() {
-            // At the start, the applied membership can be the one in the settings, which the cluster does not know.
+            // At the start, the applied membership can be the one in the config, which the cluster does not know.
             return;
         }
         if *known == self.addresses && !self.has_published_addresses {

@@ -4,7 +4,7 @@
 //! and the others have begun a cluster while it was away. Both would accept writes, and grant each lock.
 //!
 //! ```text
-//!   member that starts ── CheckInitialMember from an outsider ──► peer in another cluster, with the same settings
+//!   member that starts ── CheckInitialMember from an outsider ──► peer in another cluster, with the same config
 //!       stops   ◄── AlreadyMember ──  the peer serves
 //!       serves  ◄── Refused ────────  the peer has stopped, or stops now: see `outsider`
 //! ```
@@ -50,7 +50,7 @@ const WAY_OUT: &str = "stop both clusters, keep the directories of the one with 
                        other members join it with empty directories; or, if they are meant to be two, remove that \
                        member from the setting";
 
-/// Members whose cluster this one should belong to, by its settings.
+/// Members whose cluster this one should belong to, by its config.
 pub(in crate::engine::cluster) enum Expected {
     /// The members of the setting `peers`, and this member's identity in the cluster that they describe.
     Peers(Identity, Membership),
@@ -176,7 +176,7 @@ fn may_serve(response: &JoinResponse, is_strict: bool) -> bool {
         JoinResponse::AlreadyMember => true,
         // The response of an earlier version.
         JoinResponse::NotSeen { position, .. } => *position != LogPosition::default(),
-        // The peer has other settings. Its address may have been reused for an unrelated cluster.
+        // The peer has another config. Its address may have been reused for an unrelated cluster.
         JoinResponse::WrongMember => is_strict,
         JoinResponse::Refused(_) | JoinResponse::Welcome { .. } => false,
     }
@@ -192,7 +192,7 @@ fn has_majority_of(membership: &Membership, peers: &Membership) -> bool {
 
 /// Handles the findings of this member's check, and the questions of members of other clusters.
 pub(super) struct OtherClusters {
-    /// Identity that the settings give to this member, if its directory has another one: it has run alone, has
+    /// Identity that the config gives this member, if its directory has another one: it has run alone, has
     /// joined, or was restored from a backup or recovered.
     pub(super) unused_identity: Option<Identity>,
     pub(super) peer_check: Option<RunningCheck>,

@@ -1,4 +1,4 @@
-//! Identity of a member: the one in its directory, and the one that its settings give to it.
+//! Identity of a member: the one in its directory, and the one that its config gives it.
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ pub(super) struct Existing {
 
 /// Returns the member that the directory belongs to. `None` for a new or empty directory.
 ///
-/// Without log entries, the directory does not hold the membership. Then the settings must name the same
-/// initial members as before. If the cluster has not started, a directory with other settings counts as
+/// Without log entries, the directory does not hold the membership. Then the config must name the same
+/// initial members as before. If the cluster has not started, a directory with another config counts as
 /// empty. It does so for a cluster of one, too, which gets an id of its own.
 ///
 /// A member whose first start has failed before it received data joins again: the cluster may have removed it.
@@ -91,7 +91,7 @@ pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
 }
 
 /// This member's identity as an initial member, and the initial membership. All initial members derive the
-/// same from the same settings.
+/// same from the same config.
 pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddresses) -> (Identity, StartMode) {
     let mut names: Vec<&str> = cluster.peers.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();

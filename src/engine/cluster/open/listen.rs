@@ -16,7 +16,7 @@ const BIND_RETRIES_MAX: u32 = 50;
 /// Interval between these attempts.
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Listens at all addresses of the settings. The listener of the setting `listen` comes first.
+/// Listens at all configured addresses. The listener of the setting `listen` comes first.
 pub(super) fn listen(cluster: &ClusterConfig) -> Result<Vec<TcpListener>, Error> {
     let listen = |address: &String| {
         let address = without_scheme(address);

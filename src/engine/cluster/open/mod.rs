@@ -39,7 +39,7 @@ use crate::wal::{Disk, Identity, WalConfig};
 use identity::{Existing, check_name, existing_member, initial_members};
 use listen::{listen, own_addresses};
 
-/// Listeners, addresses and settings of a member's network.
+/// Listeners, addresses and config of a member's network.
 struct ListenConfig {
     /// At least one.
     listeners: Vec<TcpListener>,
@@ -119,10 +119,6 @@ fn open_once(
 
 /// Asks the other initial members once, if there are any. That happens before this member listens: otherwise members
 /// that start at the same time would wait for each other.
-///
-/// # Errors
-///
-/// [`Error::Forgotten`].
 fn first_probe(
     disk: &Arc<dyn Disk>,
     config: &StoreConfig,

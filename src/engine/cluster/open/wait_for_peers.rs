@@ -27,9 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Opens the member whose data is on `disk`. With an empty directory, waits for the peers up to `timeout`.
 ///
-/// # Errors
-///
-/// [`Error::NotJoined`] after `timeout`, and if the cluster refuses this member.
+/// Fails with [`Error::NotJoined`] after `timeout`, and if the cluster refuses this member.
 pub(super) fn open(
     disk: &Arc<dyn Disk>,
     config: &StoreConfig,
