@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, error::Error};
 use axum::extract::{Path, State};
 use axum::{Router, routing::get};
 use serde::{Deserialize, Serialize};
-use spinney::{Live, Store, http::Server};
+use spinney::{Store, http::Server, settings::Live};
 use tower_service::Service as _;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ async fn greet(State(app): State<Live<App>>, Path(client): Path<String>) -> Stri
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let store = Store::in_memory(); // Or Store::open(directory).
-    store.set("/app/greeting", "Welcome")?;
+    store.put("/app/greeting").value("Welcome").await?;
     let app = store.settings::<App>("/app").check(check).environment("APP").guard().start().await?;
 
     if let Some(address) = std::env::args().nth(1) {
@@ -50,9 +50,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(socket, answer));
         }
     }
-    app.applied(store.set("/app/limits/free", 100)?.index()).await?;
+    app.applied(store.put("/app/limits/free").value(100).await?.index()).await?;
     print!("client    {}", greet(State(app.clone()), Path("free".to_owned())).await);
-    println!("operator  {}", store.set("/app/limits/free", 0).expect_err("0 is not allowed"));
+    let refused = store.put("/app/limits/free").value(0).await.expect_err("0 is not allowed");
+    println!("operator  {refused}");
     app.update(|app| app.greeting = "Good morning".to_owned()).await?;
     print!("client    {}", greet(State(app), Path("free".to_owned())).await);
     Ok(())
