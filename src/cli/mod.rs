@@ -23,21 +23,19 @@ mod client;
 mod commands;
 mod context;
 mod failure;
+mod interrupt;
 mod output;
 mod signals;
 mod terminal;
 mod transfer;
 mod variables;
 
-mod interrupt;
-#[cfg(feature = "cli")]
-mod proxy;
 #[cfg(feature = "cli")]
 mod serve;
 #[cfg(not(feature = "cli"))]
 mod without_server;
 #[cfg(not(feature = "cli"))]
-use without_server::{proxy, serve};
+use without_server as serve;
 
 use std::env;
 use std::ffi::OsString;
@@ -152,7 +150,7 @@ fn serve_with_config_file(file: &Path) -> Result<(), Failure> {
         let mut flags = serve.into_iter().flat_map(clap::Command::get_arguments);
         flags.find(|arg| name != "config-file" && arg.get_long() == Some(name))
     };
-    let (flags, mut notes) = commands::config_file::flags(file, find).map_err(Failure::plain)?;
+    let (flags, mut notes) = serve::config_file::flags(file, find).map_err(Failure::plain)?;
     notes.insert(
         0,
         format!("all settings come from {}; other flags and variables are ignored", file.display()),
@@ -198,7 +196,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
         Command::Serve(settings) => serve::run(&settings, notes),
         Command::Proxy(proxy) => {
             print_notes(notes);
-            proxy::run(&context, &proxy)
+            serve::proxy::run(&context, &proxy)
         }
         Command::Get(get) => commands::read::get(&context, &get),
         Command::Ls(ls) => commands::read::ls(&context, &ls),

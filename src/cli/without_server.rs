@@ -1,5 +1,6 @@
-//! `serve` and `proxy` in a client that was built without the server.
+//! Stands for `serve/` in a client that was built without the server.
 
+use super::args::Serve;
 use super::failure::Failure;
 
 fn needs_server() -> Failure {
@@ -8,40 +9,46 @@ fn needs_server() -> Failure {
     )
 }
 
+pub(super) fn run(_: &Serve, _: &[String]) -> Result<(), Failure> {
+    Err(needs_server())
+}
+
 pub(super) mod proxy {
     use crate::cli::args::Proxy;
     use crate::cli::context::CommandContext;
     use crate::cli::failure::Failure;
 
-    pub(in crate::cli) fn run(_: &CommandContext, _: &Proxy) -> Result<(), Failure> {
+    pub(crate) fn run(_: &CommandContext, _: &Proxy) -> Result<(), Failure> {
         Err(super::needs_server())
     }
 }
 
-pub(super) mod serve {
-    use crate::cli::args::Serve;
+pub(super) mod config_file {
+    use std::ffi::OsString;
+    use std::path::Path;
+
+    pub(crate) fn flags<'a>(
+        _: &Path,
+        _: impl Fn(&str) -> Option<&'a clap::Arg>,
+    ) -> Result<(Vec<OsString>, Vec<String>), String> {
+        Ok(Default::default())
+    }
+}
+
+pub(super) mod etcd_flags {
+    use clap::{ArgMatches, Command};
+
     use crate::cli::failure::Failure;
 
-    pub(in crate::cli) fn run(_: &Serve, _: &[String]) -> Result<(), Failure> {
-        Err(super::needs_server())
+    pub(crate) fn define(program: Command) -> Command {
+        program
     }
 
-    /// Flags of etcd's server.
-    pub(in crate::cli) mod etcd_flags {
-        use clap::{ArgMatches, Command};
+    pub(crate) fn review(_: &ArgMatches) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
 
-        use crate::cli::failure::Failure;
-
-        pub(in crate::cli) fn define(program: Command) -> Command {
-            program
-        }
-
-        pub(in crate::cli) fn review(_: &ArgMatches) -> Result<Vec<String>, Failure> {
-            Ok(Vec::new())
-        }
-
-        pub(in crate::cli) fn unknown_variables(_: &Command) -> Vec<String> {
-            Vec::new()
-        }
+    pub(crate) fn unknown_variables(_: &Command) -> Vec<String> {
+        Vec::new()
     }
 }

@@ -4,7 +4,6 @@ pub(super) mod auth;
 pub(super) mod backup;
 mod compare;
 pub(super) mod completions;
-pub(super) mod config_file;
 mod confirm;
 pub(super) mod edit;
 pub(super) mod exec_watch;

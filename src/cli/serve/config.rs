@@ -33,9 +33,9 @@ pub(super) struct ServeConfig {
 
 /// Certificate files for https:// URLs.
 #[derive(Clone, Debug)]
-pub(in crate::cli) struct Tls {
-    pub(in crate::cli) certificate: PathBuf,
-    pub(in crate::cli) key: PathBuf,
+pub(super) struct Tls {
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
     /// Authorities for client certificates. `None` if clients need no certificate.
     pub(super) client_authorities: Option<PathBuf>,
     /// Whether the common name of a client's certificate is its user. As in etcd, only --client-cert-auth says that.
@@ -156,7 +156,7 @@ fn belongs_to_member(path: &Path) -> bool {
 }
 
 /// Parses the value of a flag with URLs, separated by commas.
-pub(in crate::cli) fn urls(flag: &str, text: &str) -> Result<Vec<Url>, String> {
+pub(super) fn urls(flag: &str, text: &str) -> Result<Vec<Url>, String> {
     let parse = |url: &str| {
         Url::parse(url.trim()).map_err(|why| format!("--{flag} {:?}: {why}", without_password(url)))
     };
@@ -164,7 +164,7 @@ pub(in crate::cli) fn urls(flag: &str, text: &str) -> Result<Vec<Url>, String> {
 }
 
 /// Returns the certificate files, if the flags name any, and warnings about listeners without TLS.
-pub(in crate::cli) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<Tls>, Vec<String>), String> {
+pub(super) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<Tls>, Vec<String>), String> {
     let has_tls_urls = listen.iter().any(Url::is_tls);
     let tls = Tls::from_flags(
         "",

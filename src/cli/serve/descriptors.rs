@@ -13,7 +13,7 @@ const RESERVE: usize = 256;
 
 /// Number of file descriptors that this process may use.
 #[derive(Clone, Copy)]
-pub(in crate::cli) struct Descriptors {
+pub(super) struct Descriptors {
     limit: usize,
     /// Number of descriptors for client connections.
     for_clients: usize,
@@ -21,7 +21,7 @@ pub(in crate::cli) struct Descriptors {
 
 impl Descriptors {
     /// Raises the soft limit to the hard limit, which service managers leave to the program.
-    pub(in crate::cli) fn raise() -> Self {
+    pub(super) fn raise() -> Self {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let raised =
             current != maximum && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
@@ -31,7 +31,7 @@ impl Descriptors {
     }
 
     /// Lowers the maximum number of connections to what the descriptors allow.
-    pub(in crate::cli) fn bound(&mut self, mut limits: Limits, descriptors_per_connection: usize) -> Limits {
+    pub(super) fn bound(&mut self, mut limits: Limits, descriptors_per_connection: usize) -> Limits {
         limits.connections = limits.connections.min(self.for_clients / descriptors_per_connection).max(1);
         self.for_clients = limits.connections * descriptors_per_connection;
         limits

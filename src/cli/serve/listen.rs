@@ -14,7 +14,7 @@ use crate::model::redact::without_password;
 
 /// URL of a listener or of a member: scheme, host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cli) struct Url {
+pub(super) struct Url {
     is_tls: bool,
     /// Without brackets.
     host: String,
@@ -22,9 +22,9 @@ pub(in crate::cli) struct Url {
 }
 
 /// Socket that listens for clients.
-pub(in crate::cli) struct Listener {
+pub(super) struct Listener {
     /// URLs of the socket, with its actual port: `http://`, `https://` or both.
-    pub(in crate::cli) urls: Vec<Url>,
+    pub(super) urls: Vec<Url>,
     address: SocketAddr,
     socket: TcpListener,
 }
@@ -35,7 +35,7 @@ impl Url {
     /// # Errors
     ///
     /// The reason why the URL is invalid.
-    pub(in crate::cli) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (is_tls, rest) = match text.split_once("://") {
             Some(("http", rest)) => (false, rest),
             Some(("https", rest)) => (true, rest),
@@ -66,12 +66,12 @@ impl Url {
         Ok(Self { is_tls, host: host.to_owned(), port })
     }
 
-    pub(in crate::cli) fn is_tls(&self) -> bool {
+    pub(super) fn is_tls(&self) -> bool {
         self.is_tls
     }
 
     /// Returns whether the host stands for all addresses of the machine.
-    pub(in crate::cli) fn is_unspecified(&self) -> bool {
+    pub(super) fn is_unspecified(&self) -> bool {
         self.host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 
@@ -97,7 +97,7 @@ impl fmt::Display for Url {
 }
 
 /// Listens for clients: see [`bind_flag`].
-pub(in crate::cli) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
+pub(super) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
     bind_flag("listen-client-urls", urls)
 }
 
@@ -146,7 +146,7 @@ impl Listener {
     /// # Errors
     ///
     /// The certificate files cannot be used.
-    pub(in crate::cli) fn into_http(self, tls: Option<&Tls>) -> io::Result<http::Listener> {
+    pub(super) fn into_http(self, tls: Option<&Tls>) -> io::Result<http::Listener> {
         let tls = tls.filter(|_| self.urls.iter().any(Url::is_tls)).map(Tls::read).transpose()?;
         let is_plain = self.urls.iter().any(|url| !url.is_tls);
         let protocol = match tls {

@@ -1,15 +1,17 @@
 //! `serve`: serves a data directory over etcd's v2 API, until a signal stops it.
 
-pub(super) mod config;
-pub(super) mod descriptors;
+mod config;
+pub(super) mod config_file;
+mod descriptors;
 pub(super) mod etcd_flags;
 mod force_new_cluster;
-pub(super) mod listen;
+mod listen;
 mod own_address;
 mod peers;
 mod problem_log;
+pub(super) mod proxy;
 mod ready;
-pub(super) mod service_manager;
+mod service_manager;
 mod store_limits;
 
 use std::fmt;

@@ -22,7 +22,7 @@ const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// Reports that the server accepts clients.
-pub(in crate::cli) fn ready() {
+pub(super) fn ready() {
     notify("READY=1");
 }
 

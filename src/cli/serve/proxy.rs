@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 
-use super::args::{Proxy, non_empty};
-use super::context::CommandContext;
-use super::failure::Failure;
-use super::serve::config::{tls, urls};
-use super::serve::descriptors::Descriptors;
-use super::serve::listen::{self, Url};
-use super::serve::{cannot_serve, log, runtime, service_manager, until_signal};
+use super::config::{tls, urls};
+use super::descriptors::Descriptors;
+use super::listen::{self, Url};
+use super::{cannot_serve, log, runtime, service_manager, until_signal};
+use crate::cli::args::{Proxy, non_empty};
+use crate::cli::context::CommandContext;
+use crate::cli::failure::Failure;
 use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
 use crate::model::redact::without_password;
 use crate::tls::member_tls::MemberTls;
 
-pub(super) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
     // Each client needs two connections: its own, and one to a member.
     let limits = Descriptors::raise().bound(Limits { buffer_bytes, ..Limits::default() }, 2);
