@@ -1,10 +1,12 @@
-//! URL of a server.
+//! URL of a server, and the credentials for it.
 
 use std::fmt;
 use std::net::Ipv6Addr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use super::go_quote::{clean_path, escape_path, unescape};
-use super::transport::Credentials;
 use crate::model::redact::{Redacted, without_password};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
@@ -18,6 +20,20 @@ pub(crate) struct Endpoint {
     /// Host and port in the URL.
     authority: String,
     path: String,
+}
+
+/// User and password of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Credentials {
+    pub(crate) user: String,
+    pub(crate) password: Redacted<String>,
+}
+
+impl Credentials {
+    /// Returns the value of an `Authorization` or `Proxy-Authorization` header.
+    pub(super) fn header(&self) -> String {
+        format!("Basic {}", STANDARD.encode(format!("{}:{}", self.user, self.password.0)))
+    }
 }
 
 impl Endpoint {

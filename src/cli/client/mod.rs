@@ -33,9 +33,9 @@ mod transport;
 pub(crate) use auth::Access;
 pub(crate) use cluster::Cluster;
 pub(crate) use deadline::Deadline;
-pub(crate) use endpoint::Endpoint;
 #[cfg(feature = "cli")]
 pub(crate) use endpoint::with_brackets;
+pub(crate) use endpoint::{Credentials, Endpoint};
 pub(crate) use error::{ClientError, ConnectionFault, Refusal};
 pub(crate) use go_quote::{clean_path, quoted};
 pub(crate) use history::RecordedChange;
@@ -43,4 +43,4 @@ pub(crate) use keys::{Answer, Exist, Get, Node, Put, Remove, Watcher};
 pub(crate) use members::Member;
 pub(crate) use request::Request;
 pub(crate) use tls::TlsFiles;
-pub(crate) use transport::{Credentials, Transport};
+pub(crate) use transport::Transport;

@@ -4,8 +4,7 @@ use std::env;
 use std::fmt;
 use std::net::IpAddr;
 
-use super::endpoint::Endpoint;
-use super::transport::Credentials;
+use super::endpoint::{Credentials, Endpoint};
 
 /// Proxies that the environment variables name.
 #[derive(Default)]

@@ -5,8 +5,6 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -20,14 +18,14 @@ use tokio::time::timeout;
 
 use super::curl;
 use super::deadline::Deadline;
-use super::endpoint::Endpoint;
+use super::endpoint::{Credentials, Endpoint};
 use super::error::{ClientError, ConnectionFault, dial_error, explain, misdirected, unusable};
 use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
 use crate::dial::{connect, http_handshake};
-use crate::model::redact::{Redacted, without_password};
+use crate::model::redact::without_password;
 use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.
@@ -42,20 +40,6 @@ const REDIRECTS_MAX: usize = 10;
 /// Maximum size of a response: 4 GiB, or the largest allocation of a 32-bit machine. A store with default limits never
 /// sends as much.
 const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } else { isize::MAX as usize };
-
-/// User and password of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Credentials {
-    pub(crate) user: String,
-    pub(crate) password: Redacted<String>,
-}
-
-impl Credentials {
-    /// Returns the value of an `Authorization` or `Proxy-Authorization` header.
-    fn header(&self) -> String {
-        format!("Basic {}", STANDARD.encode(format!("{}:{}", self.user, self.password.0)))
-    }
-}
 
 type Connection = SendRequest<Full<Bytes>>;
 
