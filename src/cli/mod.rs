@@ -38,6 +38,7 @@ mod without_server;
 use without_server as serve;
 
 use std::env;
+use std::error::Error as _;
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -330,8 +331,7 @@ fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Err
         let hint = suggestion.map_or_else(|| "see --help".to_owned(), |flag| format!("did you mean {flag}?"));
         return Failure::plain(format_args!("flag provided but not defined: -{name}; {hint}"));
     }
-    let text = error.to_string();
-    let reason = values::ERRORS.into_iter().find(|reason| text.contains(reason));
+    let reason = error.source().and_then(|source| source.downcast_ref::<values::ValueError>());
     let (ErrorKind::ValueValidation, Some(value), Some(reason)) =
         (error.kind(), detail(ContextKind::InvalidValue), reason)
     else {

@@ -1,5 +1,6 @@
 //! Parsers for the values of flags, with the rules of Go's `flag` package.
 
+use std::fmt;
 use std::num::{IntErrorKind, ParseIntError};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -7,17 +8,26 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
-/// Error for a value that has another form.
-pub(super) const PARSE_ERROR: &str = "parse error";
+/// Error of etcdctl for an invalid value. The message for the user names the flag, too.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ValueError {
+    Syntax,
+    Range,
+}
 
-/// Error for an integer that does not fit.
-const RANGE_ERROR: &str = "value out of range";
+impl fmt::Display for ValueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Syntax => "parse error",
+            Self::Range => "value out of range",
+        })
+    }
+}
 
-/// Errors of etcdctl for invalid values. The message for the user names the flag, too.
-pub(crate) const ERRORS: [&str; 2] = [PARSE_ERROR, RANGE_ERROR];
+impl std::error::Error for ValueError {}
 
 /// Parses an integer: decimal, or with a prefix for another base, and optionally with `_` between digits.
-pub(super) fn integer(text: &str) -> Result<i64, &'static str> {
+pub(super) fn integer(text: &str) -> Result<i64, ValueError> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -32,13 +42,13 @@ pub(super) fn integer(text: &str) -> Result<i64, &'static str> {
         _ => (10, lower.as_str()),
     };
     if !digits.starts_with(|first: char| first.is_ascii_alphanumeric()) {
-        return Err(PARSE_ERROR);
+        return Err(ValueError::Syntax);
     }
     let number = i128::from_str_radix(digits, radix).map_err(|error| match error.kind() {
-        IntErrorKind::PosOverflow => RANGE_ERROR,
-        _ => PARSE_ERROR,
+        IntErrorKind::PosOverflow => ValueError::Range,
+        _ => ValueError::Syntax,
     })?;
-    i64::try_from(if negative { -number } else { number }).map_err(|_| RANGE_ERROR)
+    i64::try_from(if negative { -number } else { number }).map_err(|_| ValueError::Range)
 }
 
 /// Parses an index or another number that cannot be negative.
@@ -64,7 +74,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a duration such as `300ms` or `1m30s`. A negative one becomes zero.
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn duration(text: &str) -> Result<Duration, ValueError> {
     let unsigned = text.trim_start_matches(['+', '-']);
     if unsigned == "0" {
         return Ok(Duration::ZERO);
@@ -72,7 +82,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     let mut rest = unsigned;
     let mut seconds = 0.0;
     while !rest.is_empty() || unsigned.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(PARSE_ERROR)?;
+        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(ValueError::Syntax)?;
         let (number, after) = rest.split_at(number_end);
         let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let (unit, after) = after.split_at(unit_end);
@@ -83,13 +93,13 @@ pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
             "s" => 1.0,
             "m" => 60.0,
             "h" => 3600.0,
-            _ => return Err(PARSE_ERROR),
+            _ => return Err(ValueError::Syntax),
         };
-        seconds += number.parse::<f64>().map_err(|_| PARSE_ERROR)? * unit;
+        seconds += number.parse::<f64>().map_err(|_| ValueError::Syntax)? * unit;
         rest = after;
     }
     let seconds = if text.starts_with('-') { 0.0 } else { seconds };
-    Duration::try_from_secs_f64(seconds).map_err(|_| PARSE_ERROR)
+    Duration::try_from_secs_f64(seconds).map_err(|_| ValueError::Syntax)
 }
 
 /// Removes quotes and line breaks that an environment file leaves around the value of a variable. Only a
@@ -110,8 +120,8 @@ pub(super) fn boolean(text: &str) -> Option<bool> {
 }
 
 /// As [`boolean`], for the environment variable of a switch.
-pub(crate) fn switch(text: &str) -> Result<bool, &'static str> {
-    boolean(text).ok_or(PARSE_ERROR)
+pub(crate) fn switch(text: &str) -> Result<bool, ValueError> {
+    boolean(text).ok_or(ValueError::Syntax)
 }
 
 /// Returns a parser for paths. An empty path is valid, and counts as unset.
@@ -134,11 +144,11 @@ mod tests {
             assert_eq!(integer(text), Ok(number), "{text}");
         }
         for text in ["", "x", "1.5", "--1", "5s", "+-3"] {
-            assert_eq!(integer(text), Err(PARSE_ERROR), "{text}");
+            assert_eq!(integer(text), Err(ValueError::Syntax), "{text}");
         }
         let long = "9".repeat(50);
         for text in ["9223372036854775808", "-9223372036854775809", &long] {
-            assert_eq!(integer(text), Err(RANGE_ERROR), "{text}");
+            assert_eq!(integer(text), Err(ValueError::Range), "{text}");
         }
     }
 
@@ -172,7 +182,7 @@ mod tests {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
         for text in ["", "5", "s", "1x", "-", "1s2"] {
-            assert_eq!(duration(text), Err(PARSE_ERROR), "{text}");
+            assert_eq!(duration(text), Err(ValueError::Syntax), "{text}");
         }
     }
 }

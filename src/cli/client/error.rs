@@ -118,6 +118,14 @@ impl ClientError {
         }
     }
 
+    /// Returns whether an endpoint has sent no response headers within `--timeout`.
+    pub(crate) fn is_header_timeout(&self) -> bool {
+        match self {
+            Self::Cluster(errors) => errors.iter().any(Self::is_header_timeout),
+            _ => matches!(self, Self::HeaderTimeout { .. }),
+        }
+    }
+
     /// Returns whether the server may have made the changes of the request, or may still make them.
     pub(crate) fn is_unconfirmed(&self) -> bool {
         match self {

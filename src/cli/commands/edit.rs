@@ -79,7 +79,7 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
     }
 }
 
-/// Whether a guard has refused the value.
+/// Whether a guard has refused the value. Invalid requests have the same code, so the text decides.
 fn is_refused(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(refusal) if refusal.cause.starts_with("refused: "))
 }

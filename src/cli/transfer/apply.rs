@@ -79,30 +79,12 @@ pub(crate) fn check(backend: &Backend<'_>, steps: &[Step], options: ApplyOptions
 /// Checks each value that is a request of its own. If the server refuses one, no other change is made before.
 fn check_large_values(backend: &Backend<'_>, steps: &[Step]) -> Result<(), Failure> {
     for step in steps.iter().filter(|step| step.size() > TRANSACTION_BYTES_MAX) {
-        let step = slice::from_ref(step);
-        let checked = backend.check(step, false).map_err(|refusal| with_key(refusal, step));
         // Other reasons may end with the changes before this one.
-        if let Err(refusal @ Refusal::ValueTooLarge(_)) = checked {
+        if let Err(refusal @ Refusal::ValueTooLarge(_)) = backend.check(slice::from_ref(step), false) {
             return Err(explain(refusal, 0, steps.len()));
         }
     }
     Ok(())
-}
-
-/// Returns whether a server has rejected a request because of the size of its body.
-fn is_about_body(failure: &Failure) -> bool {
-    failure.text().contains("POST too large")
-}
-
-/// Adds the key to the refusal of a single change whose request is too large.
-fn with_key(refusal: Refusal, steps: &[Step]) -> Refusal {
-    match (refusal, steps) {
-        (Refusal::TooLarge(failure) | Refusal::Failed(failure), [step]) if is_about_body(&failure) => {
-            let text = format!("{}: {}", terminal::name(&step.key), failure.text().trim_end());
-            Refusal::ValueTooLarge(Failure::with_code(text, failure.code()))
-        }
-        (refusal, _) => refusal,
-    }
 }
 
 /// The index of the store before an import, and its minimum afterwards.
@@ -133,8 +115,7 @@ pub(crate) fn apply(
     while !rest.is_empty() {
         let (piece, after) = rest.split_at(piece_len(rest, bytes_max));
         let to = to_in_transaction.filter(|_| after.is_empty());
-        let applied =
-            backend.apply(piece, options.with_hidden, to).map_err(|refusal| with_key(refusal, piece));
+        let applied = backend.apply(piece, options.with_hidden, to);
         is_unconfirmed |= matches!(applied, Err(Refusal::Broken(_)));
         match applied {
             Ok(last) => {
@@ -154,9 +135,12 @@ pub(crate) fn apply(
             Err(Refusal::TooLarge(_) | Refusal::Broken(_)) if piece.len() > 1 => {
                 bytes_max = piece.iter().map(Step::size).sum::<usize>() / 2;
             }
-            Err(Refusal::TooLarge(failure) | Refusal::Broken(failure) | Refusal::Failed(failure))
-                if is_unconfirmed =>
-            {
+            Err(
+                Refusal::TooLarge(failure)
+                | Refusal::Broken(failure)
+                | Refusal::Conflict(failure)
+                | Refusal::Failed(failure),
+            ) if is_unconfirmed => {
                 drop(progress);
                 return Err(explain(Refusal::Unconfirmed(failure), steps.len() - rest.len(), steps.len()));
             }
@@ -225,6 +209,10 @@ fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {
         | Refusal::Broken(failure)
         | Refusal::Unconfirmed(failure)
         | Refusal::Failed(failure) => (failure.text().to_owned(), failure.code()),
+        Refusal::Conflict(failure) => {
+            let hint = "Another client has changed the key meanwhile; run the same command again.";
+            (format!("{}\n{hint}", failure.text().trim_end()), failure.code())
+        }
         Refusal::NoTransactions | Refusal::FixedIndex => {
             let text = "this server has no transactions; use --one-by-one to make each change by itself";
             (text.to_owned(), exit::SERVER_ERROR)
@@ -238,9 +226,7 @@ fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {
             (text, exit::SERVER_ERROR)
         }
     };
-    let is_conflict = text.contains(" 101: ") || text.contains(" 105: ");
-    let hint = "\nAnother client has changed the key meanwhile; run the same command again.";
-    let text = text.trim_end().to_owned() + if is_conflict { hint } else { "" };
+    let text = text.trim_end();
     if done == 0 {
         return Failure::with_code(format_args!("nothing was changed: {text}"), code);
     }

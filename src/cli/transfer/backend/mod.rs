@@ -48,6 +48,8 @@ pub(crate) enum Refusal {
     /// The connection broke. Perhaps the changes are too large for the server, which closes the connection before it has
     /// received all of them. Or it has died, and may have made them.
     Broken(Failure),
+    /// Another client has changed or created one of the keys.
+    Conflict(Failure),
     /// The server has no transactions, as etcd.
     NoTransactions,
     /// The directory `key` is not empty, though its list of keys is.
@@ -117,7 +119,7 @@ impl<'a> Backend<'a> {
                 _ => "",
             };
             let reason = explain(&error);
-            if reason.starts_with("cannot ") {
+            if matches!(error, Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })) {
                 return Failure::plain(reason); // such as `cannot open DIR: not a directory`
             }
             Failure::plain(format_args!("cannot open {}: {reason}{way}", path.display()))

@@ -231,9 +231,12 @@ fn refused(error: &ClientError, steps: &[Step]) -> Refusal {
             Refusal::Broken(Failure::server(error))
         }
         _ if error.is_unconfirmed() => Refusal::Unconfirmed(timeout_hint(error)),
-        ClientError::Refused(refusal) if is_about_value(refusal) => {
+        ClientError::Refused(refusal)
+            if is_about_value(refusal) || steps.len() == 1 && is_about_body(refusal) =>
+        {
             value_too_large(&Failure::server(error), steps)
         }
+        ClientError::Refused(Refused { code: 101 | 105, .. }) => Refusal::Conflict(Failure::server(error)),
         _ => Refusal::Failed(timeout_hint(error)),
     }
 }
@@ -243,14 +246,17 @@ fn is_about_value(refusal: &Refused) -> bool {
     refusal.code == 210 && refusal.cause.starts_with("value ")
 }
 
+/// Whether a server or a proxy has refused the size of the body. etcd has no code or status for that, only Go's text.
+fn is_about_body(refusal: &Refused) -> bool {
+    [&refusal.cause, &refusal.message].iter().any(|text| text.contains("POST too large"))
+}
+
 /// Converts an error to a failure. For a timeout, it adds the flag that allows more time.
 fn timeout_hint(error: &ClientError) -> Failure {
     let failure = Failure::server(error);
     let hint = match error {
         ClientError::Deadline => "use --total-timeout 1m to wait longer",
-        _ if failure.text().contains("exceeded header timeout") => {
-            "use --timeout 1m --total-timeout 1m to wait longer"
-        }
+        _ if error.is_header_timeout() => "use --timeout 1m --total-timeout 1m to wait longer",
         _ => return failure,
     };
     Failure::with_code(format_args!("{}{hint}", failure.text()), failure.code())
