@@ -1,11 +1,12 @@
 //! The program `spinney`: a server of etcd's v2 API, and etcdctl's v2 commands.
 //!
 //! ```text
-//!   run ─► args ─► commands ─┬─► context ─► client ─► a server, over HTTP
-//!          (go_flags, clap)  ├─► serve ─► http, a store
-//!                            ├─► proxy ─► http, members of a cluster
-//!                            └─► output, failure (text and exit code)
+//!   run ─► args/ ─┬─► commands/ ─┬─► context ─► client/ ─► a server, over HTTP
+//!                 │              ├─► transfer/ ─► files, for `import` and `export`
+//!                 │              └─► output, terminal, failure (text and exit code)
+//!                 └─► serve/ ─► http ─► a store, or members for `proxy`
 //! ```
+//! A new command has its flags in `args/commands/`, its code in `commands/`, and an arm in `dispatch`.
 //!
 //! Commands that etcdctl has too behave as in etcdctl, byte for byte: requests, stdout, stderr and exit
 //! codes. The others (`serve`, `proxy`, `snapshot`, `recover`, `tree`, `edit`, `history`,

@@ -1,4 +1,7 @@
 //! Rules of etcd and of Go's standard library, for the server and the client.
+//!
+//! Scripts depend on what etcd and etcdctl accept, and on the words of their errors. So these pure functions imitate
+//! them, quirks included, and tests compare the results with those of the real programs.
 
 #[cfg(feature = "http")]
 pub(crate) mod form;

@@ -20,11 +20,10 @@
 //! - A watch that falls behind the history ends with error 401. etcd skips events silently.
 //! - Listings are always sorted, and keys expire at their deadline.
 
-//   Server ─► workers ─► connection ─► router ─┬─► keys ─► read, write or watch ─► encode
-//             threads    limits                ├─► auth ─► users and roles
-//                                              └─► members, status, metrics, transaction
+//   Server ─► transport/ ─► Handler ─┬─► api/ ─► Store       `Server`, and `startup` for `spinney serve`
+//             sockets                └─► proxy/ ─► members   `spinney proxy`
 //
-// The router calls the handlers. The handlers share the state in `context`, which knows neither.
+// `transport/` calls its `Handler`, and imports none of the others. `metrics/` serves both handlers.
 
 mod api;
 mod metrics;

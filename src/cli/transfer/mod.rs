@@ -1,4 +1,11 @@
 //! Import and export: documents, their formats, and how one is written to a store.
+//!
+//! ```text
+//!   import   file ─► formats/ ─► document ─┬─► plan ─► report, apply ─► backend/
+//!                    backend/ ─► current ──┘
+//!   export   backend/ ─► current ─► document ─► formats/ ─► file
+//! ```
+//! A backend is a server or a data directory. `formats/` and `plan` are pure.
 
 pub(super) mod apply;
 pub(super) mod backend;

@@ -1,4 +1,17 @@
 //! Routes and their handlers. Nothing here knows a socket.
+//!
+//! ```text
+//!   router ─► route ─┬─► keys/, transaction/, settings, snapshot ─► encode, error
+//!   (cors)           ├─► auth/, members/
+//!                    └─► status, store_metrics ─► stats/
+//! ```
+//! A handler is a function of the [`ApiContext`](context::ApiContext), which holds the shared state.
+//!
+//! A new route needs:
+//!
+//! 1. a variant of [`Route`](route::Route), with its path below `/spinney/v1/`: `/v2/` is etcd's;
+//! 2. a file with its handler, which checks the method and the client's rights. `settings.rs` is a short one to copy;
+//! 3. an arm in `dispatch` of [`router`].
 
 mod auth;
 pub(super) mod context;

@@ -1,4 +1,15 @@
 //! Sockets, connections and their limits. Nothing here knows a route.
+//!
+//! ```text
+//!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper ─► Handler
+//!
+//!   input     request_line, hosts, request_body, certificate_user
+//!   output    response, pieces, pacing, waiting, write_timeout
+//!   bounds    limits, memory
+//!   threads   own_thread, wake_batch, busy_poll
+//! ```
+//! The API and the proxy each implement [`Handler`](connection::Handler). They mark a response by an extension, such as
+//! [`Waits`](waiting::Waits), if its connection has to treat it specially.
 
 pub(super) mod busy_poll;
 pub(super) mod certificate_user;
