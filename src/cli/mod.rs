@@ -49,6 +49,7 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, FromArgMatches as _};
 
+use crate::compat::strconv::quote;
 use args::go_flags::{self, ParsedArguments};
 use args::{Arguments, Command, SnapshotCommand, TextFormat, is_client, values};
 use context::CommandContext;
@@ -342,6 +343,6 @@ fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Err
     let is_global = program.get_arguments().any(|arg| arg.get_long() == Some(name));
     let is_without_unit = argument.contains("DURATION") && value.bytes().all(|byte| byte.is_ascii_digit());
     let hint = if is_without_unit { format!("; write {value}s for seconds") } else { String::new() };
-    let what = format!("invalid value {} for flag -{name}: {reason}{hint}", client::quoted(value));
+    let what = format!("invalid value {} for flag -{name}: {reason}{hint}", quote(value));
     wrong_usage(program, if is_global { &[] } else { path }, &what)
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use super::strconv::quote;
 use super::url;
 
 /// Maximum number of parameters of a request. Each takes 48 bytes, even if it is one byte long.
@@ -47,37 +48,11 @@ fn parse_pairs<'a>(text: &'a [u8], pairs: &mut Vec<Parameter<'a>>) -> Result<(),
         }
         let end = piece.iter().position(|&byte| byte == b'=').unwrap_or(piece.len());
         let value = piece.get(end + 1..).unwrap_or_default();
+        let invalid_escape = |escape| format!("invalid URL escape {}", quote(escape)).into_bytes();
         let unescape = |text| url::unescape(text, true).map_err(invalid_escape);
         pairs.push((unescape(&piece[..end])?, unescape(value)?));
     }
     Ok(())
-}
-
-/// Returns Go's message for an invalid percent escape.
-fn invalid_escape(escape: &[u8]) -> Vec<u8> {
-    let mut message = String::from("invalid URL escape \"");
-    for chunk in escape.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '"' => message.push_str("\\\""),
-                '\\' => message.push_str("\\\\"),
-                '\u{7}' => message.push_str("\\a"),
-                '\u{8}' => message.push_str("\\b"),
-                '\u{c}' => message.push_str("\\f"),
-                '\n' => message.push_str("\\n"),
-                '\r' => message.push_str("\\r"),
-                '\t' => message.push_str("\\t"),
-                '\u{b}' => message.push_str("\\v"),
-                '\0'..' ' | '\u{7f}' => message.push_str(&format!("\\x{:02x}", character as u32)),
-                other => message.push(other),
-            }
-        }
-        for byte in chunk.invalid() {
-            message.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    message.push('"');
-    message.into_bytes()
 }
 
 /// Whether a content type is that of a form.

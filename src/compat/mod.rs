@@ -11,5 +11,6 @@ pub(crate) mod json_reader;
 pub(crate) mod json_writer;
 pub(crate) mod key_encoding;
 pub(crate) mod peer_urls;
-#[cfg(feature = "http")]
+pub(crate) mod strconv;
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the server and the client each use a part"))]
 pub(crate) mod url;

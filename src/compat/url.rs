@@ -1,6 +1,9 @@
-//! Decodes, cleans and encodes request paths like Go's `net/url` and `ServeMux`.
+//! URLs: their parts, percent escapes and clean paths, like Go's `net/url` and `ServeMux`.
+//!
+//! The crates `url` and `form_urlencoded` would accept or normalize input that etcd refuses.
 
 use std::borrow::Cow;
+use std::fmt::Write as _;
 
 /// Decodes percent escapes, and with `is_form` also `+`, which stands for a space in forms and queries.
 ///
@@ -28,54 +31,75 @@ pub(crate) fn unescape(text: &[u8], is_form: bool) -> Result<Cow<'_, [u8]>, &[u8
     Ok(Cow::Owned(decoded))
 }
 
+/// Decodes the valid percent escapes in `text`, and keeps the others.
+pub(crate) fn unescape_leniently(text: &str) -> String {
+    let (mut decoded, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    while let Some((&first, after)) = rest.split_first() {
+        let escaped = after.get(..2).filter(|_| first == b'%').and_then(hex_pair);
+        decoded.push(escaped.unwrap_or(first));
+        rest = if escaped.is_some() { &after[2..] } else { after };
+    }
+    String::from_utf8_lossy(&decoded).into_owned()
+}
+
 /// Parses two hexadecimal digits.
-fn hex_pair(digits: &[u8]) -> Option<u8> {
+pub(super) fn hex_pair(digits: &[u8]) -> Option<u8> {
     let [high, low] = digits else { return None };
     let digit = |digit: &u8| char::from(*digit).to_digit(16);
     u8::try_from(digit(high)? * 16 + digit(low)?).ok()
 }
 
-/// Removes empty, `.` and `..` parts from a decoded path, and keeps a slash at the end. Returns `None` if the
-/// path is clean already.
-pub(crate) fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
+/// Removes empty, `.` and `..` parts from a decoded path, and keeps a slash at the end. Borrows a path that is clean
+/// already.
+pub(crate) fn clean_path(path: &[u8]) -> Cow<'_, [u8]> {
     let is_clean = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
     if let Some(relative) = path.strip_prefix(b"/") {
         let inner = relative.strip_suffix(b"/").unwrap_or(relative);
-        if path == b"/" || !inner.is_empty() && inner.split(|&byte| byte == b'/').all(is_clean) {
-            return None;
+        if path == b"/" || inner.split(|&byte| byte == b'/').all(is_clean) {
+            return Cow::Borrowed(path);
         }
     }
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|&byte| byte == b'/') {
         match part {
             b"" | b"." => {}
-            b".." => {
-                parts.pop();
-            }
+            b".." => drop(parts.pop()),
             part => parts.push(part),
         }
     }
-    let mut cleaned = vec![b'/'];
-    cleaned.extend_from_slice(&parts.join(&b'/'));
-    if path.ends_with(b"/") && cleaned.len() > 1 {
-        cleaned.push(b'/');
-    }
-    Some(cleaned)
+    let end: &[u8] = if path.ends_with(b"/") && !parts.is_empty() { b"/" } else { b"" };
+    Cow::Owned([b"/", &*parts.join(&b'/'), end].concat())
 }
 
 /// Percent-encodes a path like Go's `URL.EscapedPath`.
-pub(crate) fn encode_path(path: &[u8]) -> String {
-    let mut encoded = String::with_capacity(path.len());
-    for &byte in path {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => encoded.push(char::from(byte)),
-            b'-' | b'_' | b'.' | b'~' | b'$' | b'&' | b'+' | b',' | b'/' | b':' | b';' | b'=' | b'@' => {
-                encoded.push(char::from(byte));
-            }
-            _ => encoded.push_str(&format!("%{byte:02X}")),
+pub(crate) fn escape_path(path: &[u8]) -> String {
+    escape(path, b"-_.~$&+,/:;=@")
+}
+
+/// Percent-encodes a name or a value of a query or a form like Go's `QueryEscape`.
+pub(crate) fn escape_query(text: &[u8]) -> String {
+    escape(text, b"-_.~ ").replace(' ', "+")
+}
+
+/// Encodes `pairs` as a query or a form, sorted by name.
+pub(crate) fn encode_form(pairs: &[(&str, &[u8])]) -> String {
+    let mut pairs = pairs.to_vec();
+    pairs.sort_by_key(|(name, _)| *name);
+    let pairs = pairs.iter().map(|(name, value)| format!("{name}={}", escape_query(value)));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
+/// Percent-encodes all bytes except letters, digits and those in `plain`.
+fn escape(text: &[u8], plain: &[u8]) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for &byte in text {
+        if byte.is_ascii_alphanumeric() || plain.contains(&byte) {
+            escaped.push(char::from(byte));
+        } else {
+            write!(escaped, "%{byte:02X}").expect("writing to a string succeeds");
         }
     }
-    encoded
+    escaped
 }
 
 /// Escapes a text for HTML like Go's `html.EscapeString`.
@@ -112,7 +136,7 @@ mod tests {
     #[test]
     fn cleans_paths() {
         for clean in ["/", "/a", "/a/", "/a/...", "/..a/.b"] {
-            assert_eq!(cleaned(clean.as_bytes()), None, "{clean}");
+            assert!(matches!(clean_path(clean.as_bytes()), Cow::Borrowed(_)), "{clean}");
         }
         for (path, expected) in [
             ("", "/"),
@@ -127,13 +151,15 @@ mod tests {
             ("/../a", "/a"),
             ("/a/.", "/a"),
         ] {
-            assert_eq!(cleaned(path.as_bytes()).unwrap(), expected.as_bytes(), "{path}");
+            assert_eq!(clean_path(path.as_bytes()), expected.as_bytes(), "{path}");
         }
     }
 
     #[test]
-    fn encodes_paths_like_go() {
-        assert_eq!(encode_path(b"/a b?c#d%e\xff!'()*[]"), "/a%20b%3Fc%23d%25e%FF%21%27%28%29%2A%5B%5D");
-        assert_eq!(encode_path(b"/-_.~$&+,/:;=@"), "/-_.~$&+,/:;=@");
+    fn escapes_like_go() {
+        assert_eq!(escape_path(b"/a b?c#d%e\xff!'()*[]"), "/a%20b%3Fc%23d%25e%FF%21%27%28%29%2A%5B%5D");
+        assert_eq!(escape_path(b"/-_.~$&+,/:;=@"), "/-_.~$&+,/:;=@");
+        let form = encode_form(&[("value", b"a b+&\xc3\xa9\"'<\xff"), ("ttl", b"5")]);
+        assert_eq!(form, "ttl=5&value=a+b%2B%26%C3%A9%22%27%3C%FF");
     }
 }

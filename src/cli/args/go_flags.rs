@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
             }
             ArgAction::SetTrue => match flag.value.map(|value| value.to_string_lossy()) {
                 None => Some(name.into()),
-                Some(value) => match values::boolean(&value) {
+                Some(value) => match values::switch(&value).ok() {
                     Some(true) => Some(name.into()),
                     Some(false) => {
                         self.switched_off.extend(arg.get_long().map(str::to_owned));

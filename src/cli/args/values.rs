@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
+use crate::compat::strconv::parse_bool;
+
 /// Error of etcdctl for an invalid value. The message for the user names the flag, too.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ValueError {
@@ -110,18 +112,9 @@ pub(crate) fn unquoted(text: &str) -> &str {
     inner.unwrap_or(text)
 }
 
-/// Parses a boolean in one of Go's forms.
-pub(super) fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
-}
-
-/// As [`boolean`], for the environment variable of a switch.
+/// Parses the value of a switch, or of its environment variable.
 pub(crate) fn switch(text: &str) -> Result<bool, ValueError> {
-    boolean(text).ok_or(ValueError::Syntax)
+    parse_bool(text.as_bytes()).ok_or(ValueError::Syntax)
 }
 
 /// Returns a parser for paths. An empty path is valid, and counts as unset.

@@ -6,7 +6,7 @@ use std::net::Ipv6Addr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::go_quote::{clean_path, escape_path, unescape};
+use crate::compat::url::{clean_path, escape_path, unescape_leniently};
 use crate::model::redact::{Redacted, without_password};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
@@ -162,7 +162,7 @@ pub(crate) fn with_brackets(text: &str) -> String {
 /// Parses the user and the password before the `@` of a URL.
 fn credentials(text: &str) -> Credentials {
     let (user, password) = text.split_once(':').unwrap_or((text, ""));
-    Credentials { user: unescape(user), password: Redacted(unescape(password)) }
+    Credentials { user: unescape_leniently(user), password: Redacted(unescape_leniently(password)) }
 }
 
 /// Returns whether `text` is a valid scheme.

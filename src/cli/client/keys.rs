@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 use super::cluster::Cluster;
 use super::deadline::Deadline;
 use super::error::ClientError;
-use super::go_quote::{escape_query, form};
 use super::request::{Reply, Request};
+use crate::compat::url::{encode_form, escape_query};
 use crate::model::key::KEY_PARTS_MAX;
 
 /// Response of the keys API. `-o json` prints it.
@@ -219,7 +219,7 @@ impl Cluster {
             fields.push(("ttl", ttl.as_bytes()));
         }
         if put.in_order {
-            return self.ask(&Request::new("POST", path(put.key)).form(form(&fields)), deadline);
+            return self.ask(&Request::new("POST", path(put.key)).form(encode_form(&fields)), deadline);
         }
         let mut query = conditions(put.prev_value, put.prev_index);
         match put.exist {
@@ -230,7 +230,7 @@ impl Cluster {
         if put.value.is_none() {
             query.insert(0, "dir=true".to_owned());
         }
-        let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(form(&fields));
+        let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(encode_form(&fields));
         let request = if put.is_slow { request.wait() } else { request };
         // A retry at a second endpoint would fail if the first one has created the key.
         self.ask(&request.once(put.exist == Exist::No), deadline)

@@ -7,7 +7,7 @@
 //!           │
 //!       transport                sends one request to one endpoint, over TCP or TLS
 //!           │
-//!   request, endpoint, origin, go_quote, tls, proxies, curl, deadline, error
+//!   request, endpoint, origin, tls, proxies, curl, deadline, error
 //! ```
 //!
 //! Requests, their order and the error messages are those of etcdctl, byte for byte, since scripts depend on
@@ -19,7 +19,6 @@ mod curl;
 mod deadline;
 mod endpoint;
 mod error;
-mod go_quote;
 mod history;
 mod keys;
 mod members;
@@ -37,7 +36,6 @@ pub(crate) use deadline::Deadline;
 pub(crate) use endpoint::with_brackets;
 pub(crate) use endpoint::{Credentials, Endpoint};
 pub(crate) use error::{ClientError, ConnectionFault, Refusal};
-pub(crate) use go_quote::{clean_path, quoted};
 pub(crate) use history::RecordedChange;
 pub(crate) use keys::{Answer, Exist, Get, Node, Put, Remove, Watcher};
 pub(crate) use members::Member;

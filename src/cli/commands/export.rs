@@ -3,7 +3,6 @@
 use std::io::{self, Write as _};
 
 use crate::cli::args::{Export, TextFormat};
-use crate::cli::client::clean_path;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::count;
@@ -12,6 +11,7 @@ use crate::cli::transfer::backend::{Backend, Found};
 use crate::cli::transfer::current::{Content, Current};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
 use crate::cli::transfer::formats::{self, Metadata, Variables};
+use crate::compat::url::clean_path;
 
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
     let key = directory(&export.key)?;
@@ -106,7 +106,7 @@ pub(super) fn directory(argument: &std::ffi::OsStr) -> Result<String, Failure> {
     let Some(argument) = argument.to_str() else {
         return Err(Failure::plain("the key is not UTF-8"));
     };
-    let clean = String::from_utf8(clean_path(argument.as_bytes()))
+    let clean = String::from_utf8(clean_path(argument.as_bytes()).into_owned())
         .expect("UTF-8 that is split at slashes stays UTF-8");
     let trimmed = clean.trim_end_matches('/');
     Ok(if trimmed.is_empty() { "/".to_owned() } else { trimmed.to_owned() })

@@ -3,10 +3,11 @@
 use std::io::{self, Write as _};
 
 use crate::cli::args::MemberCommand;
-use crate::cli::client::{Member, quoted};
+use crate::cli::client::Member;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::terminal;
+use crate::compat::strconv::quote;
 
 pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(), Failure> {
     match command {
@@ -55,8 +56,8 @@ fn add(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
         member.peer_urls.iter().map(move |url| format!("{name}={url}"))
     });
     let urls = urls.collect::<Vec<_>>().join(",");
-    writeln!(out, "\nETCD_NAME={}", quoted(name))?;
-    writeln!(out, "ETCD_INITIAL_CLUSTER={}", quoted(&urls))?;
+    writeln!(out, "\nETCD_NAME={}", quote(name))?;
+    writeln!(out, "ETCD_INITIAL_CLUSTER={}", quote(&urls))?;
     writeln!(out, "ETCD_INITIAL_CLUSTER_STATE=\"existing\"")?;
     Ok(())
 }

@@ -4,9 +4,10 @@ use std::io::{self, Write as _};
 
 use super::user;
 use crate::cli::args::{GrantRole, RoleCommand};
-use crate::cli::client::{Access, Cluster, clean_path};
+use crate::cli::client::{Access, Cluster};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
+use crate::compat::url::clean_path;
 
 pub(crate) fn run(context: &CommandContext, command: &RoleCommand) -> Result<(), Failure> {
     match command {

@@ -1,5 +1,7 @@
 //! Routes: the paths of the API, and which of them are open to web pages of all sites.
 
+use std::borrow::Cow;
+
 use axum::http::Method;
 
 use crate::compat::url;
@@ -44,7 +46,7 @@ impl<'a> Route<'a> {
             return Self::Asterisk;
         }
         if method != Method::CONNECT
-            && let Some(clean) = url::cleaned(path)
+            && let Cow::Owned(clean) = url::clean_path(path)
         {
             return Self::Unclean(clean);
         }

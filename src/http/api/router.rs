@@ -131,7 +131,7 @@ fn close_with_bad_request(mut response: ApiResponse) -> ApiResponse {
 
 /// Redirects a request to the `clean` form of its path, as Go's `ServeMux` does.
 fn redirect(parts: &Parts, clean: &[u8]) -> ApiResponse {
-    let mut location = url::encode_path(clean);
+    let mut location = url::escape_path(clean);
     if let Some(query) = parts.uri.query() {
         location.push('?');
         location.push_str(query);

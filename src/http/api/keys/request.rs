@@ -5,6 +5,7 @@ use axum::http::Method;
 use super::listing::Scope;
 use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
+use crate::compat::strconv::parse_bool;
 use crate::error::Error;
 use crate::http::api::error::ApiError;
 use crate::model::ids::Index;
@@ -177,7 +178,7 @@ impl Reader<'_> {
     }
 
     fn flag(&self, name: &str) -> Result<bool, ApiError> {
-        let flag = self.read(name, parse_flag);
+        let flag = self.read(name, parse_bool);
         let flag = flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for \"{name}\"")))?;
         Ok(flag.unwrap_or(false))
     }
@@ -185,20 +186,11 @@ impl Reader<'_> {
     /// Reads a flag whose absence has a meaning of its own. In etcd's error for these, the name has no
     /// quotes.
     fn nullable_flag(&self, name: &str) -> Result<Option<bool>, ApiError> {
-        let flag = self.read(name, parse_flag);
+        let flag = self.read(name, parse_bool);
         flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for {name}")))
     }
 
     fn read<T>(&self, name: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<Option<T>, ()> {
         self.0.first(name).map(|value| parse(value).ok_or(())).transpose()
-    }
-}
-
-/// Parses a flag like Go's `strconv.ParseBool`.
-fn parse_flag(value: &[u8]) -> Option<bool> {
-    match value {
-        b"1" | b"t" | b"T" | b"TRUE" | b"true" | b"True" => Some(true),
-        b"0" | b"f" | b"F" | b"FALSE" | b"false" | b"False" => Some(false),
-        _ => None,
     }
 }
