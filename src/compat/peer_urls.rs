@@ -1,5 +1,7 @@
 //! Checks peer URLs like etcd and etcdctl, with the messages of Go's `net/url`.
 
+use super::url::{UrlParts, hex_pair, is_scheme};
+
 /// Parses, normalizes and sorts peer URLs.
 ///
 /// # Errors
@@ -16,19 +18,19 @@ pub(crate) fn peer_urls<T: AsRef<str>>(given: impl IntoIterator<Item = T>) -> Re
 }
 
 fn peer_url(text: &str) -> Result<String, String> {
-    let Parts { scheme, authority, path, rest } = Parts::of(text.split('#').next().unwrap_or_default())?;
-    let scheme = scheme.to_ascii_lowercase();
+    let url = text.split('#').next().unwrap_or_default();
+    let parts = parse(url).map_err(|message| format!("parse {url:?}: {message}"))?;
+    let scheme = parts.scheme.unwrap_or_default().to_ascii_lowercase();
     if !["http", "https", "unix", "unixs"].contains(&scheme.as_str()) {
         return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
     }
-    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-    if !has_port(host) {
+    if !has_port(parts.address) {
         return Err(format!("URL address does not have the form \"host:port\": {text}"));
     }
-    if !path.is_empty() {
+    if !parts.path.is_empty() {
         return Err(format!("URL must not contain a path: {text}"));
     }
-    Ok(format!("{scheme}://{authority}{rest}"))
+    Ok(format!("{scheme}{}", &url[scheme.len()..]))
 }
 
 /// Whether `host` has the form `host:port`.
@@ -38,59 +40,31 @@ fn has_port(host: &str) -> bool {
     !port.is_empty() && inside.map_or(!name.contains(':'), |name| !name.contains(']')) && !port.contains(']')
 }
 
-/// Parts of a URL.
-struct Parts<'a> {
-    scheme: &'a str,
-    authority: &'a str,
-    path: &'a str,
-    /// The query, with its question mark.
-    rest: &'a str,
-}
-
-impl<'a> Parts<'a> {
-    fn of(text: &'a str) -> Result<Self, String> {
-        let error = |message: &str| format!("parse {text:?}: {message}");
-        if text.bytes().any(|byte| byte.is_ascii_control()) {
-            return Err(error("net/url: invalid control character in URL"));
-        }
-        let (scheme, after) = scheme(text).ok_or_else(|| error("missing protocol scheme"))?;
-        let (before, rest) = after.split_at(after.find('?').unwrap_or(after.len()));
-        if !before.starts_with('/') && !scheme.is_empty() {
-            // A URL without an authority, such as a mail address. The caller refuses it.
-            return Ok(Self { scheme, authority: "", path: "", rest });
-        }
-        if before.split('/').next().is_some_and(|segment| segment.contains(':')) {
-            return Err(error("first path segment in URL cannot contain colon"));
-        }
-        let (authority, path) = match before.strip_prefix("//") {
-            Some(hierarchy) if !scheme.is_empty() || !hierarchy.starts_with('/') => {
-                hierarchy.split_at(hierarchy.find('/').unwrap_or(hierarchy.len()))
-            }
-            _ => ("", before),
-        };
-        check_host(authority.rsplit_once('@').map_or(authority, |(_, host)| host))
-            .map_err(|message| error(&message))?;
-        match invalid_escape(path, |_| false) {
-            Some(escape) => Err(error(&format!("invalid URL escape {escape:?}"))),
-            None => Ok(Self { scheme, authority, path, rest }),
-        }
+/// Checks a URL like Go's `url.Parse`. Returns its parts before the query.
+fn parse(url: &str) -> Result<UrlParts<'_>, String> {
+    if url.bytes().any(|byte| byte.is_ascii_control()) {
+        return Err("net/url: invalid control character in URL".to_owned());
     }
-}
-
-/// Splits a URL after its scheme, which is empty if there is none. Returns `None` for a URL that begins with
-/// a colon.
-fn scheme(text: &str) -> Option<(&str, &str)> {
-    let end = text.find(|character: char| !(character.is_ascii_alphanumeric() || "+-.".contains(character)));
-    match end {
-        Some(0) if text.starts_with(':') => None,
-        Some(end)
-            if text[end..].starts_with(':')
-                && text.starts_with(|first: char| first.is_ascii_alphabetic()) =>
-        {
-            Some((&text[..end], &text[end + 1..]))
-        }
-        _ => Some(("", text)),
+    let url = url.split('?').next().unwrap_or_default();
+    let (scheme, rest) = match url.split_once(':') {
+        Some(("", _)) => return Err("missing protocol scheme".to_owned()),
+        Some((scheme, rest)) if is_scheme(scheme) => (Some(scheme), rest),
+        _ => (None, url),
+    };
+    if scheme.is_some() && !rest.starts_with('/') {
+        // A URL without a host, such as a mail address. The caller refuses it.
+        return Ok(UrlParts { scheme, ..UrlParts::default() });
     }
+    if rest.split('/').next().is_some_and(|segment| segment.contains(':')) {
+        return Err("first path segment in URL cannot contain colon".to_owned());
+    }
+    let parts = match rest.strip_prefix("//") {
+        Some(rest) if scheme.is_some() || !rest.starts_with('/') => UrlParts::after_scheme(rest),
+        _ => UrlParts { path: rest, ..UrlParts::default() },
+    };
+    check_host(parts.address)?;
+    check_escapes(parts.path, |_| true)?;
+    Ok(UrlParts { scheme, ..parts })
 }
 
 fn check_host(host: &str) -> Result<(), String> {
@@ -104,24 +78,22 @@ fn check_host(host: &str) -> Result<(), String> {
         return Err(format!("invalid port {port:?} after host"));
     }
     // In a host, only bytes beyond ASCII may be escaped.
-    if let Some(escape) = invalid_escape(host, |byte| byte < 0x80) {
-        return Err(format!("invalid URL escape {escape:?}"));
-    }
+    check_escapes(host, |byte| !byte.is_ascii() || byte == b'%')?;
     match host.chars().find(|character| " \\^`{|}".contains(*character)) {
         Some(character) => Err(format!("invalid character \"{}\" in host name", character.escape_default())),
         None => Ok(()),
     }
 }
 
-/// Returns the first invalid escape. An escape of a byte for which `may_not` is true is invalid.
-fn invalid_escape(text: &str, may_not: impl Fn(u8) -> bool) -> Option<&str> {
-    text.match_indices('%').map(|(at, _)| &text[at..]).find_map(|from| {
-        let escape = &from[..from.char_indices().nth(3).map_or(from.len(), |(end, _)| end)];
-        let byte = escape.get(1..3).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let byte = byte.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        let is_valid = byte.is_some_and(|byte| !may_not(byte) || byte == b'%');
-        (!is_valid).then_some(escape)
-    })
+/// Checks that each percent sign begins the escape of a byte for which `may_be_escaped` is true.
+fn check_escapes(text: &str, may_be_escaped: impl Fn(u8) -> bool) -> Result<(), String> {
+    for (at, _) in text.match_indices('%') {
+        let escape: String = text[at..].chars().take(3).collect();
+        if !hex_pair(&escape.as_bytes()[1..]).is_some_and(&may_be_escaped) {
+            return Err(format!("invalid URL escape {escape:?}"));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

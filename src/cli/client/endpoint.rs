@@ -6,7 +6,7 @@ use std::net::Ipv6Addr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::compat::url::{clean_path, escape_path, unescape_leniently};
+use crate::compat::url::{UrlParts, clean_path, escape_path, is_scheme, split_port, unescape_leniently};
 use crate::model::redact::{Redacted, without_password};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
@@ -18,7 +18,7 @@ pub(crate) struct Endpoint {
     /// User and password in the URL.
     user: Option<Credentials>,
     /// Host and port in the URL.
-    authority: String,
+    address: String,
     path: String,
 }
 
@@ -43,35 +43,30 @@ impl Endpoint {
     ///
     /// The reason why the URL is invalid, as etcdctl reports it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let (scheme, rest) = match text.split_once("://") {
-            Some(("", _)) => return Err(format!("parse \"{text}\": missing protocol scheme")),
-            Some((scheme, rest)) if is_scheme(scheme) => (scheme.to_ascii_lowercase(), rest),
+        let parts = UrlParts::of(text);
+        let scheme = match parts.scheme {
+            Some("") => return Err(format!("parse \"{text}\": missing protocol scheme")),
+            Some(scheme) if is_scheme(scheme) => scheme.to_ascii_lowercase(),
             _ => return Self::parse_bare(text),
         };
         let text = without_password(text);
         if let Some(bad) = text.chars().find(|character| character.is_ascii_control()) {
             return Err(format!("parse {text:?}: net/url: invalid control character in URL {bad:?}"));
         }
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (user, authority) = match authority.rsplit_once('@') {
-            Some((user, authority)) => (Some(credentials(user)), authority),
-            // The slash may be part of a password.
-            None if path.contains('@') => {
-                return Err(format!("parse \"{text}\": write a slash in a password as %2F"));
-            }
-            None => (None, authority),
-        };
-        if authority.contains(char::is_whitespace) {
+        if parts.user.is_none() && parts.may_have_user() {
+            return Err(format!("parse \"{text}\": write a slash in a password as %2F"));
+        }
+        if parts.address.contains(char::is_whitespace) {
             return Err(format!(
                 "parse \"{text}\": invalid character \" \" in host name; separate URLs by commas"
             ));
         }
-        let port = authority.rsplit_once(':').map_or("", |(_, port)| port);
-        if !authority.ends_with(']') && !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        let port = split_port(parts.address).1.unwrap_or_default();
+        if !port.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(format!("parse \"{text}\": invalid port \":{port}\" after host"));
         }
-        let (authority, path) = (authority.to_owned(), path.to_owned());
-        Ok(Self { text, scheme, user, authority, path })
+        let (address, path) = (parts.address.to_owned(), parts.path.to_owned());
+        Ok(Self { text, scheme, user: parts.user.map(credentials), address, path })
     }
 
     /// Parses a URL without `://` as etcdctl does: a word before a colon is the scheme, and a number there is
@@ -81,17 +76,16 @@ impl Endpoint {
         match text.split_once(':') {
             Some((scheme, _)) if is_scheme(scheme) => {
                 let scheme = scheme.to_ascii_lowercase();
-                let (authority, path) = (String::new(), String::new());
-                Ok(Self { text: text.to_owned(), scheme, user: None, authority, path })
+                let (address, path) = (String::new(), String::new());
+                Ok(Self { text: text.to_owned(), scheme, user: None, address, path })
             }
             Some(_) if text.starts_with(char::is_whitespace) => {
                 Err(format!("\"{text}\" begins with a space; write {}", with_scheme(text)))
             }
             Some(_) => Err(format!("\"{text}\" has no http:// or https://; write {}", with_scheme(text))),
             None => {
-                let (text, scheme) = (format!("http://{text}"), "http".to_owned());
-                let authority = text["http://".len()..].to_owned();
-                Ok(Self { text, scheme, user: None, authority, path: String::new() })
+                let (text, scheme, address) = (format!("http://{text}"), "http".to_owned(), text.to_owned());
+                Ok(Self { text, scheme, user: None, address, path: String::new() })
             }
         }
     }
@@ -113,11 +107,8 @@ impl Endpoint {
     /// Returns the host, without brackets, and the port.
     pub(super) fn host_and_port(&self) -> (&str, u16) {
         let default = if self.scheme == "https" { 443 } else { 80 };
-        let (host, port) = match self.authority.rsplit_once(':') {
-            Some((host, port)) if !self.authority.ends_with(']') => (host, port.parse().unwrap_or(default)),
-            _ => (self.authority.as_str(), default),
-        };
-        (host.trim_start_matches('[').trim_end_matches(']'), port)
+        let (host, port) = split_port(&self.address);
+        (host, port.and_then(|port| port.parse().ok()).unwrap_or(default))
     }
 
     /// Returns the escaped URL of `path` on this server. As in etcdctl, `..` in a key can lead out of the
@@ -127,7 +118,7 @@ impl Endpoint {
         whole.extend_from_slice(path);
         let whole = escape_path(&clean_path(&whole));
         let separator = if query.is_empty() { "" } else { "?" };
-        format!("{}://{}{whole}{separator}{query}", self.scheme, self.authority)
+        format!("{}://{}{whole}{separator}{query}", self.scheme, self.address)
     }
 }
 
@@ -150,11 +141,11 @@ fn with_scheme(text: &str) -> String {
 
 /// Puts an IPv6 address at the start of `text` in brackets, as URLs need it: `[::1]:2379` for `::1:2379`.
 pub(crate) fn with_brackets(text: &str) -> String {
-    let is_address = |host: &str| host.parse::<Ipv6Addr>().is_ok();
-    let (authority, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-    match authority.rsplit_once(':') {
-        Some((host, port)) if is_address(host) => format!("[{host}]:{port}{path}"),
-        _ if is_address(authority) => format!("[{authority}]{path}"),
+    let is_ipv6 = |host: &str| host.parse::<Ipv6Addr>().is_ok();
+    let (address, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    match address.rsplit_once(':') {
+        Some((host, port)) if is_ipv6(host) => format!("[{host}]:{port}{path}"),
+        _ if is_ipv6(address) => format!("[{address}]{path}"),
         _ => text.to_owned(),
     }
 }
@@ -163,12 +154,6 @@ pub(crate) fn with_brackets(text: &str) -> String {
 fn credentials(text: &str) -> Credentials {
     let (user, password) = text.split_once(':').unwrap_or((text, ""));
     Credentials { user: unescape_leniently(user), password: Redacted(unescape_leniently(password)) }
-}
-
-/// Returns whether `text` is a valid scheme.
-fn is_scheme(text: &str) -> bool {
-    let is_part = |character: char| character.is_ascii_alphanumeric() || matches!(character, '+' | '-' | '.');
-    text.starts_with(|first: char| first.is_ascii_alphabetic()) && text.chars().all(is_part)
 }
 
 impl fmt::Display for Endpoint {

@@ -2,6 +2,7 @@
 
 use super::endpoint::Endpoint;
 use super::error::{ClientError, unusable};
+use crate::compat::url::UrlParts;
 
 /// Parts of a URL.
 pub(super) struct Origin<'a> {
@@ -28,7 +29,7 @@ impl<'a> Origin<'a> {
         if !is_tls && !url.starts_with("http://") {
             return Err(invalid(format!("unsupported protocol scheme \"{}\"", endpoint.scheme())));
         }
-        let target = target(url);
+        let target = UrlParts::of(url).path;
         let text = &url[..url.len() - target.len()];
         if text.ends_with("://") {
             return Err(invalid("http: no Host in request URL".to_owned()));
@@ -50,12 +51,6 @@ impl<'a> Origin<'a> {
     pub(super) fn redirected(&self, location: &str) -> String {
         if location.starts_with('/') { format!("{}{location}", self.text) } else { location.to_owned() }
     }
-}
-
-/// Returns the path and the query of `url`.
-fn target(url: &str) -> &str {
-    let start = url.find("://").map_or(0, |colon| colon + "://".len());
-    &url[url[start..].find('/').map_or(url.len(), |slash| start + slash)..]
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
+use crate::compat::url::{UrlParts, join_port};
 use crate::dial::{connect, http_handshake};
 use crate::model::redact::without_password;
 use crate::tls::client::TlsClient;
@@ -273,7 +274,7 @@ impl Transport {
                 headers.insert(name, value);
             }
         };
-        add(HOST, origin.text.split_once("://").map_or("", |(_, authority)| authority));
+        add(HOST, UrlParts::of(origin.text).address);
         add(USER_AGENT, concat!("spinney/", env!("CARGO_PKG_VERSION")));
         if let Some(credentials) = credentials {
             add(AUTHORIZATION, &credentials.header());
@@ -388,8 +389,8 @@ async fn tunnel(
     let failed = |why: String| unusable(format!("{proxy} {why}"));
     let broken = |error: hyper::Error| failed(format!("cannot connect to {}: {error}", origin.text));
     let (host, port) = origin.endpoint.host_and_port();
-    let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let mut request = hyper::Request::connect(authority.as_str()).header(HOST, authority.as_str());
+    let address = join_port(host, port);
+    let mut request = hyper::Request::connect(address.as_str()).header(HOST, address.as_str());
     if let Some(user) = proxy.user() {
         request = request.header(PROXY_AUTHORIZATION, user.header());
     }

@@ -9,6 +9,7 @@ use socket2::{Domain, Socket, Type};
 use super::config::Tls;
 use super::log;
 use crate::cli::client::with_brackets;
+use crate::compat::url::{UrlParts, join_port, split_port};
 use crate::http;
 use crate::model::redact::without_password;
 
@@ -36,34 +37,38 @@ impl Url {
     ///
     /// The reason why the URL is invalid.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let (is_tls, rest) = match text.split_once("://") {
-            Some(("http", rest)) => (false, rest),
-            Some(("https", rest)) => (true, rest),
-            Some(("unix" | "unixs", _)) => return Err("Unix sockets are not supported".to_owned()),
-            other => {
-                let rest = other.map_or(text, |(_, rest)| rest);
-                return Err(format!(
-                    "should begin with http:// or https://, such as http://{}",
-                    with_brackets(&without_password(rest))
-                ));
+        let parts = UrlParts::of(text);
+        match parts.scheme {
+            Some("http" | "https") => Self::from_parts(parts),
+            Some("unix" | "unixs") => Err("Unix sockets are not supported".to_owned()),
+            scheme => {
+                let rest = &text[scheme.map_or(0, |scheme| scheme.len() + "://".len())..];
+                let rest = with_brackets(&without_password(rest));
+                Err(format!("should begin with http:// or https://, such as http://{rest}"))
             }
-        };
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
-        if rest.contains('@') {
+        }
+    }
+
+    /// Checks all parts but the scheme.
+    pub(super) fn from_parts(parts: UrlParts<'_>) -> Result<Self, String> {
+        if parts.may_have_user() {
             return Err("should have no user and no password".to_owned());
         }
-        if rest.contains('/') {
+        if parts.has_path() {
             return Err("should have no path".to_owned());
         }
-        let Some((host, port)) = rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) else {
+        let (host, Some(port)) = split_port(parts.address) else {
             return Err("should have a port, such as :2379".to_owned());
         };
         let port = port.parse().map_err(|_| format!("{port:?} is not a port"))?;
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() {
             return Err("should have a host; 0.0.0.0 stands for all addresses of this machine".to_owned());
         }
-        Ok(Self { is_tls, host: host.to_owned(), port })
+        Ok(Self { is_tls: parts.scheme == Some("https"), host: host.to_owned(), port })
+    }
+
+    pub(super) fn host_and_port(&self) -> String {
+        join_port(&self.host, self.port)
     }
 
     pub(super) fn is_tls(&self) -> bool {
@@ -89,10 +94,7 @@ impl Url {
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_tls { "https" } else { "http" };
-        match self.host.contains(':') {
-            true => write!(f, "{scheme}://[{}]:{}", self.host, self.port),
-            false => write!(f, "{scheme}://{}:{}", self.host, self.port),
-        }
+        write!(f, "{scheme}://{}", self.host_and_port())
     }
 }
 

@@ -9,6 +9,7 @@ use super::config::Tls;
 use super::listen::Url;
 use super::{log, own_address};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
+use crate::compat::url::UrlParts;
 use crate::model::ids::MemberId;
 use crate::model::redact::without_password;
 use crate::net::{PeerTls, Secret};
@@ -109,30 +110,21 @@ impl Address {
     ///
     /// The reason why the address is invalid.
     fn parse(text: &str, encryption: &Encryption) -> Result<Self, String> {
-        let is_plain = matches!(encryption, Encryption::Off);
-        let bare = match text.split_once("://") {
-            Some(("tcp", rest)) => rest,
-            Some(("http", rest)) if is_plain => rest,
-            Some(("https", rest)) if !is_plain => rest,
-            None => text,
-            Some(("https", _)) => {
-                return Err(
-                    "https:// needs --peer-cert-file and --peer-key-file, or --peer-auto-tls".to_owned()
-                );
+        let parts = UrlParts::of(text);
+        let why = match (parts.scheme, encryption) {
+            (Some("https"), Encryption::Off) => {
+                "https:// needs --peer-cert-file and --peer-key-file, or --peer-auto-tls"
             }
-            Some(("http", _)) => {
-                let flag = match encryption {
-                    Encryption::Files(_) => "--peer-cert-file",
-                    _ => "--peer-auto-tls",
-                };
-                return Err(format!("should begin with https://, because {flag} is set"));
+            (None | Some("tcp" | "https"), _) | (Some("http"), Encryption::Off) => {
+                return Ok(Self(Url::from_parts(parts)?.host_and_port()));
             }
-            Some(_) => {
-                return Err("should begin with http:// or https://, or be HOST:PORT".to_owned());
+            (Some("http"), Encryption::Files(_)) => {
+                "should begin with https://, because --peer-cert-file is set"
             }
+            (Some("http"), _) => "should begin with https://, because --peer-auto-tls is set",
+            _ => "should begin with http:// or https://, or be HOST:PORT",
         };
-        let url = Url::parse(&format!("http://{bare}"))?.to_string();
-        Ok(Self(url.trim_start_matches("http://").to_owned()))
+        Err(why.to_owned())
     }
 
     pub(super) fn as_str(&self) -> &str {

@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Failure, Upstream};
+use crate::compat::url::{UrlParts, split_port};
 use crate::tls::member_tls::MemberTls;
 
 /// Maximum interval between requests for the first list of members.
@@ -271,19 +272,19 @@ fn client_urls(list: &[u8], with_tls: bool) -> Vec<String> {
 ///
 /// A message that says which part of the URL is wrong.
 pub(crate) fn parse_url(text: &str, with_tls: bool) -> Result<String, &'static str> {
-    let Some((scheme @ ("http" | "https"), rest)) = text.split_once("://") else {
+    let parts = UrlParts::of(text);
+    let Some(scheme @ ("http" | "https")) = parts.scheme else {
         return Err("should begin with http:// or https://");
     };
     if scheme == "https" && !with_tls {
         return Err("name the authorities to trust for members at https:// with --ca-file");
     }
-    if rest.contains('@') {
+    if parts.may_have_user() {
         return Err("should have no user and no password: the proxy passes on those of its clients");
     }
-    let authority = rest.strip_suffix('/').unwrap_or(rest);
-    match authority.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() && !authority.contains('/') => {
-            Ok(format!("{scheme}://{authority}"))
+    match split_port(parts.address) {
+        (host, Some(port)) if !host.is_empty() && port.parse::<u16>().is_ok() && !parts.has_path() => {
+            Ok(format!("{scheme}://{}", parts.address))
         }
         _ => Err("should have a host and a port, and no path, as in http://127.0.0.1:2379"),
     }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::addresses::Addresses;
 use super::certificates::renewed_client;
+use crate::compat::url::{UrlParts, split_port};
 use crate::dial;
 use crate::tls::member_tls::MemberTls;
 
@@ -102,7 +103,7 @@ impl Upstream {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Failure> {
         if !request.headers().contains_key(HOST)
-            && let Ok(host) = HeaderValue::try_from(self.authority())
+            && let Ok(host) = HeaderValue::try_from(UrlParts::of(&self.url).address)
         {
             request.headers_mut().insert(HOST, host);
         }
@@ -129,19 +130,14 @@ impl Upstream {
         }
     }
 
-    fn authority(&self) -> &str {
-        self.url.split_once("://").map_or(self.url.as_str(), |(_, authority)| authority)
-    }
-
     fn take_idle(&self) -> Option<Connection> {
         let mut idle = self.idle.lock();
         std::iter::from_fn(|| idle.pop()).find(|connection| connection.is_ready())
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        let (host, port) = self.authority().rsplit_once(':').unwrap_or((self.authority(), ""));
-        let (host, port) =
-            (host.trim_start_matches('[').trim_end_matches(']'), port.parse().unwrap_or_default());
+        let (host, port) = split_port(UrlParts::of(&self.url).address);
+        let port = port.and_then(|port| port.parse().ok()).unwrap_or_default();
         let addresses = self.addresses.get(dial::look_up(host.to_owned(), port)).await;
         let addresses = addresses.map_err(Failure::before_sending)?;
         let tls = match &self.tls {
