@@ -6,7 +6,6 @@ use super::failure::Failure;
 use super::json_line;
 use super::record::{GUEST, ROOT, Role};
 use super::registry::{RecordKind, Registry};
-use crate::error::Error;
 use crate::http::api::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse};
 
@@ -33,8 +32,8 @@ pub(super) async fn handle(context: &ApiContext, method: &Method) -> Result<ApiR
             let guest = Role::for_all_keys(GUEST);
             match registry.add(RecordKind::Roles, GUEST.as_bytes(), &guest).await {
                 // Another request has just created the same role.
-                Ok(()) | Err(Error::KeyExists { .. }) => {}
-                Err(error) => return Err(error.into()),
+                Ok(()) | Err(Failure::Refused { status: StatusCode::CONFLICT, .. }) => {}
+                Err(failure) => return Err(failure),
             }
         }
         registry.set_enabled(true).await?;

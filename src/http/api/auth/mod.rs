@@ -28,9 +28,6 @@ use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 pub(super) use access::{WriteRights, is_root, may_access};
 use failure::Failure;
 
-/// Maximum number of attempts to change a record that other requests change at the same time.
-const ATTEMPTS_MAX: usize = 10;
-
 /// Resource below `/v2/auth`.
 enum AuthResource<'a> {
     Enable,

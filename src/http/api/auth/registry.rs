@@ -24,6 +24,9 @@ use crate::node::Node;
 use crate::store::Store;
 use crate::tree::{Command, Condition, Delete, Put, PutMode, Value};
 
+/// Maximum number of attempts to change a record that other requests change at the same time.
+const ATTEMPTS_MAX: usize = 10;
+
 /// The users and roles of a store.
 pub(super) struct Registry<'a>(pub(super) &'a Store);
 
@@ -46,6 +49,19 @@ impl RecordKind {
             Self::Users => key_encoding::USERS,
             Self::Roles => key_encoding::ROLES,
         }
+    }
+
+    /// Returns etcd's error about the record called `name`, such as `Role a already exists.`
+    fn failure(self, status: StatusCode, name: &[u8], what: &str) -> Failure {
+        let kind: &[u8] = match self {
+            Self::Users => b"User ",
+            Self::Roles => b"Role ",
+        };
+        Failure::auth(status, [kind, name, b" ", what.as_bytes()].concat())
+    }
+
+    pub(super) fn missing(self, name: &[u8]) -> Failure {
+        self.failure(StatusCode::NOT_FOUND, name, "does not exist.")
     }
 
     /// Returns the key of the record called `name`.
@@ -108,27 +124,53 @@ impl Registry<'_> {
         kind: RecordKind,
         name: &[u8],
         record: &impl Serialize,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Failure> {
         let put = Put { mode: PutMode::Create, ..put(kind.key(name)?, to_json(record)) };
-        self.submit(Command::Put(put)).await.map(|_| ())
+        match self.submit(Command::Put(put)).await {
+            Err(Error::KeyExists { .. }) => Err(kind.failure(StatusCode::CONFLICT, name, "already exists.")),
+            result => Ok(result.map(drop)?),
+        }
     }
 
-    /// Replaces a record. Fails unless `modified` is still its version.
-    pub(super) async fn replace(
+    /// Replaces the record that `read` returns by the result of `change`, and returns the new one. Starts again if
+    /// another request has changed or removed the record meanwhile.
+    pub(super) async fn update<T: Serialize + PartialEq>(
         &self,
         kind: RecordKind,
         name: &[u8],
-        modified: Index,
-        record: &impl Serialize,
-    ) -> Result<(), Error> {
-        let condition = Condition { value: None, index: Some(modified) };
-        let put = Put { mode: PutMode::Swap(condition), ..put(kind.key(name)?, to_json(record)) };
-        self.submit(Command::Put(put)).await.map(|_| ())
+        read: impl Fn() -> Option<Versioned<T>>,
+        change: impl Fn(&T) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        for _ in 0..ATTEMPTS_MAX {
+            let Versioned { record, modified } = read().ok_or_else(|| kind.missing(name))?;
+            let changed = change(&record)?;
+            if changed == record {
+                let message = match kind {
+                    RecordKind::Users => "User not updated. Use grant/revoke/password to update the user.",
+                    RecordKind::Roles => "Role not updated. Use grant/revoke to update the role.",
+                };
+                return Err(Failure::auth(StatusCode::BAD_REQUEST, message));
+            }
+            let mode = PutMode::Swap(Condition { value: None, index: Some(modified) });
+            match self.submit(Command::Put(Put { mode, ..put(kind.key(name)?, to_json(&changed)) })).await {
+                Ok(_) => return Ok(changed),
+                Err(Error::CompareFailed { .. } | Error::KeyNotFound { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(Failure::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again."))
     }
 
-    pub(super) async fn remove(&self, kind: RecordKind, name: &[u8]) -> Result<(), Error> {
+    pub(super) async fn remove(&self, kind: RecordKind, name: &[u8]) -> Result<(), Failure> {
         let delete = Delete { key: kind.key(name)?, dir: false, recursive: false, condition: None };
-        self.submit(Command::Delete(delete)).await.map(|_| ())
+        let missing = match kind {
+            RecordKind::Users => "does not exist",
+            RecordKind::Roles => "doesn't exist.",
+        };
+        match self.submit(Command::Delete(delete)).await {
+            Err(Error::KeyNotFound { .. }) => Err(kind.failure(StatusCode::NOT_FOUND, name, missing)),
+            result => Ok(result.map(drop)?),
+        }
     }
 
     fn record<T: DeserializeOwned>(&self, kind: RecordKind, name: &[u8]) -> Option<Versioned<T>> {
@@ -146,16 +188,6 @@ impl Registry<'_> {
     async fn submit(&self, command: Command) -> Result<Arc<Change>, Error> {
         self.0.submit(command).await
     }
-}
-
-/// Error of a change after [`ATTEMPTS_MAX`](super::ATTEMPTS_MAX) attempts.
-pub(super) fn contended() -> Failure {
-    Failure::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again.")
-}
-
-/// Whether [`Registry::replace`] failed because another request has changed or removed the record.
-pub(super) fn is_stale(error: &Error) -> bool {
-    matches!(error, Error::CompareFailed { .. } | Error::KeyNotFound { .. })
 }
 
 fn enabled_key() -> Key {

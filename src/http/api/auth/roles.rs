@@ -5,9 +5,8 @@ use axum::http::{Method, StatusCode};
 
 use super::failure::Failure;
 use super::record::{ROOT, Role};
-use super::registry::{RecordKind, Registry, Versioned, contended, is_stale};
-use super::{ATTEMPTS_MAX, json_line, read_json};
-use crate::error::Error;
+use super::registry::{RecordKind, Registry};
+use super::{json_line, read_json};
 use crate::http::api::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse};
 
@@ -32,14 +31,18 @@ pub(super) async fn handle(
 ) -> Result<ApiResponse, Failure> {
     match *method {
         Method::GET => {
-            let role = Registry(context.store()).role(name).ok_or_else(|| no_role(name))?;
+            let role = Registry(context.store()).role(name).ok_or_else(|| RecordKind::Roles.missing(name))?;
             Ok(json_line(StatusCode::OK, role.record.to_json()))
         }
         Method::PUT => {
             let role: Role = read_json(context, body).await?;
             put(context, name, role).await
         }
-        _ => delete(context, name).await,
+        _ => {
+            check_not_root(name)?;
+            Registry(context.store()).remove(RecordKind::Roles, name).await?;
+            Ok(response::json(StatusCode::OK, ""))
+        }
     }
 }
 
@@ -49,53 +52,21 @@ async fn put(context: &ApiContext, name: &[u8], requested: Role) -> Result<ApiRe
         let message = "Role JSON name does not match the name in the URL";
         return Err(Failure::new(StatusCode::BAD_REQUEST, message));
     }
+    let registry = Registry(context.store());
     if !requested.is_update() {
         check_not_root(name)?;
-        return match Registry(context.store()).add(RecordKind::Roles, name, &requested).await {
-            Ok(()) => Ok(json_line(StatusCode::CREATED, requested.to_json())),
-            Err(Error::KeyExists { .. }) => {
-                let message = format!("Role {} already exists.", requested.role);
-                Err(Failure::auth(StatusCode::CONFLICT, message))
-            }
-            Err(error) => Err(error.into()),
-        };
+        registry.add(RecordKind::Roles, name, &requested).await?;
+        return Ok(json_line(StatusCode::CREATED, requested.to_json()));
     }
     if requested.permissions.is_some() {
         let message = "Role JSON contains both permissions and grant/revoke";
         return Err(Failure::new(StatusCode::BAD_REQUEST, message));
     }
     check_not_root(name)?;
-    let role = update(context, name, &requested).await?;
+    let role = registry
+        .update(RecordKind::Roles, name, || registry.role(name), |role| role.merge(&requested))
+        .await?;
     Ok(json_line(StatusCode::OK, role.to_json()))
-}
-
-async fn update(context: &ApiContext, name: &[u8], requested: &Role) -> Result<Role, Failure> {
-    let registry = Registry(context.store());
-    for _ in 0..ATTEMPTS_MAX {
-        let Versioned { record, modified } = registry.role(name).ok_or_else(|| no_role(name))?;
-        let merged = record.merge(requested)?;
-        if merged == record {
-            let message = "Role not updated. Use grant/revoke to update the role.";
-            return Err(Failure::auth(StatusCode::BAD_REQUEST, message));
-        }
-        match registry.replace(RecordKind::Roles, name, modified, &merged).await {
-            Ok(()) => return Ok(merged),
-            Err(error) if is_stale(&error) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Err(contended())
-}
-
-async fn delete(context: &ApiContext, name: &[u8]) -> Result<ApiResponse, Failure> {
-    check_not_root(name)?;
-    match Registry(context.store()).remove(RecordKind::Roles, name).await {
-        Ok(()) => Ok(response::json(StatusCode::OK, "")),
-        Err(Error::KeyNotFound { .. }) => {
-            Err(Failure::auth(StatusCode::NOT_FOUND, [b"Role ", name, b" doesn't exist."].concat()))
-        }
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Refuses changes of the role `root`.
@@ -105,8 +76,4 @@ fn check_not_root(name: &[u8]) -> Result<(), Failure> {
         return Err(Failure::auth(StatusCode::FORBIDDEN, message));
     }
     Ok(())
-}
-
-fn no_role(name: &[u8]) -> Failure {
-    Failure::auth(StatusCode::NOT_FOUND, [b"Role ", name, b" does not exist."].concat())
 }

@@ -5,9 +5,8 @@ use axum::http::{Method, StatusCode};
 
 use super::failure::Failure;
 use super::record::{ROOT, User, names};
-use super::registry::{RecordKind, Registry, Versioned, contended, is_stale};
-use super::{ATTEMPTS_MAX, json_line, read_json};
-use crate::error::Error;
+use super::registry::{RecordKind, Registry, Versioned};
+use super::{json_line, read_json};
 use crate::http::api::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse};
 
@@ -49,10 +48,10 @@ pub(super) async fn handle(
 
 fn get(context: &ApiContext, name: &[u8]) -> Result<ApiResponse, Failure> {
     let registry = Registry(context.store());
-    let user = registry.user(name).ok_or_else(|| no_user(name))?.record;
+    let user = registry.user(name).ok_or_else(|| RecordKind::Users.missing(name))?.record;
     let mut roles = Vec::new();
     for role in names(&user.roles) {
-        let missing = || Failure::auth(StatusCode::NOT_FOUND, format!("Role {role} does not exist."));
+        let missing = || RecordKind::Roles.missing(role.as_bytes());
         roles.push(registry.role(role.as_bytes()).ok_or_else(missing)?.record);
     }
     Ok(json_line(StatusCode::OK, user.to_json_with_roles(&roles)))
@@ -91,37 +90,18 @@ async fn create(context: &ApiContext, mut user: User) -> Result<User, Failure> {
         return Err(Failure::auth(StatusCode::BAD_REQUEST, message));
     }
     user.password = context.passwords().hash(user.password).await;
-    match Registry(context.store()).add(RecordKind::Users, name.as_bytes(), &user).await {
-        Ok(()) => Ok(user),
-        Err(Error::KeyExists { .. }) => {
-            let message = format!("User {name} already exists.");
-            Err(Failure::auth(StatusCode::CONFLICT, message))
-        }
-        Err(error) => Err(error.into()),
-    }
+    Registry(context.store()).add(RecordKind::Users, name.as_bytes(), &user).await?;
+    Ok(user)
 }
 
 async fn update(context: &ApiContext, requested: User) -> Result<User, Failure> {
-    let registry = Registry(context.store());
-    let name = requested.user.as_bytes();
-    let mut hash = None;
-    for _ in 0..ATTEMPTS_MAX {
-        let Versioned { record, modified } = registry.user(name).ok_or_else(|| no_user(name))?;
-        if hash.is_none() && !requested.password.is_empty() {
-            hash = Some(context.passwords().hash(requested.password.clone()).await);
-        }
-        let merged = record.merge(&requested, hash.clone())?;
-        if merged == record {
-            let message = "User not updated. Use grant/revoke/password to update the user.";
-            return Err(Failure::auth(StatusCode::BAD_REQUEST, message));
-        }
-        match registry.replace(RecordKind::Users, name, modified, &merged).await {
-            Ok(()) => return Ok(merged),
-            Err(error) if is_stale(&error) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Err(contended())
+    let (registry, name) = (Registry(context.store()), requested.user.as_bytes());
+    let hash = match requested.password.as_str() {
+        "" => None,
+        password => Some(context.passwords().hash(password.to_owned()).await),
+    };
+    let merge = |user: &User| user.merge(&requested, hash.clone());
+    registry.update(RecordKind::Users, name, || registry.user(name), merge).await
 }
 
 async fn delete(context: &ApiContext, name: &[u8]) -> Result<ApiResponse, Failure> {
@@ -130,15 +110,6 @@ async fn delete(context: &ApiContext, name: &[u8]) -> Result<ApiResponse, Failur
         let message = "Cannot delete root user while auth is enabled.";
         return Err(Failure::auth(StatusCode::FORBIDDEN, message));
     }
-    match registry.remove(RecordKind::Users, name).await {
-        Ok(()) => Ok(response::json(StatusCode::OK, "")),
-        Err(Error::KeyNotFound { .. }) => {
-            Err(Failure::auth(StatusCode::NOT_FOUND, [b"User ", name, b" does not exist"].concat()))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn no_user(name: &[u8]) -> Failure {
-    Failure::auth(StatusCode::NOT_FOUND, [b"User ", name, b" does not exist."].concat())
+    registry.remove(RecordKind::Users, name).await?;
+    Ok(response::json(StatusCode::OK, ""))
 }
