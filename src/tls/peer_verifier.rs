@@ -11,6 +11,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::certificate::Certificate;
+use super::verifier::forward_signature_checks;
 
 /// Verifier of a member that opens a connection.
 ///
@@ -73,27 +74,7 @@ impl ClientCertVerifier for MemberVerifier {
         Ok(verified)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(PeerIncompatible::Tls12NotOffered.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.as_client.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.as_client.supported_verify_schemes()
-    }
+    forward_signature_checks!(as_client);
 }
 
 /// Verifier that accepts the key of any server. It checks that the server has the private part.
