@@ -59,10 +59,6 @@ type Action = Box<dyn FnOnce(Signal) + Send>;
 static ACTION: Mutex<Option<Action>> = Mutex::new(None);
 
 /// Sets the handler of the next signal, in place of the previous one. Later signals are ignored.
-///
-/// # Errors
-///
-/// The system cannot register the signals or start a thread.
 pub(super) fn handle(action: impl FnOnce(Signal) + Send + 'static) -> Result<(), Failure> {
     static STARTED: Once = Once::new();
     *ACTION.lock() = Some(Box::new(action));

@@ -17,9 +17,7 @@ pub(crate) struct Parameters<'a>(Vec<Parameter<'a>>);
 type Parameter<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
 impl<'a> Parameters<'a> {
-    /// # Errors
-    ///
-    /// Go's message for the first error, in the form or in the query.
+    /// Parses a form and a query. The error is Go's message for the first fault.
     pub(crate) fn parse(form: &'a [u8], query: &'a [u8]) -> Result<Self, Vec<u8>> {
         let mut pairs = Vec::new();
         let result = parse_pairs(form, &mut pairs);
@@ -55,11 +53,7 @@ fn parse_pairs<'a>(text: &'a [u8], pairs: &mut Vec<Parameter<'a>>) -> Result<(),
     Ok(())
 }
 
-/// Whether a content type is that of a form.
-///
-/// # Errors
-///
-/// Go's message for an invalid content type.
+/// Whether a content type is that of a form. Errors are in Go's words.
 pub(crate) fn is_form(content_type: &[u8]) -> Result<bool, &'static str> {
     let content_type = String::from_utf8_lossy(content_type);
     if content_type.is_empty() {

@@ -23,10 +23,6 @@ const VALUES_MAX: usize = 100_000;
 /// A value that can be set from JSON, like one that Go's `json.Unmarshal` writes to.
 pub(crate) trait FromJson {
     /// Sets this value. Fields that `json` lacks keep their values.
-    ///
-    /// # Errors
-    ///
-    /// The first value of another type.
     fn unmarshal(&mut self, json: &JsonValue) -> Result<(), TypeMismatch>;
 }
 
@@ -40,11 +36,7 @@ pub(crate) struct TypeMismatch {
 }
 
 impl JsonValue {
-    /// Parses a text that consists of one value.
-    ///
-    /// # Errors
-    ///
-    /// Go's message for the first syntax error.
+    /// Parses a text that consists of one value. Errors are in Go's words.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
         let mut reader = Reader { text, at: 0, depth: 0, values: 0 };
         let value = reader.value()?;
@@ -54,11 +46,7 @@ impl JsonValue {
         }
     }
 
-    /// Parses the first value of a text, and ignores the rest.
-    ///
-    /// # Errors
-    ///
-    /// Go's message for the first syntax error.
+    /// Parses the first value of a text, and ignores the rest. Errors are in Go's words.
     pub(crate) fn parse_first(text: &[u8]) -> Result<Self, String> {
         Reader { text, at: 0, depth: 0, values: 0 }.value()
     }

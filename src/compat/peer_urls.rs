@@ -3,10 +3,6 @@
 use super::url::{UrlParts, hex_pair, is_scheme};
 
 /// Parses, normalizes and sorts peer URLs.
-///
-/// # Errors
-///
-/// etcd's message for the first invalid URL.
 pub(crate) fn peer_urls<T: AsRef<str>>(given: impl IntoIterator<Item = T>) -> Result<Vec<String>, String> {
     let urls: Result<Vec<_>, _> = given.into_iter().map(|url| peer_url(url.as_ref().trim())).collect();
     let mut urls = urls?;

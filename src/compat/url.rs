@@ -63,11 +63,8 @@ pub(crate) fn is_scheme(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic()) && text.bytes().all(is_part)
 }
 
-/// Decodes percent escapes, and with `is_form` also `+`, which stands for a space in forms and queries.
-///
-/// # Errors
-///
-/// The first invalid escape: the percent sign with up to two bytes after it.
+/// Decodes percent escapes, and with `is_form` also `+`, which stands for a space in forms and queries. The error
+/// is the first invalid escape: the percent sign with up to two bytes after it.
 pub(crate) fn unescape(text: &[u8], is_form: bool) -> Result<Cow<'_, [u8]>, &[u8]> {
     if !text.iter().any(|&byte| byte == b'%' || is_form && byte == b'+') {
         return Ok(Cow::Borrowed(text));

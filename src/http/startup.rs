@@ -53,10 +53,6 @@ pub(crate) struct Startup {
 
 impl Startup {
     /// Starts the threads that serve `clients` and `metrics`.
-    ///
-    /// # Errors
-    ///
-    /// A listener has an error, or the system cannot create a thread.
     pub(crate) fn begin(
         clients: Vec<Listener>,
         metrics: Vec<Listener>,
@@ -146,11 +142,7 @@ impl Gate {
         self.is_ready.load(Ordering::Acquire).then(|| self.router.get()).flatten()
     }
 
-    /// Waits until the router may answer a request.
-    ///
-    /// # Errors
-    ///
-    /// The response to a request that does not wait so long.
+    /// Waits until the router may answer a request. The error is the response to one that does not wait so long.
     async fn admit(&self, method: Method, path: String) -> Result<&ApiRouter, ApiResponse> {
         match Route::of(&method, path.as_bytes()) {
             Route::Status(Report::Health) => {

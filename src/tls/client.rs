@@ -34,10 +34,6 @@ impl TlsClient {
     /// Reads the settings. `authorities` is a file with the trusted authorities. The default is those of the
     /// system, which `SSL_CERT_FILE` and `SSL_CERT_DIR` can override. `client_certificate` has the files of a
     /// certificate and its key.
-    ///
-    /// # Errors
-    ///
-    /// When a file cannot be read or parsed, or the key does not match the certificate.
     pub(crate) fn new(
         authorities: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,

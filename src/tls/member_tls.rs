@@ -22,10 +22,6 @@ struct Shared {
 
 impl MemberTls {
     /// Reads the files, as [`TlsClient::new`] does. `log` receives messages about renewed and invalid ones.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`TlsClient::new`].
     pub(crate) fn new(
         ca_file: Option<PathBuf>,
         own: Option<(PathBuf, PathBuf)>,

@@ -26,11 +26,7 @@ use super::verifier::explain;
 /// Maximum size of a file in bytes. The authorities that a system trusts take about 300 KB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Reads all certificates in a file.
-///
-/// # Errors
-///
-/// When the file cannot be read, or has no certificate. The message names the file and the cause.
+/// Reads all certificates in a file. Fails if there is none.
 pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let mut certificates = Vec::new();
     for section in sections(path, "x509")? {
@@ -45,10 +41,6 @@ pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static
 }
 
 /// Reads the first private key in a file.
-///
-/// # Errors
-///
-/// When the file cannot be read, or has no usable private key. The message names the file and the cause.
 pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
     for section in sections(path, "pkey")? {
         if section.is_encrypted() {

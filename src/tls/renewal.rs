@@ -32,10 +32,6 @@ struct Current<C> {
 
 impl<C: Clone> Renewable<C> {
     /// Reads the files for the first time.
-    ///
-    /// # Errors
-    ///
-    /// Those of `read`.
     pub(crate) fn new(
         read: impl Fn() -> io::Result<(blake3::Hash, C)> + Send + Sync + 'static,
     ) -> io::Result<Self> {
@@ -66,11 +62,8 @@ impl<C: Clone> Renewable<C> {
         is_due
     }
 
-    /// Reads the files, and uses them if they have changed. Returns whether they have.
-    ///
-    /// # Errors
-    ///
-    /// The files are invalid. The configuration from before stays in use.
+    /// Reads the files, and uses them if they have changed. Returns whether they have. After an error, the previous
+    /// configuration stays in use.
     pub(crate) fn renew(&self) -> io::Result<bool> {
         let (digest, config) = (self.read)()?;
         let mut current = self.current.lock();

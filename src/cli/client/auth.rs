@@ -121,10 +121,6 @@ impl Cluster {
     }
 
     /// Returns the name and the roles of a user, in etcdctl's format.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::Message`] with the server's message, for example for an unknown user.
     pub(crate) fn user(&self, name: &str, deadline: Deadline) -> Result<(String, String), ClientError> {
         let reply = self.send(&Request::new("GET", format!("/v2/auth/users/{name}")), deadline)?;
         check_status(&reply, &[200])?;

@@ -36,10 +36,6 @@ impl Cluster {
     }
 
     /// Replaces the endpoints by the client URLs in the cluster's list of members.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::NoEndpoints`] if the list has no client URL, or the error of the request.
     pub(crate) fn synchronize(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
         let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
@@ -58,11 +54,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends the request to one endpoint after the other, until one responds.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::Cluster`] if none responds. For a request with `once`, the error of the first endpoint.
+    /// Sends the request to one endpoint after the other, until one responds. A request with `once` fails with the
+    /// error of the first endpoint.
     pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Reply, ClientError> {
         let endpoints = self.endpoints.borrow();
         let mut errors = Vec::new();
@@ -88,13 +81,8 @@ impl Cluster {
         if errors.is_empty() { Err(ClientError::NoEndpoints) } else { Err(ClientError::Cluster(errors)) }
     }
 
-    /// Fills `file` with the answer of one endpoint to `request`. If an endpoint fails, even in the middle,
-    /// the next one is asked.
-    ///
-    /// # Errors
-    ///
-    /// The error of each endpoint that was asked. After a refusal, or an error of the disk, no other is
-    /// asked.
+    /// Fills `file` with the answer of one endpoint to `request`. If an endpoint fails, even in the middle, the
+    /// next one is asked. A refusal or an error of the disk ends the attempts.
     pub(crate) fn download(
         &self,
         request: &Request,

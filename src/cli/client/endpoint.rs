@@ -37,11 +37,7 @@ impl Credentials {
 }
 
 impl Endpoint {
-    /// Parses a URL.
-    ///
-    /// # Errors
-    ///
-    /// The reason why the URL is invalid, as etcdctl reports it.
+    /// Parses a URL. Errors are in etcdctl's words.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parts = UrlParts::of(text);
         let scheme = match parts.scheme {

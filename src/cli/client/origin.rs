@@ -16,10 +16,6 @@ pub(super) struct Origin<'a> {
 
 impl<'a> Origin<'a> {
     /// Parses `url`, which is that of `endpoint` or of a redirection.
-    ///
-    /// # Errors
-    ///
-    /// The reason why the URL is invalid.
     pub(super) fn parse(endpoint: &Endpoint, url: &'a str) -> Result<Self, ClientError> {
         let invalid = |what: String| {
             let hint = endpoint.correction().map(|url| format!("; write {url}")).unwrap_or_default();

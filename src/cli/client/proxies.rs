@@ -42,10 +42,6 @@ enum Exception {
 
 impl Proxies {
     /// Reads the environment variables.
-    ///
-    /// # Errors
-    ///
-    /// The variable with an invalid URL.
     pub(super) fn from_env() -> Result<Self, String> {
         let value = |names: [&'static str; 2]| {
             names

@@ -28,11 +28,7 @@ impl TlsFiles {
     }
 }
 
-/// Returns the TLS settings with these files.
-///
-/// # Errors
-///
-/// The reason why a file cannot be used, with etcdctl's message if there is one.
+/// Returns the TLS settings with these files. Errors are in etcdctl's words, where it has some.
 pub(super) fn client(files: &TlsFiles) -> Result<TlsClient, String> {
     let TlsFiles { ca, certificate, key } = files;
     let own = match (certificate, key) {

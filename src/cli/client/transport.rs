@@ -69,10 +69,6 @@ pub(crate) struct Transport {
 
 impl Transport {
     /// Creates a transport. Reads the certificate files and the environment variables for proxies.
-    ///
-    /// # Errors
-    ///
-    /// The reason why a file or a variable cannot be used, with etcdctl's message if there is one.
     pub(crate) fn new(
         files: &TlsFiles,
         header_timeout: Duration,
@@ -134,10 +130,6 @@ impl Transport {
 
     /// Writes the response body to `out` while it arrives, so that it may have any size. A response with
     /// another status than 200 is returned with its body, and `out` gets nothing.
-    ///
-    /// # Errors
-    ///
-    /// Those of the connection, and [`ClientError::Unwritten`].
     pub(crate) fn download(
         &self,
         endpoint: &Endpoint,

@@ -44,10 +44,6 @@ pub(super) struct Tls {
 
 impl Tls {
     /// Returns the files that the flags name: certificate, key, and authorities. `prefix` is that of the flags.
-    ///
-    /// # Errors
-    ///
-    /// One of the flags needs another one.
     pub(super) fn from_flags(
         prefix: &str,
         files: [&Option<PathBuf>; 3],
@@ -75,10 +71,6 @@ impl Tls {
 
 impl ServeConfig {
     /// Checks the flags.
-    ///
-    /// # Errors
-    ///
-    /// The first invalid flag or combination of flags, with the reason.
     pub(super) fn from_flags(serve: &Serve) -> Result<Self, String> {
         let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
         let advertise = serve.advertise_client_urls.as_deref();

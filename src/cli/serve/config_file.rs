@@ -14,10 +14,6 @@ const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-t
 
 /// Returns the flags for the settings in the file at `path`, and a note for each setting without a flag.
 /// `find` returns the flag with a name.
-///
-/// # Errors
-///
-/// The file cannot be read, or is not a YAML mapping.
 pub(crate) fn flags<'a>(
     path: &Path,
     find: impl Fn(&str) -> Option<&'a Arg>,

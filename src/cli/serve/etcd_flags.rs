@@ -157,11 +157,7 @@ pub(crate) fn define(program: Command) -> Command {
     })
 }
 
-/// Returns a note for each given flag that is ignored.
-///
-/// # Errors
-///
-/// The first given flag that is rejected, with the reason.
+/// Returns a note for each given flag that is ignored. Fails for a flag that is rejected.
 pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
     for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS) {

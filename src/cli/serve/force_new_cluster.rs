@@ -17,11 +17,8 @@ use crate::store::{ClusterRecovery, LostMember, Store};
 
 const FLAG: &str = "--force-new-cluster";
 
-/// Makes a new cluster of one member from the data directory at `path`, unless it is one already.
-///
-/// # Errors
-///
-/// Another member answers, as when the flag was left in a unit. Errors of the directory.
+/// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if another
+/// member answers, as when the flag was left in a unit.
 pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> {
     let failed = |error: &Error| Failure::plain(format_args!("{FLAG}: {}", explain(error)));
     let recovery = match Store::recover_cluster(path) {

@@ -32,10 +32,6 @@ pub(super) struct Listener {
 
 impl Url {
     /// Parses a URL.
-    ///
-    /// # Errors
-    ///
-    /// The reason why the URL is invalid.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let parts = UrlParts::of(text);
         match parts.scheme {
@@ -104,10 +100,6 @@ pub(super) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
 }
 
 /// Listens on all `urls`, the value of `flag`. URLs that differ only in their scheme share a socket.
-///
-/// # Errors
-///
-/// The first URL that cannot be bound, with the reason.
 pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, String> {
     let mut listeners: Vec<Listener> = Vec::new();
     for url in urls {
@@ -144,10 +136,6 @@ impl Listener {
     }
 
     /// Converts to a listener of the HTTP server. `tls` is used if the listener has an `https://` URL.
-    ///
-    /// # Errors
-    ///
-    /// The certificate files cannot be used.
     pub(super) fn into_http(self, tls: Option<&Tls>) -> io::Result<http::Listener> {
         let tls = tls.filter(|_| self.urls.iter().any(Url::is_tls)).map(Tls::read).transpose()?;
         let is_plain = self.urls.iter().any(|url| !url.is_tls);

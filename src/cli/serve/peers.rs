@@ -105,10 +105,6 @@ pub(super) struct Address(String);
 
 impl Address {
     /// Parses a URL, or host and port. All members use TLS, or none.
-    ///
-    /// # Errors
-    ///
-    /// The reason why the address is invalid.
     fn parse(text: &str, encryption: &Encryption) -> Result<Self, String> {
         let parts = UrlParts::of(text);
         let why = match (parts.scheme, encryption) {
@@ -144,10 +140,6 @@ const DEFAULT: &str = "localhost:2380";
 impl Peers {
     /// Checks the flags. `has_run` returns whether the data directory belongs to a member that has run
     /// before: then invalid flags for the first start are no error, but ignored.
-    ///
-    /// # Errors
-    ///
-    /// The first invalid flag or combination of flags, with the reason.
     pub(super) fn from_flags(serve: &Serve, has_run: impl FnOnce() -> bool) -> Result<Self, String> {
         let is_existing = serve.initial_cluster_state == ClusterState::Existing;
         let encryption = Encryption::from_flags(&serve.peer_tls)?;
@@ -220,10 +212,6 @@ impl Peers {
 
 impl Membership {
     /// Adds these settings to `builder`. The other members publish `client_urls` as the URLs of this one.
-    ///
-    /// # Errors
-    ///
-    /// A file with a secret or a certificate cannot be used.
     pub(super) fn build(
         &self,
         builder: Builder,
@@ -286,10 +274,6 @@ impl Membership {
     }
 
     /// Returns the secret and the TLS settings with which this member connects to others.
-    ///
-    /// # Errors
-    ///
-    /// A file with a secret or a certificate cannot be used.
     pub(super) fn credentials(&self) -> Result<(Option<Secret>, Option<PeerTls>), String> {
         let mut secrets = Vec::new();
         for bytes in self.secrets()?.into_iter().flatten() {

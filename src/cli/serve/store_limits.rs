@@ -21,10 +21,6 @@ const SEGMENT_OVERHEAD: u64 = 64 << 10;
 
 impl StoreLimits {
     /// Checks the sizes of values and transactions.
-    ///
-    /// # Errors
-    ///
-    /// The flag with a size above the maximum.
     pub(super) fn check(&self) -> Result<(), String> {
         let value_bytes = self.value_bytes.unwrap_or_default().saturating_add(self.key_bytes);
         let flags = [

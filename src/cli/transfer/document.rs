@@ -56,10 +56,6 @@ impl Document {
 }
 
 /// Returns the children for the fields of an object, in any order.
-///
-/// # Errors
-///
-/// Those of [`add`].
 pub(crate) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, FormatError> {
     // A path continues in an existing directory. A plain name after it would seem to occur twice.
     let (paths, names): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| name.contains('/'));
@@ -70,11 +66,8 @@ pub(crate) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, F
     Ok(children)
 }
 
-/// Adds a child. A name with slashes is a path: `a/b` is `b` in the directory `a`.
-///
-/// # Errors
-///
-/// The name occurs twice, or is not allowed in a key.
+/// Adds a child. A name with slashes is a path: `a/b` is `b` in the directory `a`. Fails if the name occurs twice,
+/// or is not allowed in a key.
 pub(crate) fn add(children: &mut Children, name: String, child: Document) -> Result<(), FormatError> {
     if name.contains('/') {
         let path = name.strip_prefix('/').unwrap_or(&name);

@@ -100,11 +100,8 @@ impl Step {
 }
 
 impl ImportPlan {
-    /// Compares `now`, the current content of `key`, with `wanted`.
-    ///
-    /// # Errors
-    ///
-    /// A value has to replace a directory, or the other way round, and the old node may not be removed.
+    /// Compares `now`, the current content of `key`, with `wanted`. Fails if a value has to replace a directory, or
+    /// the other way round, and the old node may not be removed.
     pub(crate) fn new(
         key: &str,
         now: Option<&Current>,

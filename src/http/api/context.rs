@@ -197,10 +197,6 @@ impl ApiContext {
     }
 
     /// Takes a permit for a waiting watch.
-    ///
-    /// # Errors
-    ///
-    /// Status 503 when [`Limits::waits`] watches wait already.
     pub(crate) fn watch_permit(&self) -> Result<WatchPermit, ApiError> {
         Arc::clone(&self.watch_permits).try_acquire_owned().map_err(|_| {
             ApiError::bad_request(300, "too many watches are waiting")
@@ -209,10 +205,6 @@ impl ApiContext {
     }
 
     /// Takes a permit for sending a backup.
-    ///
-    /// # Errors
-    ///
-    /// Status 503 when [`BACKUPS_MAX`] backups are being sent.
     pub(crate) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.backup_permits).try_acquire_owned().map_err(|_| {
             ApiError::bad_request(300, format!("{BACKUPS_MAX} backups are being sent already"))

@@ -41,10 +41,6 @@ pub enum Cors {
 
 impl Cors {
     /// Parses a list of origins, separated by commas. `*` allows all origins.
-    ///
-    /// # Errors
-    ///
-    /// A message with the first invalid origin.
     #[cfg(feature = "cli")]
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let origins: Vec<_> = text.split(',').map(str::trim).filter(|origin| !origin.is_empty()).collect();

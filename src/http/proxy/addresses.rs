@@ -37,10 +37,6 @@ struct Lookups {
 
 impl Addresses {
     /// Returns the addresses. Runs `look_up` if the last result is old.
-    ///
-    /// # Errors
-    ///
-    /// The reason why no address is known.
     pub(super) async fn get(
         &self,
         look_up: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,

@@ -132,11 +132,8 @@ impl Members {
         Ok(response)
     }
 
-    /// Sends a request to one member after the other, until one responds or may have executed a write.
-    ///
-    /// # Errors
-    ///
-    /// If no member has responded: the number of members that were available.
+    /// Sends a request to one member after the other, until one responds or may have executed a write. The error is
+    /// the number of members that were available.
     pub(super) async fn send(
         &self,
         is_read: bool,
@@ -267,10 +264,6 @@ fn client_urls(list: &[u8], with_tls: bool) -> Vec<String> {
 }
 
 /// Parses and normalizes the client URL of a member.
-///
-/// # Errors
-///
-/// A message that says which part of the URL is wrong.
 pub(crate) fn parse_url(text: &str, with_tls: bool) -> Result<String, &'static str> {
     let parts = UrlParts::of(text);
     let Some(scheme @ ("http" | "https")) = parts.scheme else {

@@ -91,10 +91,6 @@ pub(crate) struct Proxy {
 }
 
 /// Runs a proxy on `listeners` until `until` completes. `log` receives messages about the members and certificates.
-///
-/// # Errors
-///
-/// Errors of the listeners.
 pub(crate) async fn run(
     config: ProxyConfig,
     limits: Limits,
@@ -212,11 +208,7 @@ impl Proxy {
         })
     }
 
-    /// Forwards a request to the members, or lets it share a watch.
-    ///
-    /// # Errors
-    ///
-    /// The proxy's own response when no member has responded.
+    /// Forwards a request to the members, or lets it share a watch. The error is the proxy's own response.
     async fn forward(&self, parts: &Parts, mut body: Body) -> Result<ApiResponse, ApiResponse> {
         if body.is_end_stream()
             && let Some(watch) = WatchRequest::parse(parts)

@@ -24,10 +24,6 @@ impl HostWhitelist {
     }
 
     /// Parses a list of hosts, separated by commas.
-    ///
-    /// # Errors
-    ///
-    /// A message with the first entry that is no host.
     #[cfg(feature = "cli")]
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let hosts = text.split(',').map(str::trim).filter(|host| !host.is_empty());

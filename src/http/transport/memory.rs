@@ -183,11 +183,8 @@ impl MemoryBudget {
     /// Reserves the memory of a large response. Such a response also keeps that of the request's body, because it
     /// holds the values that the request has written.
     ///
-    /// Watches reserve nothing: they are idle most of the time, and [`Limits::waits`] bounds them.
-    ///
-    /// # Errors
-    ///
-    /// The pool is empty. The response to a write that may have been applied is never refused.
+    /// Watches reserve nothing: they are idle most of the time, and [`Limits::waits`] bounds them. An empty pool
+    /// never refuses the response to a write that may have been applied.
     pub(crate) async fn admit(
         &self,
         method: &Method,

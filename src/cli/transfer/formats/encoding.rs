@@ -11,12 +11,9 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
     (b"PK\x03\x04", "zip", "unzip"),
 ];
 
-/// Returns the text of a file, without a byte order mark. Lines end with `\n` only. Otherwise a value of several lines
-/// would have carriage returns if the file was saved on Windows.
-///
-/// # Errors
-///
-/// The file is compressed, or neither UTF-8 nor UTF-16. A guess at another encoding could change letters.
+/// Returns the text of a file, without a byte order mark. Lines end with `\n` only. Otherwise a value of several
+/// lines would have carriage returns if the file was saved on Windows. Only UTF-8 and UTF-16 are read: a guess at
+/// another encoding could change letters.
 pub(crate) fn decode(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
     if let Some((_, name, command)) = COMPRESSED.iter().find(|(start, ..)| bytes.starts_with(start)) {
         return Err(format!("the file is compressed with {name}; unpack it first, such as with `{command}`"));

@@ -3,10 +3,6 @@
 use crate::cli::transfer::document::FormatError;
 
 /// Returns `text` with spaces in place of its comments and trailing commas. Lines and columns stay, for errors.
-///
-/// # Errors
-///
-/// A comment has no end.
 pub(super) fn blanked(text: &str) -> Result<String, FormatError> {
     let mut bytes = text.as_bytes().to_vec();
     // The last byte that is no white space or comment, and its position if it is a comma after a value.

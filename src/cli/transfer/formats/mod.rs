@@ -69,10 +69,6 @@ pub(crate) struct Selection<'a> {
 }
 
 /// Parses a whole file for the directory `key`.
-///
-/// # Errors
-///
-/// The reason why the file is invalid, with the line or the key.
 pub(crate) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
     read_selected(text, format, key, Selection::default())
 }
@@ -142,10 +138,6 @@ fn read_json(text: &str, key: &str) -> Result<Content, FormatError> {
 
 /// Formats `document` and `metadata`. With `lists`, a directory with the children 0, 1, 2 and so on becomes a
 /// list.
-///
-/// # Errors
-///
-/// The format cannot represent a key or its value.
 pub(crate) fn write(
     document: &Document,
     metadata: Option<&Metadata>,
@@ -166,10 +158,6 @@ pub(crate) fn write(
 }
 
 /// Formats a .env file with `variables`, whose names have `prefix`.
-///
-/// # Errors
-///
-/// The format cannot represent a variable.
 pub(crate) fn write_variables(
     variables: &Variables,
     metadata: Option<&Metadata>,
@@ -184,10 +172,6 @@ pub(crate) fn supports_bytes(format: TextFormat) -> bool {
 }
 
 /// Returns the format for the name of a file. For stdin it is JSON, the default of `export`.
-///
-/// # Errors
-///
-/// The name has no known extension.
 pub(crate) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
     if path == Path::new("-") {
         return Ok(TextFormat::Json);

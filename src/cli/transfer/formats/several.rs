@@ -13,11 +13,8 @@ pub(super) struct Part<T> {
     pub(super) content: T,
 }
 
-/// Returns the content of the document with this `number`, or of the only one. `None` if the file has none.
-///
-/// # Errors
-///
-/// The file has several documents and `number` is `None`, or it has fewer than `number`.
+/// Returns the content of the document with this `number`, or of the only one. `None` if the file has none. Several
+/// documents need a `number`.
 pub(super) fn choose<T>(parts: Vec<Part<T>>, number: Option<NonZeroUsize>) -> Result<Option<T>, FormatError> {
     match number {
         None if parts.len() > 1 => {

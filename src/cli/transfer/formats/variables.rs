@@ -29,11 +29,7 @@ pub(crate) struct Variables {
 }
 
 impl Variables {
-    /// Returns the variables for the keys below `document`.
-    ///
-    /// # Errors
-    ///
-    /// No variable stands for a key, or one stands for two.
+    /// Returns the variables for the keys below `document`. Fails unless each key has a variable of its own.
     pub(crate) fn of(document: &Document, prefix: &str) -> Result<Self, FormatError> {
         let mut variables = Self::default();
         if let Document::Directory(children) = document {
@@ -113,11 +109,8 @@ pub(super) fn from_comments(text: &str) -> Option<&str> {
     comments.find_map(|line| line.strip_prefix(COMMENT)).map(str::trim)
 }
 
-/// Returns the keys for the variables with `prefix`, and notes about the other variables.
-///
-/// # Errors
-///
-/// No variable has the prefix, or two contradict each other.
+/// Returns the keys for the variables with `prefix`, and notes about the other variables. Fails if no variable has
+/// the prefix, or two contradict each other.
 pub(super) fn keys(
     variables: Vec<(String, String)>,
     prefix: &str,

@@ -39,10 +39,6 @@ enum AuthResource<'a> {
 
 impl<'a> AuthResource<'a> {
     /// Parses the path after `/v2/auth`. Returns `None` for a path without a resource.
-    ///
-    /// # Errors
-    ///
-    /// Status 400 when the name of a user or role has a slash.
     fn parse(path: &'a [u8]) -> Option<Result<Self, ApiResponse>> {
         if path == b"/enable" {
             return Some(Ok(Self::Enable));
@@ -96,10 +92,6 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
 }
 
 /// Reads a user or a role from the body of a request.
-///
-/// # Errors
-///
-/// Status 400 for invalid JSON, 413 for a body that is too large, and 503 while all buffers are in use.
 async fn read_json<T: FromJson + Default>(context: &ApiContext, body: &mut Body) -> Result<T, Failure> {
     let invalid = || Failure::new(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
     let body = context.read_body(body).await.map_err(|error| match error {

@@ -76,10 +76,7 @@ impl User {
     }
 
     /// Returns this user with the changes of `request`. `hash` is that of the new password, if there is one.
-    ///
-    /// # Errors
-    ///
-    /// Status 409 for granting a role that the user has, or revoking one that it lacks.
+    /// Granting a role that the user has, or revoking one that it lacks, is a conflict.
     pub(super) fn merge(&self, request: &Self, hash: Option<String>) -> Result<Self, Failure> {
         let name = &self.user;
         let mut roles: BTreeSet<String> = names(&self.roles).iter().cloned().collect();
@@ -137,11 +134,7 @@ impl Role {
         Self { role: name.to_owned(), permissions, ..Self::default() }
     }
 
-    /// Returns this role with the changes of `request`.
-    ///
-    /// # Errors
-    ///
-    /// Status 409 for granting a pattern that the role has.
+    /// Returns this role with the changes of `request`. Granting a pattern that the role has is a conflict.
     pub(super) fn merge(&self, request: &Self) -> Result<Self, Failure> {
         let mut kv = self.permissions.kv.clone();
         if let Some(grant) = &request.grant {

@@ -65,10 +65,6 @@ impl RecordKind {
     }
 
     /// Returns the key of the record called `name`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidKey`] when no key can have that name.
     fn key(self, name: &[u8]) -> Result<Key, Error> {
         let name = [b"/", name].concat();
         let text = format!("{}{}", self.path(), key_encoding::to_tree(&name));

@@ -61,9 +61,7 @@ pub(super) struct RequestParameters {
 }
 
 impl RequestParameters {
-    /// # Errors
-    ///
-    /// The first invalid parameter. The order of the checks is etcd's.
+    /// Checks the parameters in etcd's order, so that the first error is the same.
     pub(super) fn parse(method: &Method, parameters: &Parameters<'_>) -> Result<Self, ApiError> {
         let read = Reader(parameters);
         let prev_index = read.number("prevIndex", 203)?.filter(|&index| index > 0);
@@ -118,10 +116,6 @@ impl RequestParameters {
     }
 
     /// Creates the request for the node at `path`, which is decoded and clean.
-    ///
-    /// # Errors
-    ///
-    /// Code 209 when the path is not a valid key.
     pub(super) fn into_request(self, path: &[u8]) -> Result<KeysRequest, ApiError> {
         let Self { recursive, dir, ttl_ms, no_value, .. } = self;
         let key = parse_key(path)?;

@@ -35,11 +35,8 @@ pub(super) enum WatchStart {
     Open(WatchBody),
 }
 
-/// Starts a watch. `index` is the store's index, as in the response headers.
-///
-/// # Errors
-///
-/// Code 401 when the history no longer has all changes from the requested index on.
+/// Starts a watch. `index` is the store's index, as in the response headers. Fails with code 401 if the history
+/// lacks a change from the requested index on.
 pub(super) fn start(
     store: &Store,
     index: Index,

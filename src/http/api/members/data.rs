@@ -94,12 +94,7 @@ fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::Memb
 /// Result of a change of the membership, with the id of an added member.
 type Changed = Result<Option<MemberId>, Error>;
 
-/// Changes the membership.
-///
-/// # Errors
-///
-/// The outer error is status 503, if no thread can be started. The inner one is [`Error::Alone`] for a store without a
-/// cluster, or an error of [`Cluster`](crate::Cluster).
+/// Changes the membership. The outer error says that no thread can be started; the inner one is the store's.
 #[cfg(feature = "cluster")]
 pub(super) async fn change_members(
     context: &ApiContext,

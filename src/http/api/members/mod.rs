@@ -135,11 +135,7 @@ async fn read_peer_urls(
     urls.map_err(|message| response::message(StatusCode::BAD_REQUEST, message))
 }
 
-/// Parses `{"peerURLs": […]}`.
-///
-/// # Errors
-///
-/// The message of Go's JSON decoder.
+/// Parses `{"peerURLs": […]}`. Errors are in Go's words.
 fn parse_peer_urls(body: &[u8]) -> Result<Vec<String>, String> {
     let value = JsonValue::parse(body)?;
     if !matches!(value, JsonValue::Object(_) | JsonValue::Null) {

@@ -48,10 +48,6 @@ pub(super) struct Options {
 }
 
 /// Calls `on_item` for each check and operation, in the order of `body`.
-///
-/// # Errors
-///
-/// A message with the first invalid field and its position.
 pub(super) fn parse(body: &[u8], mut on_item: impl FnMut(Item)) -> Result<Options, String> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let options = Part::Request.read(&mut on_item).deserialize(&mut json);

@@ -33,11 +33,8 @@ impl Default for EventDecoder {
 }
 
 impl EventDecoder {
-    /// Calls `on_event` with the index and the line of each event that ends in `frame`.
-    ///
-    /// # Errors
-    ///
-    /// The first line that is no event. The decoder is of no use afterwards.
+    /// Calls `on_event` with the index and the line of each event that ends in `frame`. After a line that is no
+    /// event, the decoder is of no use.
     pub(crate) fn decode(
         &mut self,
         frame: &[u8],

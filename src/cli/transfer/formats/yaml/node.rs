@@ -30,10 +30,7 @@ pub(super) struct Size {
 
 impl Node {
     /// Returns the mapping with `fields`, and with the other fields of `merged`, which are the values of `<<`.
-    ///
-    /// # Errors
-    ///
-    /// A value of `<<` is no mapping, or two of them disagree about a field.
+    /// Fails if two of these disagree about a field.
     pub(super) fn mapping(mut fields: Vec<Field>, merged: &[Self]) -> Result<Self, FormatError> {
         let own: BTreeSet<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
         let (mut inherited, mut earlier) = (Vec::new(), BTreeMap::<&str, &Self>::new());
