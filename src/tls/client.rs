@@ -1,4 +1,4 @@
-//! TLS for clients: trusted authorities, and the client certificate.
+//! TLS for clients: trusted CAs, and the client certificate.
 
 use std::fmt;
 use std::io;
@@ -31,23 +31,23 @@ pub(crate) struct ClientCertificates {
 }
 
 impl TlsClient {
-    /// Reads the settings. `authorities` is a file with the trusted authorities. The default is those of the
+    /// Reads the settings. `ca_file` is a file with the trusted CAs. The default is those of the
     /// system, which `SSL_CERT_FILE` and `SSL_CERT_DIR` can override. `client_certificate` has the files of a
     /// certificate and its key.
     pub(crate) fn new(
-        authorities: Option<&Path>,
+        ca_file: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,
     ) -> io::Result<Self> {
-        Self::with_certificates(authorities, client_certificate).map(|(client, _)| client)
+        Self::with_certificates(ca_file, client_certificate).map(|(client, _)| client)
     }
 
     /// The same as [`TlsClient::new`], and returns the certificates that were read.
     pub(crate) fn with_certificates(
-        authorities: Option<&Path>,
+        ca_file: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,
     ) -> io::Result<(Self, ClientCertificates)> {
         let mut read = ClientCertificates::default();
-        let authorities = match authorities {
+        let trusted = match ca_file {
             Some(path) => {
                 read.trusted = certificates(path)?;
                 read.trusted.clone()
@@ -56,9 +56,9 @@ impl TlsClient {
         };
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let builder = match verifier::of_servers(authorities) {
+        let builder = match verifier::of_servers(trusted) {
             Ok(verifier) => builder.dangerous().with_custom_certificate_verifier(verifier),
-            // Without authorities, the client trusts no server.
+            // Without CAs, the client trusts no server.
             Err(_) => builder.with_root_certificates(RootCertStore::empty()),
         };
         let mut config = match client_certificate {

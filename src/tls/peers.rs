@@ -73,7 +73,7 @@ struct Configs {
 }
 
 impl PeerTls {
-    /// Reads the certificate and the key of this member from PEM files. An authority in `ca_file` must have
+    /// Reads the certificate and the key of this member from PEM files. A CA in `ca_file` must have
     /// signed the certificates of all members. Each certificate must be valid for the host in the member's
     /// address, and for clients as well as servers.
     ///
@@ -88,7 +88,7 @@ impl PeerTls {
     ///
     /// ```no_run
     /// # use spinney::{PeerTls, Store};
-    /// let tls = PeerTls::new("n1.pem", "n1.key", "authority.pem")?;
+    /// let tls = PeerTls::new("n1.pem", "n1.key", "ca.pem")?;
     /// let store = Store::builder().dir("n1").member("n1").listen("10.0.0.1:2380").peer_tls(tls).open()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -100,10 +100,10 @@ impl PeerTls {
         Self::from_files(cert_file.as_ref(), key_file.as_ref(), Some(ca_file.as_ref()))
     }
 
-    /// The same as [`PeerTls::new`] with the authorities that the system trusts. Members that open a
+    /// The same as [`PeerTls::new`] with the CAs that the system trusts. Members that open a
     /// connection show no certificate.
     #[cfg(feature = "cli")]
-    pub(crate) fn with_system_authorities(cert_file: &Path, key_file: &Path) -> io::Result<Self> {
+    pub(crate) fn with_system_cas(cert_file: &Path, key_file: &Path) -> io::Result<Self> {
         Self::from_files(cert_file, key_file, None)
     }
 
@@ -137,13 +137,13 @@ impl PeerTls {
         Self::build(None, false, move || Ok((digest, configs.clone())))
     }
 
-    fn from_files(certificate: &Path, key: &Path, authorities: Option<&Path>) -> io::Result<Self> {
+    fn from_files(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Self> {
         // The paths stay valid if the program changes its working directory.
         let certificate = std::path::absolute(certificate)?;
         let key = std::path::absolute(key)?;
-        let authorities = authorities.map(std::path::absolute).transpose()?;
-        let (path, authenticates) = (certificate.clone(), authorities.is_some());
-        Self::build(Some(path), authenticates, move || read(&certificate, &key, authorities.as_deref()))
+        let ca_file = ca_file.map(std::path::absolute).transpose()?;
+        let (path, authenticates) = (certificate.clone(), ca_file.is_some());
+        Self::build(Some(path), authenticates, move || read(&certificate, &key, ca_file.as_deref()))
     }
 
     fn build(
@@ -247,24 +247,24 @@ impl Configs {
 }
 
 /// Reads the files of a member. Returns their digest and the configurations.
-fn read(certificate: &Path, key: &Path, authorities: Option<&Path>) -> io::Result<(blake3::Hash, Configs)> {
-    let trusted = authorities.map(certificates).transpose()?.unwrap_or_default();
-    let (servers, members) = match authorities {
+fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(blake3::Hash, Configs)> {
+    let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
+    let (servers, members) = match ca_file {
         Some(path) => {
             let as_client = verifier::of_clients(trusted.clone()).map_err(|error| unusable(path, error))?;
             let as_server = verifier::of_servers(trusted.clone()).map_err(|error| unusable(path, error))?;
             (Arc::clone(&as_server), Some(Arc::new(MemberVerifier { as_client, as_server })))
         }
         None => {
-            let none = |error| io::Error::other(format!("the system trusts no authorities: {error}"));
-            (verifier::of_servers(system_authorities()).map_err(none)?, None)
+            let none = |error| io::Error::other(format!("the system trusts no CAs: {error}"));
+            (verifier::of_servers(system_cas()).map_err(none)?, None)
         }
     };
     let (chain, private) = (certificates(certificate)?, private_key(key)?);
     let mut digest = blake3::Hasher::new();
     trusted.iter().chain(&chain).for_each(|certificate| _ = digest.update(certificate));
     digest.update(private.secret_der());
-    let validity = Validity::new(Some((certificate, &chain)), authorities.map(|path| (path, &trusted[..])));
+    let validity = Validity::new(Some((certificate, &chain)), ca_file.map(|path| (path, &trusted[..])));
     let why_unfit = members.as_ref().and_then(|members| members.why_unfit(&chain));
     let server = match members {
         Some(members) => server_builder()?.with_client_cert_verifier(members),
@@ -278,12 +278,12 @@ fn read(certificate: &Path, key: &Path, authorities: Option<&Path>) -> io::Resul
 }
 
 #[cfg(feature = "cli")]
-fn system_authorities() -> Vec<CertificateDer<'static>> {
+fn system_cas() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
 #[cfg(not(feature = "cli"))]
-fn system_authorities() -> Vec<CertificateDer<'static>> {
+fn system_cas() -> Vec<CertificateDer<'static>> {
     Vec::new()
 }
 
@@ -388,7 +388,7 @@ pub(crate) fn failure(error: &io::Error) -> Option<String> {
             | AlertDescription::CertificateUnknown
             | AlertDescription::UnsupportedCertificate => {
                 let why = match alert {
-                    AlertDescription::UnknownCA => "the member does not trust its authority",
+                    AlertDescription::UnknownCA => "the member does not trust its CA",
                     AlertDescription::BadCertificate => "it lacks the host in this member's address",
                     AlertDescription::CertificateExpired => "it has expired, or is not valid yet",
                     _ => "it is not made for clients and servers",

@@ -4,7 +4,7 @@
 //!   file ─► text (UTF-8 or UTF-16) ─► sections: -----BEGIN LABEL----- base64 -----END LABEL----- ─► DER
 //! ```
 //! Editors, environment variables and YAML change files: line ends are lost, and byte order marks and blanks
-//! are added. The parser accepts all of these.
+//! are added. Unlike the parser of rustls, this one accepts all of these, and says how to convert other formats.
 //!
 //! Invariant: no error message quotes the content of a file, since that may be a private key.
 
@@ -23,7 +23,7 @@ use tokio_rustls::rustls::pki_types::{
 
 use super::verifier::explain;
 
-/// Maximum size of a file in bytes. The authorities that a system trusts take about 300 KB.
+/// Maximum size of a file in bytes. The CAs that a system trusts take about 300 KB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Reads all certificates in a file. Fails if there is none.

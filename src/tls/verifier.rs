@@ -1,7 +1,7 @@
 //! Certificate verifiers that accept the trusted certificates themselves.
 //!
 //! `openssl req -x509` creates CA certificates by default. webpki refuses a CA certificate as that of a
-//! server or a client, and one whose authority is not trusted. Go accepts both if they are among the trusted
+//! server or a client, and one whose CA is not trusted. Go accepts both if they are among the trusted
 //! certificates, and so do these verifiers.
 
 use std::sync::Arc;
@@ -20,44 +20,43 @@ use tokio_rustls::rustls::{
 use super::provider;
 use crate::model::ids::Timestamp;
 
-/// Creates a verifier of server certificates, for a client that trusts `authorities`.
+/// Creates a verifier of server certificates, for a client.
 #[cfg(any(feature = "client", feature = "cluster"))]
 pub(crate) fn of_servers(
-    authorities: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots(&authorities), provider()).build()?;
-    Ok(Arc::new(DirectTrust { verifier, authorities }))
+    let verifier = WebPkiServerVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
+    Ok(Arc::new(DirectTrust { verifier, trusted }))
 }
 
-/// Creates a verifier of client certificates, for a server that trusts `authorities`.
+/// Creates a verifier of client certificates, for a server.
 #[cfg(feature = "tls")]
 pub(crate) fn of_clients(
-    authorities: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(&authorities), provider()).build()?;
-    Ok(Arc::new(DirectTrust { verifier, authorities }))
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
+    Ok(Arc::new(DirectTrust { verifier, trusted }))
 }
 
-fn roots(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
+fn roots(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.iter().cloned());
+    roots.add_parsable_certificates(trusted.iter().cloned());
     Arc::new(roots)
 }
 
-/// Verifier that accepts the certificates in `authorities` themselves.
+/// Verifier that accepts the certificates in `trusted` themselves.
 #[derive(Debug)]
 struct DirectTrust<V: ?Sized> {
-    authorities: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
     verifier: Arc<V>,
 }
 
 impl<V: ?Sized> DirectTrust<V> {
-    /// Whether `error` only says that a trusted certificate is a CA certificate, or that its authority is not
+    /// Whether `error` only says that a trusted certificate is a CA certificate, or that its CA is not
     /// trusted. webpki has checked its dates before.
     fn is_trusted(&self, certificate: &CertificateDer<'_>, error: &Error) -> bool {
         let is_unsigned = *error == Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        (is_ca_certificate(error) || is_unsigned)
-            && self.authorities.iter().any(|trusted| trusted == certificate)
+        (is_ca_certificate(error) || is_unsigned) && self.trusted.iter().any(|known| known == certificate)
     }
 }
 
@@ -75,7 +74,7 @@ pub(crate) fn is_old_version(error: &Error) -> bool {
 /// command that creates a valid certificate.
 pub(crate) fn explain(error: &Error) -> String {
     let what = if is_ca_certificate(error) {
-        "it is an authority's own certificate, which is not among the trusted ones"
+        "it is a CA's own certificate, which is not among the trusted ones"
     } else if is_old_version(error) {
         "it is of version 1, which has no names of hosts"
     } else {

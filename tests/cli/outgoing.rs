@@ -78,10 +78,7 @@ fn a_self_signed_certificate_is_trusted_if_it_is_named() {
     assert_eq!(set(&["--ca-file", &certificate], ""), "1\n");
     assert_eq!(set(&[], &certificate), "1\n");
     let refused = set(&["--ca-file", &file("other")], "");
-    assert!(
-        refused.contains("an authority's own certificate") && refused.contains("openssl req"),
-        "{refused}"
-    );
+    assert!(refused.contains("a CA's own certificate") && refused.contains("openssl req"), "{refused}");
 }
 
 #[test]

@@ -233,7 +233,7 @@ fn the_report_of_a_refused_client_says_how_its_authority_makes_a_valid_certifica
     crate::support::wait_until("a report", || !reports.lock().unwrap().is_empty());
     let reports = reports.lock().unwrap();
     let [report] = &reports[..] else { panic!("{reports:?}") };
-    assert!(report.contains("its certificate is marked as that of an authority; `openssl req "), "{report}");
+    assert!(report.contains("its certificate is marked as that of a CA; `openssl req "), "{report}");
     assert!(report.contains(" -CA ca.pem -CAkey ca.key -key client.key "), "{report}");
 }
 

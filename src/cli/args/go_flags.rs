@@ -2,7 +2,7 @@
 //!
 //! As in etcdctl and other Go programs, a flag has one dash or two, its value follows after `=` or as the
 //! next argument, and flags may come after the arguments. An unknown flag after the first argument is an
-//! argument: `set /key -5` works.
+//! argument: `set /key -5` works. Scripts rely on this, and clap has no such mode.
 //!
 //! ```text
 //!   get /a -o json --quorum=false   ─►   spinney --output=json get -- /a

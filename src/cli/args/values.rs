@@ -1,4 +1,6 @@
 //! Parsers for the values of flags, with the rules of Go's `flag` package.
+//!
+//! Durations have Go's grammar here, which differs from that of typed settings, and is shorter than a dependency.
 
 use std::fmt;
 use std::num::{IntErrorKind, ParseIntError};

@@ -184,7 +184,7 @@ pub(crate) struct Get<'a> {
     pub(crate) sorted: bool,
     pub(crate) quorum: bool,
     pub(crate) hidden: bool,
-    /// Index of the change after which the node is read. `None`: the present node.
+    /// Index of the change after which the node is read. `None`: the current node.
     pub(crate) at: Option<u64>,
 }
 

@@ -1,4 +1,6 @@
 //! HTTP proxies in HTTP_PROXY, HTTPS_PROXY and NO_PROXY, by the rules of Go's standard library.
+//!
+//! The matcher of `hyper-util` ignores ports in `NO_PROXY`, and has no rule for loopback.
 
 use std::env;
 use std::fmt;

@@ -19,7 +19,7 @@ pub(crate) struct SettingsMembers {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct SettingsMember {
     pub(crate) member: String,
-    /// Index up to which all edits are in force.
+    /// Index up to which all edits are active.
     pub(crate) index: u64,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,

@@ -13,7 +13,7 @@ use crate::tls::{pem, verifier};
 /// Certificate files of the client. All are optional.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsFiles {
-    /// Authorities to trust instead of those of the system.
+    /// CAs to trust instead of those of the system.
     pub(crate) ca: Option<PathBuf>,
     /// Client certificate.
     pub(crate) certificate: Option<PathBuf>,
@@ -88,11 +88,11 @@ fn certificate_error(error: &CertificateError) -> Option<String> {
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "certificate is signed with an unsupported algorithm, such as SHA-1; its authority has to sign it with SHA-256"
+            "certificate is signed with an unsupported algorithm, such as SHA-1; its CA has to sign it with SHA-256"
                 .to_owned()
         }
         CertificateError::BadSignature => {
-            "the signature of the server or its authority is invalid; RSA keys need at least 2048 bits".to_owned()
+            "the signature of the server or its CA is invalid; RSA keys need at least 2048 bits".to_owned()
         }
         _ => return None,
     })

@@ -1,4 +1,6 @@
 //! Sends one request to one endpoint, over TCP or TLS.
+//!
+//! A ready-made HTTP client would not tell whether a failed request was sent, and would not have etcdctl's errors.
 
 use std::cell::{OnceCell, RefCell};
 use std::fmt::Display;

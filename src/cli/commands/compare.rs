@@ -17,7 +17,7 @@ pub(super) struct ServerStatus {
     term: u64,
     /// Position of the last applied log entry.
     applied: u64,
-    /// Reason why its log has no room for data.
+    /// Reason why its log has no space for data.
     full: Option<String>,
     /// Whether the member is new, and gets a vote when it has caught up.
     #[serde(default)]
@@ -40,7 +40,7 @@ pub(super) fn different_clusters(servers: &[ServerStatus]) -> Vec<String> {
     std::iter::once(different).chain(lines).collect()
 }
 
-/// Lists the members whose logs have no room for data.
+/// Lists the members whose logs have no space for data.
 pub(super) fn full_logs(servers: &[ServerStatus]) -> Vec<String> {
     let full = servers.iter().filter_map(|server| Some((&server.member, server.full.as_ref()?)));
     full.map(|(member, why)| format!("the log of member {member} is full: {why}")).collect()

@@ -1,4 +1,4 @@
-//! `settings`: shows which members have an edit of their settings in force.
+//! `settings`: shows on which members an edit of their settings is active.
 
 use std::io::{self, Write as _};
 

@@ -36,30 +36,30 @@ pub(super) struct ServeConfig {
 pub(super) struct Tls {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
-    /// Authorities for client certificates. `None` if clients need no certificate.
-    pub(super) client_authorities: Option<PathBuf>,
+    /// CAs for client certificates. `None` if clients need no certificate.
+    pub(super) client_ca_file: Option<PathBuf>,
     /// Whether the common name of a client's certificate is its user. As in etcd, only --client-cert-auth says that.
     pub(super) names_users: bool,
 }
 
 impl Tls {
-    /// Returns the files that the flags name: certificate, key, and authorities. `prefix` is that of the flags.
+    /// Returns the files that the flags name: certificate, key, and CAs. `prefix` is that of the flags.
     pub(super) fn from_flags(
         prefix: &str,
         files: [&Option<PathBuf>; 3],
         client_cert_auth: bool,
     ) -> Result<Option<Self>, String> {
         let needs = |flag: &str, others: &str| Err(format!("--{prefix}{flag} needs {others}"));
-        let [certificate, key, client_authorities] = files.map(non_empty);
+        let [certificate, key, client_ca_file] = files.map(non_empty);
         // As in etcd, clients need a certificate with --trusted-ca-file alone, too.
-        if client_cert_auth && client_authorities.is_none() {
+        if client_cert_auth && client_ca_file.is_none() {
             return needs("client-cert-auth", &format!("--{prefix}trusted-ca-file"));
         }
         match (certificate, key) {
             (Some(certificate), Some(key)) => {
-                Ok(Some(Self { certificate, key, client_authorities, names_users: client_cert_auth }))
+                Ok(Some(Self { certificate, key, client_ca_file, names_users: client_cert_auth }))
             }
-            (None, None) if client_authorities.is_some() => {
+            (None, None) if client_ca_file.is_some() => {
                 needs("trusted-ca-file", &format!("--{prefix}cert-file and --{prefix}key-file"))
             }
             (None, None) => Ok(None),

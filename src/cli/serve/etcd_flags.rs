@@ -26,7 +26,7 @@ const DISCOVERY: &str = "there is no discovery service; name the members with --
 const PROXY: &str = "use `spinney proxy` with --endpoints";
 const CHECKS: &str = "checksums of stored data and of messages are always verified";
 const OLD: &str = "etcd has ignored it since version 2";
-const OLD_AUTHORITIES: &str = "use --trusted-ca-file and --client-cert-auth";
+const OLD_CA_FLAG: &str = "use --trusted-ca-file and --client-cert-auth";
 
 /// Name of a flag, whether it takes a value, and its treatment.
 type Flag = (&'static str, bool, EtcdFlag);
@@ -97,7 +97,7 @@ const FLAGS: &[Flag] = &[
             "every client certificate that --trusted-ca-file verifies is accepted, whatever its host name",
         ),
     ),
-    ("ca-file", true, Refused(OLD_AUTHORITIES)),
+    ("ca-file", true, Refused(OLD_CA_FLAG)),
     ("cipher-suites", true, Refused("the cipher suites are always the defaults of rustls")),
     ("discovery", true, Refused(DISCOVERY)),
     ("discovery-srv", true, Refused(DISCOVERY)),

@@ -167,9 +167,9 @@ fn bind_unspecified(port: u16) -> io::Result<TcpListener> {
 impl Tls {
     /// Reads the certificate files.
     fn read(&self) -> io::Result<http::Tls> {
-        let Self { certificate, key, client_authorities, names_users } = self;
-        let tls = match client_authorities {
-            Some(authorities) => http::Tls::with_client_auth(certificate, key, authorities),
+        let Self { certificate, key, client_ca_file, names_users } = self;
+        let tls = match client_ca_file {
+            Some(ca_file) => http::Tls::with_client_auth(certificate, key, ca_file),
             None => http::Tls::new(certificate, key),
         };
         let tls = tls?.on_report(log);

@@ -78,11 +78,11 @@ impl Encryption {
         let tls = match self {
             Self::Off => return Ok(None),
             Self::Automatic => PeerTls::without_files(),
-            Self::Files(Tls { certificate, key, client_authorities: Some(authorities), .. }) => {
-                PeerTls::new(certificate, key, authorities)
+            Self::Files(Tls { certificate, key, client_ca_file: Some(ca_file), .. }) => {
+                PeerTls::new(certificate, key, ca_file)
             }
-            Self::Files(Tls { certificate, key, client_authorities: None, .. }) => {
-                PeerTls::with_system_authorities(certificate, key)
+            Self::Files(Tls { certificate, key, client_ca_file: None, .. }) => {
+                PeerTls::with_system_cas(certificate, key)
             }
         };
         tls.map(|tls| Some(tls.on_report(log))).map_err(|error| format!("TLS between members: {error}"))
@@ -302,14 +302,14 @@ impl Membership {
             "" => format!("{} (not started yet)", member.peer_addresses.join(" ")),
             name => name.to_owned(),
         };
-        let present: BTreeSet<_> = members.iter().map(name).collect();
+        let current: BTreeSet<_> = members.iter().map(name).collect();
         let initial: BTreeSet<_> = initial.iter().map(|(name, _)| name.clone()).collect();
-        (present != initial).then(|| match members {
+        (current != initial).then(|| match members {
             [_] => format!(
                 "{}; start the others with empty directories and --initial-cluster-state existing",
                 self.name
             ),
-            _ => Vec::from_iter(present).join(", "),
+            _ => Vec::from_iter(current).join(", "),
         })
     }
 }

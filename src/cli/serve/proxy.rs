@@ -78,8 +78,8 @@ fn tls_client(
     proxy: &Proxy,
     is_needed: bool,
 ) -> Result<Option<MemberTls>, Failure> {
-    let authorities = context.ca_file();
-    if authorities.is_none() && !is_needed {
+    let ca_file = context.ca_file();
+    if ca_file.is_none() && !is_needed {
         return Ok(None);
     }
     let own = match (non_empty(&proxy.tls.cert_file), non_empty(&proxy.tls.key_file)) {
@@ -88,5 +88,5 @@ fn tls_client(
         (Some(_), None) => return Err(Failure::plain("--cert-file needs --key-file")),
         (None, Some(_)) => return Err(Failure::plain("--key-file needs --cert-file")),
     };
-    MemberTls::new(authorities, own, log).map(Some).map_err(Failure::plain)
+    MemberTls::new(ca_file, own, log).map(Some).map_err(Failure::plain)
 }

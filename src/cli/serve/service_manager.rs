@@ -1,7 +1,8 @@
 //! Notifications for systemd (`sd_notify`), if the server runs as a service with `Type=notify`, as in etcd's
 //! own unit.
 //!
-//! Each message is a datagram to the socket in NOTIFY_SOCKET. Without that variable, nothing is sent.
+//! Each message is a datagram to the socket in NOTIFY_SOCKET. Without that variable, nothing is sent. The crate
+//! `sd-notify` cannot send to abstract sockets.
 
 use std::env;
 use std::ffi::OsStr;

@@ -92,9 +92,10 @@ fn add_at(children: &mut Children, path: &str, child: Document) -> Result<(), Fo
     }
     match child {
         Document::Directory(new) if children.contains_key(path) => {
-            let present = directory(children, path)?;
+            let existing = directory(children, path)?;
             let mut new = new.into_iter();
-            new.try_for_each(|(name, child)| add_at(present, &name, child)).map_err(|error| error.below(path))
+            new.try_for_each(|(name, child)| add_at(existing, &name, child))
+                .map_err(|error| error.below(path))
         }
         child => add(children, path.to_owned(), child),
     }

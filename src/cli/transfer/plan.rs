@@ -152,7 +152,7 @@ impl ImportPlan {
             }
             Document::Directory(children) => children,
         };
-        let (mut present, mut damaged) = (BTreeMap::<&str, &Current>::new(), BTreeSet::new());
+        let (mut existing, mut damaged) = (BTreeMap::<&str, &Current>::new(), BTreeSet::new());
         match now.map(|now| &now.content) {
             Some(Content::Directory(nodes)) => {
                 for node in nodes {
@@ -163,7 +163,7 @@ impl ImportPlan {
                     } else if !children.contains_key(name) {
                         self.remove_or_keep(node);
                     } else {
-                        present.insert(name, node);
+                        existing.insert(name, node);
                     }
                 }
             }
@@ -178,7 +178,7 @@ impl ImportPlan {
         // In an exported file, U+FFFD in a name stands for invalid bytes of an existing key. It is no new
         // key.
         for (name, child) in children.iter().filter(|(name, _)| !damaged.contains(name.as_str())) {
-            self.compare(&document::below(key, name), present.get(name.as_str()).copied(), child)?;
+            self.compare(&document::below(key, name), existing.get(name.as_str()).copied(), child)?;
         }
         Ok(())
     }
@@ -383,14 +383,14 @@ mod tests {
     #[test]
     fn a_copy_keeps_a_ttl_that_differs_by_the_time_of_copying() {
         let wanted = formats::read(r#"{"lock": "me"}"#, TextFormat::Json, "/d").unwrap().document.unwrap();
-        let changes = |present, in_file| {
-            let lock = Current { ttl: Some(present), ..file("/d/lock", b"me", 7) };
+        let changes = |existing, in_file| {
+            let lock = Current { ttl: Some(existing), ..file("/d/lock", b"me", 7) };
             let lifetimes = Some(Lifetimes::from([("/d/lock".to_owned(), in_file)]));
             let rules = ImportRules { prune: true, lifetimes, copies_store: true, ..ImportRules::default() };
             ImportPlan::new("/d", Some(&directory("/d", vec![lock])), &wanted, rules).unwrap().steps.len()
         };
-        assert_eq!([59, 60, 65].map(|present| changes(present, 60)), [0; 3]);
-        assert_eq!([58, 66].map(|present| changes(present, 60)), [1; 2]);
+        assert_eq!([59, 60, 65].map(|existing| changes(existing, 60)), [0; 3]);
+        assert_eq!([58, 66].map(|existing| changes(existing, 60)), [1; 2]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! A browser lets a page send simple requests to any server, but hides the response unless the server allows
 //! the page's origin. So the response headers only protect reads. The server refuses writes by their `Origin`
-//! header.
+//! header, which the CORS layers of other crates do not do.
 
 use std::borrow::Cow;
 
@@ -20,6 +20,9 @@ const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, 
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
 /// Web pages that may use the API from a browser. Other programs are not affected.
+///
+/// `Cors::default()` is [`Cors::Any`], as in etcd. That is wider than the default of
+/// [`Server::new`](crate::http::Server::new), which allows only the server's own origin.
 ///
 /// ```
 /// use spinney::http::Cors;
@@ -50,7 +53,7 @@ impl Cors {
         let parse = |origin: &&str| {
             let origin = origin.trim_end_matches('/');
             match split(origin) {
-                Some((_, authority)) if is_authority(authority) => Ok(origin.to_owned()),
+                Some((_, address)) if is_address(address) => Ok(origin.to_owned()),
                 _ => Err(format!(
                     "{:?} should be scheme://host or scheme://host:port, such as https://app.example.com",
                     without_password(origin)
@@ -105,17 +108,17 @@ fn is_own_origin(origin: &HeaderValue, headers: &HeaderMap) -> bool {
     split(origin).is_some_and(|(scheme, _)| normalize(origin) == normalize(&format!("{scheme}://{host}")))
 }
 
-/// Splits an origin into scheme and authority.
+/// Splits an origin into scheme and address.
 fn split(origin: &str) -> Option<(&str, &str)> {
     origin.split_once("://").filter(|(scheme, _)| !scheme.is_empty())
 }
 
 #[cfg(feature = "cli")]
-fn is_authority(text: &str) -> bool {
+fn is_address(text: &str) -> bool {
     let parsed = text.parse::<axum::http::uri::Authority>();
-    parsed.is_ok_and(|authority| {
-        let host = authority.host();
-        !host.is_empty() && !text.contains('@') && (host == text || authority.port_u16().is_some())
+    parsed.is_ok_and(|address| {
+        let host = address.host();
+        !host.is_empty() && !text.contains('@') && (host == text || address.port_u16().is_some())
     })
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
 }
 
 async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
-    // After this, the backup has all acknowledged writes, and the registry has the present users.
+    // After this, the backup has all acknowledged writes, and the registry has the current users.
     if let Some(latest) = context.store().linearizable_read() {
         latest.await?;
     }

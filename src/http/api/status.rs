@@ -86,7 +86,7 @@ struct MemberStatus<'a> {
     index: u64,
     /// Position of the last applied log entry.
     applied: u64,
-    /// Reason why the log has no room for data, if that is so.
+    /// Reason why the log has no space for data, if that is so.
     #[serde(skip_serializing_if = "Option::is_none")]
     full: Option<String>,
     /// Whether the member is new, and gets a vote when it has caught up.

@@ -270,7 +270,7 @@ pub(crate) fn parse_url(text: &str, with_tls: bool) -> Result<String, &'static s
         return Err("should begin with http:// or https://");
     };
     if scheme == "https" && !with_tls {
-        return Err("name the authorities to trust for members at https:// with --ca-file");
+        return Err("name the CAs to trust for members at https:// with --ca-file");
     }
     if parts.may_have_user() {
         return Err("should have no user and no password: the proxy passes on those of its clients");

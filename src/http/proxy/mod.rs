@@ -266,7 +266,7 @@ fn upstream_request(parts: &Parts, body: Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = parts.method.clone();
     *request.headers_mut() = parts.headers.clone();
-    // In the absolute form of a target, the authority is that of the proxy.
+    // In the absolute form of a target, the address is that of the proxy.
     let target = parts.uri.path_and_query().map_or("/", |target| target.as_str());
     *request.uri_mut() = target.parse().unwrap_or_default();
     request

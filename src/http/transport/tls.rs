@@ -1,4 +1,4 @@
-//! TLS for listeners: the server's certificate, and the authorities of client certificates.
+//! TLS for listeners: the server's certificate, and the CAs of client certificates.
 //!
 //! The files are read again for new connections, so a renewed certificate needs no restart. While the new
 //! files are invalid, such as a certificate whose key is not replaced yet, the previous ones stay in use.
@@ -72,8 +72,8 @@ struct Config {
 struct Files {
     certificate: PathBuf,
     key: PathBuf,
-    /// Authorities that sign client certificates. `None` if clients need no certificate.
-    client_authorities: Option<PathBuf>,
+    /// CAs that sign client certificates. `None` if clients need no certificate.
+    client_ca_file: Option<PathBuf>,
 }
 
 /// Problems that were reported.
@@ -104,7 +104,7 @@ impl Tls {
         Self::build(cert_file.as_ref(), key_file.as_ref(), None)
     }
 
-    /// The same as [`Tls::new`], for clients that need a certificate. An authority in `ca_file` must have
+    /// The same as [`Tls::new`], for clients that need a certificate. A CA in `ca_file` must have
     /// signed it. Sessions are not resumed, so each connection needs a certificate that is valid at that time.
     ///
     /// # Errors
@@ -134,12 +134,12 @@ impl Tls {
         self
     }
 
-    fn build(certificate: &Path, key: &Path, authorities: Option<&Path>) -> io::Result<Self> {
+    fn build(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Self> {
         // The paths stay valid if the program changes its working directory.
         let files = Files {
             certificate: std::path::absolute(certificate)?,
             key: std::path::absolute(key)?,
-            client_authorities: authorities.map(std::path::absolute).transpose()?,
+            client_ca_file: ca_file.map(std::path::absolute).transpose()?,
         };
         let certificate = files.certificate.clone();
         let config = Renewable::new(move || files.read())?;
@@ -199,7 +199,7 @@ impl Tls {
         self.0.reported.lock().has_failed = false;
         if has_changed {
             let certificate = shown(&self.0.certificate);
-            self.report(&format!("the renewed certificate in {certificate} is in force"));
+            self.report(&format!("the renewed certificate in {certificate} is in use"));
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl Tls {
     async fn report_failure(self) {
         sleep(REPORT_DELAY).await;
         if let Err(error) = self.renew().await {
-            self.report(&format!("{error}; the certificate from before stays in force"));
+            self.report(&format!("{error}; the previous certificate stays in use"));
         }
     }
 
@@ -240,7 +240,7 @@ impl Tls {
 /// the message has a command that creates a valid certificate for the same key.
 fn explain_refusal(error: &Error) -> String {
     let what = if verifier::is_ca_certificate(error) {
-        "its certificate is marked as that of an authority"
+        "its certificate is marked as that of a CA"
     } else if verifier::is_old_version(error) {
         "its certificate has version 1"
     } else if let Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
@@ -262,7 +262,7 @@ impl Files {
     fn read(&self) -> io::Result<(blake3::Hash, Config)> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let ca_file = self.client_authorities.as_deref();
+        let ca_file = self.client_ca_file.as_deref();
         let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
         let builder = match ca_file {
             None => builder.with_no_client_auth(),

@@ -1,6 +1,8 @@
 //! `.properties` files, as `java.util.Properties` reads and writes them.
 //!
 //! A dot in a name does not become a directory, since `db` and `db.host` may both have values.
+//!
+//! The crates for this format are no longer maintained.
 
 use std::num::NonZeroUsize;
 

@@ -109,8 +109,8 @@ impl WriteRights {
     }
 }
 
-/// Returns the user that the client's certificate names. etcd also accepts the names of the authorities that have
-/// signed the certificate. Then all clients of an authority could have the rights of one user.
+/// Returns the user that the client's certificate names. etcd also accepts the names of the CAs that have
+/// signed the certificate. Then all clients of a CA could have the rights of one user.
 ///
 /// A proxy names the user of its client in [`X_SPINNEY_USER`]. This must be the user of the proxy's own certificate.
 /// With the certificate of `root`, a proxy may name any user.

@@ -255,8 +255,8 @@ pub(super) fn names(names: &Names) -> &[String] {
     names.as_deref().unwrap_or_default()
 }
 
-fn grant_patterns(present: &Names, grant: &Names, kind: &str) -> Result<Names, Failure> {
-    let mut all: BTreeSet<&String> = names(present).iter().collect();
+fn grant_patterns(current: &Names, grant: &Names, kind: &str) -> Result<Names, Failure> {
+    let mut all: BTreeSet<&String> = names(current).iter().collect();
     for pattern in names(grant) {
         if !all.insert(pattern) {
             let message = format!("Granting duplicate {kind} permission {pattern}");
@@ -267,8 +267,8 @@ fn grant_patterns(present: &Names, grant: &Names, kind: &str) -> Result<Names, F
 }
 
 /// Revoking a pattern that the role lacks is no error.
-fn revoke_patterns(present: &Names, revoke: &Names) -> Names {
-    let mut all: BTreeSet<&String> = names(present).iter().collect();
+fn revoke_patterns(current: &Names, revoke: &Names) -> Names {
+    let mut all: BTreeSet<&String> = names(current).iter().collect();
     for pattern in names(revoke) {
         all.remove(pattern);
     }

@@ -169,8 +169,8 @@ impl SharedWatches {
     /// Responds to a watch. Returns `None` if the members have no shared watches, or if none responds.
     pub(super) async fn respond(self: &Arc<Self>, request: WatchRequest) -> Option<ApiResponse> {
         let WatchRequest { subject, is_stream, since, is_of_proxy } = request;
-        let present = if since.is_none() { Some(self.index().await?) } else { None };
-        let since = since.or(present.map(|index| index + 1))?;
+        let current = if since.is_none() { Some(self.index().await?) } else { None };
+        let since = since.or(current.map(|index| index + 1))?;
         let slot = Arc::clone(self.watches.lock().entry(subject.clone()).or_default());
         let slot_use = SlotUse { watches: self, subject: &subject, slot: Some(slot) };
         let mut newest = slot_use.slot.as_ref()?.lock().await;
@@ -183,7 +183,7 @@ impl SharedWatches {
         }
         let mut body = watch.as_ref().and_then(|watch| watch.body(since, is_stream));
         if body.is_none() {
-            if present.is_none() {
+            if current.is_none() {
                 // etcd sends one old event to a stream, and then no more. It does not have this request.
                 self.index().await?;
             }
@@ -204,7 +204,7 @@ impl SharedWatches {
         if is_of_proxy {
             self.members.via_watch.add_to(response.headers_mut());
         }
-        let index = watch.events.lock().last_index.max(watch.index).max(present.unwrap_or_default());
+        let index = watch.events.lock().last_index.max(watch.index).max(current.unwrap_or_default());
         response::number(response.headers_mut(), X_ETCD_INDEX, index);
         response.extensions_mut().insert(Waits);
         Some(response)
