@@ -102,7 +102,8 @@ impl Backend for Member {
         let view = self.store.view();
         // The clocks come second: a key that has expired in the view is then known to be overdue.
         let (running, wall) = self.store.engine().moment().readings(self.origin);
-        Now { time: Time { running, wall }, root: view.root().clone(), index: view.index() }
+        let cluster = self.store.engine().identity().cluster;
+        Now { time: Time { running, wall }, root: view.root().clone(), index: view.index(), cluster }
     }
 
     fn submit(&self, transaction: Transaction) -> Self::Write {

@@ -124,7 +124,12 @@ impl Backend for Arc<Store> {
     fn now(&self) -> Now {
         let running = Duration::from_millis(self.time_ms.load(Ordering::SeqCst));
         let tree = &self.state.lock().unwrap().tree;
-        Now { time: Time { running, ..Time::default() }, root: tree.root().clone(), index: tree.index() }
+        Now {
+            time: Time { running, ..Time::default() },
+            root: tree.root().clone(),
+            index: tree.index(),
+            cluster: Default::default(),
+        }
     }
 
     fn submit(&self, transaction: Transaction) -> Write {

@@ -1,6 +1,7 @@
 //! [`Account`]: the keys of one lease, its write in progress, and the puts behind that.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::successors;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use super::operations::{self, OVERHEAD_BYTES};
 use super::time::Timer;
 use super::write::{Failure, Put, Write};
-use super::{CallId, Kind, Now, Output, Status, Target, Time};
+use super::{CallId, Kind, Now, Output, Status, Target, Time, is_same_file};
 use crate::error::Error;
 use crate::locks::Loss;
 use crate::model::event::Change;
@@ -135,6 +136,14 @@ impl Account {
     /// Ends the lease if it was not renewed in time.
     pub(super) fn check_time(&mut self, now: Time) {
         if self.time_to_expiry(now) == Some(Duration::ZERO) {
+            self.end(Loss::Expired);
+        }
+    }
+
+    /// Ends the lease because the store was restored or recovered. Its keys may have gone back to an earlier state. A
+    /// registration promises nothing, and writes its key again.
+    pub(super) fn end_with_cluster(&mut self) {
+        if self.kind != Kind::Registration {
             self.end(Loss::Expired);
         }
     }
@@ -277,7 +286,8 @@ impl Account {
 
     /// Records that the write has failed. `was_shared` tells whether it also renewed other leases. Returns the call
     /// that gets the error.
-    pub(super) fn fail(&mut self, failure: Failure, was_shared: bool, now: &Now) -> Option<CallId> {
+    pub(super) fn fail(&mut self, error: &Error, was_shared: bool, now: &Now) -> Option<CallId> {
+        let failure = Failure::of(error);
         let mut write = self.write.take().expect("an answer follows a write");
         let call = write.put.as_ref().and_then(|put| put.call);
         match failure {
@@ -285,6 +295,9 @@ impl Account {
                 // A missing key may have come and gone, which the tree does not show.
                 write.is_outdated |= failure == Failure::Conflict && self.is_missing;
                 write.is_outdated |= self.observe(now);
+                if let Error::CompareFailed { current: Some(current), .. } = error {
+                    write.is_outdated |= self.learn(current, write.put.is_none(), now.index);
+                }
                 self.was_refused |= self.was_renewal;
                 if self.was_renewal && (was_shared || write.is_outdated) {
                     self.next_renewal = Timer::default();
@@ -345,7 +358,10 @@ impl Account {
         let writing = self.key_in_progress();
         let differs = |(key, known): (&Key, &Node)| {
             let found = now.root.descendant(key);
-            let is_known = found.map_or(self.is_missing, |node| node.modified() == known.modified());
+            // The tree of a mirror lacks the renewals.
+            let is_current =
+                |node: &Node| node.created() == known.created() && node.modified() <= known.modified();
+            let is_known = found.map_or(self.is_missing, is_current);
             let is_comparable = Some(key) != writing && known.modified() <= now.index;
             (is_comparable && !is_known).then(|| (key.clone(), found.cloned()))
         };
@@ -357,6 +373,28 @@ impl Account {
             write.renews_all &= !has_adopted;
         }
         has_changed
+    }
+
+    /// Takes the index of a key from a failed condition, because the tree of a mirror does not show renewals. Returns
+    /// whether it is news. The keys must agree with the tree at `index`.
+    ///
+    /// A renewal with an unknown outcome has given the following keys the following indexes. Assuming so saves a
+    /// refused renewal for each of them. A wrong guess up to `index` is safe: no later node has such an index.
+    fn learn(&mut self, current: &Node, was_renewal: bool, index: Index) -> bool {
+        let is_news = |known: &Node| is_same_file(known, current) && known.modified() != current.modified();
+        if !self.keys.get(current.key()).is_some_and(is_news) {
+            return false;
+        }
+        let count = if was_renewal && self.is_unsure { usize::MAX } else { 1 };
+        let keys = self.keys.range_mut(current.key().clone()..).take(count);
+        let indexes =
+            successors(Some(current.modified()), |last| Some(last.next()).filter(|next| *next <= index));
+        for ((_, known), modified) in
+            keys.zip(indexes).filter(|((_, known), modified)| known.created() <= *modified)
+        {
+            known.make_mut().modified = modified;
+        }
+        true
     }
 
     /// Key of the put in progress. Only its answer tells which write has made a new node there.
@@ -393,7 +431,7 @@ impl Account {
     fn update(&mut self, key: Key, found: Option<Node>, index: Index) {
         let known = &self.keys[&key];
         match found {
-            Some(node) if node.created() == known.created() && node.value() == known.value() => {
+            Some(node) if is_same_file(&node, known) => {
                 self.keys.insert(key, node);
             }
             None if self.kind == Kind::Registration => self.is_missing = true,

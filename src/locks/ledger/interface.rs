@@ -7,7 +7,7 @@ use super::Time;
 use crate::error::Error;
 use crate::locks::Loss;
 use crate::model::event::Change;
-use crate::model::ids::Index;
+use crate::model::ids::{ClusterId, Index};
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::Transaction;
@@ -49,10 +49,13 @@ pub enum Target {
 pub struct Now {
     /// Reading of the clocks, from before the writes of this step are submitted.
     pub time: Time,
-    /// Root of the local tree. It may be behind the store, but has all changes up to the last answer.
+    /// Root of the local tree. It may be behind the store, but has all changes up to the last answer. That of a
+    /// mirror lacks the renewals.
     pub root: Node,
     /// Index of `root`.
     pub index: Index,
+    /// Cluster that `root` comes from. That of a mirror changes after a restore.
+    pub cluster: ClusterId,
 }
 
 /// Result of a write: its changes, in the order of its operations.

@@ -5,9 +5,9 @@
 //!   Answer, Tick ─────────► │ step(now, input)   │ ► Done:     the result of a call
 //!   now: clocks, local tree └────────────────────┘   Changed:  a loss, or a new key
 //! ```
-//! The driver submits the writes in order, and reports their answers in any order. It need not be a member: the ledger
-//! relies on transactions, on a copy of the leased keys with their indexes, and on the rule that a write which has failed is not applied
-//! after a later one.
+//! The driver submits the writes in order, and reports their answers in any order. It can be a mirror: the ledger relies
+//! on transactions, on a copy of the leased keys, and on the rule that a failed write is not applied after a later one.
+//! The copy may lack renewals, so the indexes that these give to the keys come from the answers.
 //!
 //! Invariants:
 //! - A lease has one put or renewal in progress. So the order of answers cannot confuse it, and it knows the index of
@@ -36,7 +36,7 @@ pub use time::Time;
 
 use super::Loss;
 use crate::error::Error;
-use crate::model::ids::Index;
+use crate::model::ids::{ClusterId, Index};
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::Transaction;
@@ -45,7 +45,6 @@ use directories::Directories;
 use operations::OVERHEAD_BYTES;
 use release::Release;
 use time::Timer;
-use write::Failure;
 
 /// Maximum size of a renewal of several leases. A larger one would delay the writes behind it.
 const SHARED_RENEWAL_BYTES_MAX: usize = 128 << 10;
@@ -63,6 +62,8 @@ pub struct Ledger {
     directories: Directories,
     /// Never later than the next time at which a lease has something to do.
     next_tick: Option<Timer>,
+    /// Cluster at the last step.
+    cluster: Option<ClusterId>,
     is_closed: bool,
 }
 
@@ -95,6 +96,7 @@ impl Ledger {
             write_count: 0,
             directories: Directories::default(),
             next_tick: None,
+            cluster: None,
             is_closed: false,
         }
     }
@@ -105,6 +107,12 @@ impl Ledger {
     ///
     /// If the input names a lease that was not opened or is forgotten, or a write that has its answer.
     pub fn step(&mut self, now: &Now, input: Input, outputs: &mut Vec<Output>) {
+        if self.cluster.replace(now.cluster).is_some_and(|before| before != now.cluster) {
+            for lease in self.accounts.keys().copied().collect::<Vec<_>>() {
+                self.account(lease).end_with_cluster();
+                self.advance(now, lease, outputs);
+            }
+        }
         let lease = match input {
             Input::Tick => return self.tick(now, outputs),
             Input::Answer(write, answer) => return self.answer(now, write, answer, outputs),
@@ -223,6 +231,7 @@ impl Ledger {
         // A key that is gone or has changed needs no deletion.
         let error = answer.err().filter(|error| is_key && error.index().is_none());
         release.error = release.error.take().or(error);
+        self.delete_again(now, lease, outputs);
         self.advance(now, lease, outputs);
     }
 
@@ -236,14 +245,14 @@ impl Ledger {
                 }
             }
             Err(error) => {
-                let (failure, was_shared) = (Failure::of(&error), leases.len() > 1);
+                let was_shared = leases.len() > 1;
                 // Only a put has a call, and it shares its write with no other lease.
                 let mut call = None;
                 for &(lease, _) in leases {
                     if let Error::Unavailable { cause, .. } = &error {
                         self.account(lease).fail_waiting(cause, outputs);
                     }
-                    call = self.account(lease).fail(failure, was_shared, now);
+                    call = self.account(lease).fail(&error, was_shared, now);
                 }
                 outputs.extend(call.map(|call| Output::Done(call, Err(error))));
             }
@@ -299,7 +308,7 @@ impl Ledger {
         let Some(release) = self.releases.get_mut(&lease) else { return };
         let nodes = release.take_due(now);
         release.deletions += nodes.len();
-        for (purpose, write) in nodes.into_iter().map(|node| deletion(lease, node)) {
+        for (purpose, write) in nodes.iter().map(|node| deletion(lease, node)) {
             self.send(purpose, write, outputs);
         }
     }
@@ -368,4 +377,9 @@ fn deletion(lease: LeaseId, node: &Node) -> (Purpose, Transaction) {
         false => Purpose::DeleteKey(lease, node.key().clone()),
     };
     (purpose, operations::delete(node))
+}
+
+/// Whether two nodes differ by renewals at most.
+fn is_same_file(one: &Node, other: &Node) -> bool {
+    one.key() == other.key() && one.created() == other.created() && one.value() == other.value()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::time::Timer;
 use super::write::Failure;
-use super::{CallId, Now, Time};
+use super::{CallId, Now, Time, is_same_file};
 use crate::error::Error;
 use crate::node::Node;
 
@@ -35,9 +35,22 @@ impl Release {
     /// Records the answer of one deletion.
     pub(super) fn answer(&mut self, now: Time, error: Option<&Error>) {
         self.deletions -= 1;
-        let may_succeed = matches!(error.map(Failure::of), Some(Failure::Unavailable | Failure::Unknown));
-        if may_succeed && !self.expiry.left(now).is_zero() {
-            self.retry = Some(Timer::new(now, RETRY_INTERVAL));
+        let pause = match error {
+            // The key was renewed, which the tree of a mirror does not show.
+            Some(Error::CompareFailed { current: Some(current), .. }) if !current.is_dir() => {
+                let Some(known) = self.nodes.iter_mut().find(|known| is_same_file(known, current)) else {
+                    return;
+                };
+                *known = current.clone();
+                Duration::ZERO
+            }
+            Some(error) if matches!(Failure::of(error), Failure::Unavailable | Failure::Unknown) => {
+                RETRY_INTERVAL
+            }
+            _ => return,
+        };
+        if !self.expiry.left(now).is_zero() {
+            self.retry = Some(Timer::new(now, pause));
         }
     }
 
@@ -47,15 +60,15 @@ impl Release {
     }
 
     /// Returns the nodes that are still there, if the next try is due.
-    pub(super) fn take_due<'a>(&mut self, now: &'a Now) -> Vec<&'a Node> {
+    pub(super) fn take_due(&mut self, now: &Now) -> Vec<Node> {
         if self.time_left(now.time) != Some(Duration::ZERO) {
             return Vec::new();
         }
         self.retry = None;
-        let find = |old: &Node| {
-            let is_same = |node: &&Node| node.created() == old.created() && node.value() == old.value();
-            now.root.descendant(old.key()).filter(is_same)
+        let newest = |known: &Node| {
+            let found = now.root.descendant(known.key()).filter(|found| is_same_file(found, known))?;
+            Some(std::cmp::max_by_key(known, found, |node| node.modified()).without_children())
         };
-        self.nodes.iter().filter_map(find).collect()
+        self.nodes.iter().filter_map(newest).collect()
     }
 }

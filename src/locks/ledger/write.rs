@@ -53,7 +53,7 @@ impl Failure {
                 Self::Final
             }
             (Error::Unavailable { may_have_applied: true, .. }, _) => Self::Unknown,
-            (Error::Unavailable { .. } | Error::Busy, _) => Self::Unavailable,
+            (Error::Unavailable { .. } | Error::Busy | Error::NotConnected { .. }, _) => Self::Unavailable,
             (Error::CompareFailed { .. }, _) => Self::Conflict,
             _ => Self::Refused,
         }

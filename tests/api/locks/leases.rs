@@ -131,7 +131,12 @@ fn a_registration_leaves_its_key_to_a_successor_with_the_same_value() {
 #[test]
 fn waiting_puts_do_not_time_out_one_after_the_other() {
     let view = Store::in_memory().view();
-    let now = Now { time: Time::default(), root: view.root().clone(), index: view.index() };
+    let now = Now {
+        time: Time::default(),
+        root: view.root().clone(),
+        index: view.index(),
+        cluster: Default::default(),
+    };
     let (mut ledger, lease, mut outputs) = (Ledger::new(1 << 20), LeaseId(0), Vec::new());
     ledger.step(&now, Input::Open(lease, Kind::Registration, TTL), &mut outputs);
     for call in (0..100).map(CallId) {

@@ -4,7 +4,7 @@
 //!   callers ──► ledger ──► log ──► tree ◄── other clients        `store`
 //!                 ▲  ▲              │
 //!                 │  └── answers ◄──┤   in any order
-//!                 └───── views ◄────┘   behind the tree
+//!                 └───── views ◄────┘   behind the tree; those of a mirror without renewals
 //! ```
 //! A history is calm or stormy. In a calm one each write is answered soon, so a lease may end only for its own
 //! reasons. A stormy one has timeouts, stalls and faulty clocks: a lease may expire, but never outlives a key.
@@ -18,7 +18,7 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 
 use spinney::internals::ledger::{CallId, Input, Kind, LeaseId, Ledger, Now, Output, Target, Time};
-use spinney::{Key, Loss, Timestamp};
+use spinney::{ClusterId, Key, Loss, Timestamp};
 
 use crate::support::{Random, quick_and_long, seeds};
 use store::{Interference, Store};
@@ -35,8 +35,13 @@ const KEYS_OF_LARGE_LEASE: u64 = 40;
 
 fn leases_keep_their_laws(count: u64) {
     for seed in seeds(0..count) {
-        let result = catch_unwind(|| World::new(seed).run());
-        assert!(result.is_ok(), "seed {seed}: repeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1");
+        for is_mirror in [false, true] {
+            let result = catch_unwind(|| World::new(seed, is_mirror).run());
+            assert!(
+                result.is_ok(),
+                "mirror: {is_mirror}; repeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1"
+            );
+        }
     }
 }
 
@@ -44,12 +49,49 @@ quick_and_long!(leases_keep_their_laws, 20, 2_000);
 
 #[test]
 fn a_put_is_repeated_if_a_missing_key_has_come_and_gone() {
-    World::new(11_191).run();
+    World::new(11_191, false).run();
 }
 
 #[test]
 fn a_put_does_not_adopt_the_node_of_an_overdue_one_with_the_same_value() {
-    World::new(1_002_373).run();
+    World::new(1_002_373, false).run();
+}
+
+/// Returns a mirror with one lease of many keys.
+fn mirror_with_a_large_lease() -> (World, LeaseId) {
+    let mut world = World::new(0, true);
+    (world.transaction_bytes, world.ledger, world.is_stormy) = (1 << 20, Ledger::new(1 << 20), true);
+    loop {
+        world.open();
+        if let Some((&id, _)) = world.leases.iter().find(|(_, lease)| lease.is_large) {
+            world.pass_calmly(TTLS[1]);
+            return (world, id);
+        }
+        let (other, _) = world.leases.pop_first().unwrap();
+        world.step(Input::Forget(other));
+    }
+}
+
+#[test]
+fn a_mirror_recovers_from_a_lost_answer_with_one_refused_renewal() {
+    let (mut world, id) = mirror_with_a_large_lease();
+    while !world.store.has_write_from(world.store.time()) {
+        world.pass(TIME_STEP, true);
+    }
+    world.apply();
+    world.store.fail(&mut world.random);
+    let before = world.store.conflicts;
+    world.pass_calmly(TTLS[1]);
+    assert_eq!((world.store.conflicts - before, &world.leases[&id].loss), (1, &None));
+}
+
+#[test]
+fn leases_end_when_the_cluster_of_a_mirror_is_restored() {
+    let (mut world, id) = mirror_with_a_large_lease();
+    world.cluster = ClusterId::new(7);
+    world.step(Input::Check(id));
+    world.check_leases();
+    assert_eq!(world.leases[&id].loss, Some(Loss::Expired));
 }
 
 struct World {
@@ -60,6 +102,7 @@ struct World {
     /// Measure of how seldom callers put and release. Leases that are left alone depend on their renewals.
     patience: u64,
     clocks: Time,
+    cluster: ClusterId,
     transaction_bytes: usize,
     ledger: Ledger,
     store: Store,
@@ -90,10 +133,10 @@ struct Lease {
 }
 
 impl World {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, is_mirror: bool) -> Self {
         let mut random = Random(seed);
         let transaction_bytes = [500, 1_500, 1 << 20][random.below(3) as usize];
-        let store = Store::new();
+        let store = Store::new(is_mirror);
         Self {
             is_stormy: random.one_in(2),
             suspends: random.one_in(2),
@@ -101,6 +144,7 @@ impl World {
             is_disturbed: random.one_in(2),
             random,
             clocks: Time { running: Duration::ZERO, wall: store.time() },
+            cluster: ClusterId::default(),
             transaction_bytes,
             ledger: Ledger::new(transaction_bytes),
             store,
@@ -165,7 +209,7 @@ impl World {
     fn step(&mut self, input: Input) {
         let (root, index) = self.store.view();
         let mut outputs = Vec::new();
-        self.ledger.step(&Now { time: self.clocks, root, index }, input, &mut outputs);
+        self.ledger.step(&Now { time: self.clocks, root, index, cluster: self.cluster }, input, &mut outputs);
         for output in outputs {
             match output {
                 Output::Write(id, transaction) => {

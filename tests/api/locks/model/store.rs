@@ -15,6 +15,10 @@ pub(super) const OTHER_VALUE: &[u8] = b"of another client";
 
 pub(super) struct Store {
     tree: Tree,
+    /// Copy of the tree without renewals, if the views are those of a mirror.
+    mirror: Option<Tree>,
+    /// Number of writes whose condition has failed.
+    pub(super) conflicts: usize,
     /// Writes that were not applied yet.
     log: VecDeque<Write>,
     /// Answers on their way, each with the time of its write and the index that the view must have by then.
@@ -47,12 +51,22 @@ pub(super) enum Interference {
 }
 
 impl Store {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(is_mirror: bool) -> Self {
         let mut tree = Tree::new();
         tree.apply(Timestamp::new(1_000_000_000), Command::begin(), &mut Vec::new()).unwrap();
         let views = VecDeque::from([(tree.root().clone(), tree.index())]);
         let (taken, foreign) = Default::default();
-        Self { tree, log: VecDeque::new(), answers: Vec::new(), views, refused: Vec::new(), taken, foreign }
+        Self {
+            tree,
+            mirror: is_mirror.then(Tree::new),
+            conflicts: 0,
+            log: VecDeque::new(),
+            answers: Vec::new(),
+            views,
+            refused: Vec::new(),
+            taken,
+            foreign,
+        }
     }
 
     pub(super) fn time(&self) -> Timestamp {
@@ -103,6 +117,7 @@ impl Store {
             Some(key) => Err(Error::Refused { key: key.clone(), reason: "by the model".to_owned() }),
             None => self.run(self.time(), Command::Transaction(transaction)),
         };
+        self.conflicts += usize::from(matches!(answer, Err(Error::CompareFailed { .. })));
         let changes = answer.as_ref().cloned().unwrap_or_default();
         self.answers.extend(id.map(|id| (id, submitted, answer, self.tree.index())));
         changes
@@ -169,7 +184,13 @@ impl Store {
         let mut effects = Vec::new();
         let own = self.tree.apply(time, command, &mut effects);
         if !effects.is_empty() {
-            self.views.push_back((self.tree.root().clone(), self.tree.index()));
+            if let Some(mirror) = &mut self.mirror {
+                let changes = effects.iter().map(|effect| Arc::clone(&effect.change));
+                let changes: Vec<_> = changes.filter(|change| !change.refresh).collect();
+                mirror.apply_changes(&changes, self.tree.index(), time).unwrap();
+            }
+            let seen = self.mirror.as_ref().unwrap_or(&self.tree);
+            self.views.push_back((seen.root().clone(), seen.index()));
         }
         Ok(effects.drain(own?..).map(|effect| effect.change).collect())
     }
