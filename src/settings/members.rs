@@ -7,19 +7,24 @@ use serde::Serialize;
 
 use super::Problem;
 use super::live::Live;
-use super::record::{self, Record};
+use super::record::{self, Record, StoredRecord};
+use super::summary::Summary;
 use crate::error::Error;
 use crate::model::ids::{Index, MemberId};
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, Waiter};
 
-/// State of settings on one member, from [`Live::members`].
+/// State of settings on one member, or on all mirrors of one member, from [`Live::members`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Applied {
     /// Name of the member, or its id if it has none.
     pub member: String,
+    /// Number of the member's mirrors that this row sums up; 0 in the row of the member itself. Such a row has their
+    /// smallest index and their newest problem, and has a guard if all of them have one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub mirrors: u64,
     /// Index of the member's active value. All changes up to it are included.
     pub index: Index,
     /// Reason why the member does not apply the newest edit.
@@ -28,6 +33,11 @@ pub struct Applied {
     pub has_guard: bool,
     /// Whether this member is connected to it.
     pub is_reachable: bool,
+}
+
+/// The rows of members stay as version 0.2 wrote them.
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
@@ -64,47 +74,70 @@ impl<T: Send + Sync + 'static> Live<T> {
         let shared = Arc::clone(&self.0);
         Waiter::new(async move {
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
-            let watch = store.watch(record::directory_of(&shared.dir)).recursive().start()?;
-            // This member may be behind the one that has made the change.
-            let has_change = store.latest().await.is_ok_and(|view| view.index() >= index);
-            let index = if has_change { last_change(&store, &shared.dir, index) } else { index };
-            'changes: loop {
-                let mut behind = Vec::new();
-                for stored in record::read_all(&store, &shared.dir, None) {
-                    let Some((name, true)) = name_of(&store, stored.member) else { continue };
-                    if stored.record.index >= index || !stored.is_followed(&store) {
-                        continue;
-                    }
-                    // A bad edit does not matter to the active changes before it.
-                    if let Some(Problem { key, reason, .. }) =
-                        stored.record.problem.as_ref().filter(|problem| problem.index >= index)
-                    {
-                        let reason = format!("member {name}: {reason}");
-                        return Err(Error::Refused { key: key.clone(), reason });
-                    }
-                    behind.push(stored);
-                }
-                if behind.is_empty() {
-                    return Ok(());
-                }
-                // This member knows which settings it follows.
-                behind.retain(|stored| stored.member != store.engine().identity().member);
-                for stored in behind {
-                    match stored.let_expire(&store).await {
-                        Err(error) if !record::had_no_leader(&error) => return Err(error),
-                        Err(_) => continue 'changes,
-                        Ok(()) => {}
-                    }
-                }
-                poll_fn(|context| watch.poll_recv(context)).await.ok_or(Error::Closed)?;
-            }
+            applied(store, shared.dir.clone(), index).await
         })
     }
 }
 
+/// Runs [`Live::applied`] on a member.
+pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
+    let watch = store.watch(record::directory_of(&dir)).recursive().start()?;
+    // This member may be behind the one that has made the change.
+    let has_change = store.latest().await.is_ok_and(|view| view.index() >= index);
+    let index = if has_change { last_change(&store, &dir, index) } else { index };
+    'changes: loop {
+        let mut behind = records_behind(&store, &dir, index)?;
+        if !are_mirrors_behind(&store, &dir, index)? && behind.is_empty() {
+            return Ok(());
+        }
+        // This member knows which settings it follows.
+        behind.retain(|stored| stored.member != store.engine().identity().member);
+        for stored in behind {
+            match stored.let_expire(&store).await {
+                Err(error) if !record::had_no_leader(&error) => return Err(error),
+                Err(_) => continue 'changes,
+                Ok(()) => {}
+            }
+        }
+        poll_fn(|context| watch.poll_recv(context)).await.ok_or(Error::Closed)?;
+    }
+}
+
+/// Returns the records of reachable members that lack the edit `index`. Fails if one of them refuses it.
+fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRecord>, Error> {
+    let mut behind = Vec::new();
+    for stored in record::read_all(store, dir, None) {
+        let Some((name, true)) = name_of(store, stored.member) else { continue };
+        if stored.record.index >= index || !stored.is_followed(store) {
+            continue;
+        }
+        // A bad edit does not matter to the active changes before it.
+        if let Some(Problem { key, reason, .. }) =
+            stored.record.problem.as_ref().filter(|problem| problem.index >= index)
+        {
+            return Err(Error::Refused { key: key.clone(), reason: format!("member {name}: {reason}") });
+        }
+        behind.push(stored);
+    }
+    Ok(behind)
+}
+
+/// Whether a mirror of a reachable member lacks the edit `index`. Fails if one refuses it.
+fn are_mirrors_behind(store: &Store, dir: &Key, index: Index) -> Result<bool, Error> {
+    let mut is_behind = false;
+    for (member, summary) in Summary::read_all(store, dir) {
+        let Some((_, true)) = name_of(store, member) else { continue };
+        if let Some(Problem { key, reason, .. }) = summary.refusal(index) {
+            return Err(Error::Refused { key, reason });
+        }
+        is_behind |= summary.index < index;
+    }
+    Ok(is_behind)
+}
+
 /// Returns the index of the last change of `dir` up to `index`. Changes elsewhere do not make a member read its
 /// settings again, so its record keeps the earlier index.
-fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
+pub(super) fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
     let (_, recorded) = store.recorded_changes(dir, true);
     let view = store.view();
     let node = view.root().descendant(dir);
@@ -115,8 +148,8 @@ fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
     changes.filter(|change| *change <= index).max().unwrap_or_default()
 }
 
-/// Returns the state of all members that follow the settings. A member that was removed from the cluster is
-/// omitted.
+/// Returns the state of all members that follow the settings, and then of their mirrors. A member that was removed
+/// from the cluster is omitted.
 pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     let mut members: Vec<(MemberId, Applied)> = Vec::new();
     for stored in record::read_all(store, dir, None).into_iter().filter(|stored| stored.is_followed(store)) {
@@ -129,12 +162,18 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
                 state.problem = state.problem.take().or(problem);
                 state.has_guard &= has_guard;
             }
-            None => {
-                members.push((stored.member, Applied { member, index, problem, has_guard, is_reachable }))
-            }
+            None => members.push((
+                stored.member,
+                Applied { member, mirrors: 0, index, problem, has_guard, is_reachable },
+            )),
         }
     }
-    members.into_iter().map(|(_, state)| state).collect()
+    let mirrors = Summary::read_all(store, dir).into_iter().filter_map(|(id, summary)| {
+        let ((member, is_reachable), problem) = (name_of(store, id)?, summary.problem());
+        let Summary { mirrors, index, has_guard, .. } = summary;
+        Some(Applied { member, mirrors, index, problem, has_guard, is_reachable })
+    });
+    members.into_iter().map(|(_, state)| state).chain(mirrors).collect()
 }
 
 /// Cleans up the records of earlier processes of this member. If the current values are good, also deletes those of

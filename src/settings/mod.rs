@@ -77,6 +77,8 @@ mod hints;
 mod json;
 mod live;
 mod members;
+#[cfg(any(feature = "connect", feature = "http"))]
+mod mirrored;
 mod names;
 mod plan;
 mod probe;
@@ -84,10 +86,15 @@ mod read_error;
 mod reader;
 mod record;
 mod refusal;
+#[cfg(feature = "http")]
+mod reports;
 mod scalar;
 mod secret;
 mod ser;
 mod source;
+mod summary;
+#[cfg(feature = "http")]
+mod tally;
 mod update;
 mod write;
 
@@ -102,8 +109,12 @@ pub use guard::Guard;
 pub use live::{Current, Live, Updates};
 pub use members::Applied;
 #[cfg(feature = "http")]
-pub(crate) use members::members;
+pub(crate) use members::{applied, members};
+#[cfg(feature = "http")]
+pub(crate) use mirrored::member_states;
 pub use reader::{Origin, Problem};
+#[cfg(feature = "http")]
+pub(crate) use reports::MirrorReporter;
 pub use secret::Secret;
 #[cfg(feature = "client")]
 pub(crate) use source::is_variable_for;

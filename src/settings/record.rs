@@ -41,7 +41,7 @@ const FORMAT: u8 = 1;
 const FORMAT_ENDED: u8 = 2;
 
 /// Time after which a record expires if its member does not write it again.
-const EXPIRY: Duration = Duration::from_secs(30);
+pub(super) const EXPIRY: Duration = Duration::from_secs(30);
 
 /// State of the settings of one directory on one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,9 +196,9 @@ pub(super) fn read_all(store: &Store, dir: &Key, own: Option<&OwnKey>) -> Vec<St
     records
 }
 
-/// Whether a write has failed for lack of a leader. It has then lasted for `request_timeout`.
+/// Whether a write has failed for lack of a leader or a member. It has then lasted for `request_timeout`.
 pub(super) fn had_no_leader(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { cause, .. } if matches!(**cause, Error::NoLeader | Error::TimedOut))
+    matches!(error, Error::Unavailable { cause, .. } if matches!(**cause, Error::NoLeader | Error::TimedOut | Error::NotConnected { .. }))
 }
 
 /// Returns the directory of the records about the settings in `dir`.

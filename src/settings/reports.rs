@@ -1,0 +1,217 @@
+//! [`MirrorReporter`]: takes the reports of a mirror on its member, and has the thread that writes their summaries.
+//!
+//! The thread runs only while a mirror follows settings. A summary has a TTL, so that of a crashed member disappears.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::summary::Summary;
+use super::tally::{State, Tally, Write};
+use super::{Problem, members, record};
+use crate::engine::{Moment, Pending};
+use crate::error::Error;
+use crate::mirror::{Followed, Report};
+use crate::model::event::Change;
+use crate::model::key::Key;
+use crate::os::threads::spawn;
+use crate::store::{Service, Store};
+
+/// Minimum interval between two writes of a summary, so that reports cannot empty the history.
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Maximum number of directories with a summary. A user who may only read can cause these writes. Reports about
+/// further directories are ignored.
+const DIRECTORIES_MAX: usize = 256;
+
+/// Maximum length of the key in a problem. The directory stands for a longer one.
+const PROBLEM_KEY_BYTES_MAX: usize = 1_024;
+
+/// Receiver of the reports on one connection. Dropping it withdraws them.
+pub(crate) struct MirrorReporter {
+    store: Store,
+    name: Arc<str>,
+    /// The writer and the number of this connection, from the first report on.
+    writer: Option<(Arc<Writer>, u64)>,
+    directories: BTreeSet<Key>,
+}
+
+impl MirrorReporter {
+    /// `name` is that of the mirror.
+    pub(crate) fn new(store: &Store, name: &str) -> Self {
+        Self { store: store.clone(), name: name.into(), writer: None, directories: BTreeSet::new() }
+    }
+
+    /// Records a report. This never waits for a write.
+    pub(crate) fn report(&mut self, Report { directory, state }: Report) {
+        if self.writer.is_none() {
+            let Ok(reports) = self.store.service(|| Reports::new(&self.store)) else { return };
+            self.writer = Some((Arc::clone(&reports.0), reports.0.next_connection()));
+        }
+        let Some((writer, connection)) = &self.writer else { return };
+        let state = state.map(|Followed { index, problem, has_guard }| {
+            let mut problem = problem.map(Problem::from);
+            if let Some(problem) =
+                problem.as_mut().filter(|problem| problem.key.len() > PROBLEM_KEY_BYTES_MAX)
+            {
+                problem.key = directory.clone();
+            }
+            State { name: Arc::clone(&self.name), index, problem, has_guard }
+        });
+        match state {
+            Some(_) => self.directories.insert(directory.clone()),
+            None => self.directories.remove(&directory),
+        };
+        writer.report(directory, *connection, state);
+    }
+}
+
+impl Drop for MirrorReporter {
+    fn drop(&mut self) {
+        let Some((writer, connection)) = &self.writer else { return };
+        for directory in std::mem::take(&mut self.directories) {
+            writer.report(directory, *connection, None);
+        }
+    }
+}
+
+/// Owner of a store's [`Writer`]. All servers of the store share it, since their summaries have one key.
+struct Reports(Arc<Writer>);
+
+struct Writer {
+    /// Handle that does not keep the store open.
+    store: Store,
+    origin: Moment,
+    table: Mutex<Table>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Table {
+    tallies: BTreeMap<Key, Tally>,
+    connections: u64,
+    /// `None` while there are no tallies.
+    thread: Option<JoinHandle<()>>,
+    is_closed: bool,
+}
+
+impl Reports {
+    fn new(store: &Store) -> Result<Self, Error> {
+        let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
+        let origin = store.engine().moment();
+        Ok(Self(Arc::new(Writer { store, origin, table: Mutex::default(), changed: Condvar::new() })))
+    }
+}
+
+impl Service for Reports {
+    fn close(&self) {
+        for dir in self.0.stop().keys() {
+            drop(self.0.submit(dir, Write::Delete));
+        }
+    }
+}
+
+impl Drop for Reports {
+    fn drop(&mut self) {
+        self.0.stop();
+        let thread = self.0.table.lock().thread.take();
+        // A task that the thread has woken may have had the last handle of the store. It cannot join itself.
+        if let Some(thread) = thread.filter(|thread| thread.thread().id() != std::thread::current().id()) {
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Writer {
+    fn next_connection(&self) -> u64 {
+        let mut table = self.table.lock();
+        table.connections += 1;
+        table.connections
+    }
+
+    fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<State>) {
+        let mut table = self.table.lock();
+        let may_add = state.is_some() && !table.is_closed && table.tallies.len() < DIRECTORIES_MAX;
+        if !may_add && !table.tallies.contains_key(&dir) {
+            return;
+        }
+        if table.tallies.get(&dir).is_none_or(|tally| !tally.due.is_zero()) {
+            self.changed.notify_one();
+        }
+        table.tallies.entry(dir).or_default().report(connection, state);
+        if table.thread.is_none() {
+            // If the system has no thread left, the next report tries again.
+            let writer = Arc::clone(self);
+            table.thread = spawn("spinney-reports", move || writer.run()).ok();
+        }
+    }
+
+    /// Ends the thread, and returns the tallies that were left.
+    fn stop(&self) -> BTreeMap<Key, Tally> {
+        let mut table = self.table.lock();
+        table.is_closed = true;
+        self.changed.notify_one();
+        std::mem::take(&mut table.tallies)
+    }
+
+    /// Writes summaries until no tally is left.
+    fn run(&self) {
+        let (mut table, mut pause_end) = (self.table.lock(), Duration::ZERO);
+        // A tally that is done outlasts the pause, or a mirror that comes and goes would start a thread each time.
+        let due = |tally: &Tally| if tally.is_done() { Duration::ZERO } else { tally.due };
+        while let Some(due) = table.tallies.values().map(due).min() {
+            let now = self.now();
+            let left = due.max(pause_end).saturating_sub(now);
+            if !left.is_zero() {
+                self.changed.wait_for(&mut table, left);
+                continue;
+            }
+            table.tallies.retain(|_, tally| !tally.is_done());
+            let is_due = |(_, tally): &(&Key, &Tally)| tally.due <= now;
+            let dirs: Vec<Key> = table.tallies.iter().filter(is_due).map(|(dir, _)| dir.clone()).collect();
+            MutexGuard::unlocked(&mut table, || self.write(&dirs, now));
+            pause_end = self.now() + WRITE_INTERVAL;
+        }
+        if !table.is_closed {
+            table.thread = None;
+        }
+    }
+
+    /// Writes the summaries of `dirs` that need it, and waits for the results.
+    fn write(&self, dirs: &[Key], now: Duration) {
+        let submit = |dir| {
+            let edit = members::last_change(&self.store, dir, self.store.index());
+            let write = self.table.lock().tallies.get_mut(dir)?.step(now, edit)?;
+            Some((dir, write == Write::Delete, self.submit(dir, write)))
+        };
+        for (dir, is_delete, pending) in dirs.iter().filter_map(submit).collect::<Vec<_>>() {
+            // A summary that cannot be deleted expires.
+            if pending.wait().is_err()
+                && !is_delete
+                && let Some(tally) = self.table.lock().tallies.get_mut(dir)
+            {
+                tally.fail(self.now());
+            }
+        }
+    }
+
+    fn submit(&self, dir: &Key, write: Write) -> Pending<Arc<Change>> {
+        let key = Summary::key(dir, self.store.engine().identity().member);
+        match write {
+            Write::Put(summary) => self.store.put(key).value(summary.encode()).ttl(record::EXPIRY).submit(),
+            Write::Renew => self.store.put(key).refresh().ttl(record::EXPIRY).submit(),
+            Write::Delete => {
+                drop(self.store.remove(key).submit());
+                // This fails if other members have records or summaries there.
+                self.store.remove(record::directory_of(dir)).dir().submit()
+            }
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.store.engine().moment().readings(self.origin).0
+    }
+}

@@ -1,0 +1,227 @@
+//! [`Tally`]: the reports of a member's mirrors about one directory, and when their summary is written. It has no
+//! thread, clock or store: times are durations since any fixed moment.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Problem;
+use super::summary::{MirrorProblem, Summary};
+use crate::model::ids::Index;
+
+/// Time after which a mirror that has not reported an edit is left out. A member's record expires as soon.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Interval between renewals of an unchanged summary. Several can fail before it expires.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Interval between tries after a failed write, which `applied` may be waiting for.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of problems in a summary. The mirrors of one program nearly always have the same.
+const PROBLEMS_MAX: usize = 3;
+
+/// Reports about one directory.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// Last report of each mirror, by the number of its connection.
+    mirrors: BTreeMap<u64, Mirror>,
+    /// Summary in the store. `None` if there is none, or if that is not known.
+    stored: Option<Summary>,
+    /// Whether the last write was the deletion.
+    is_deleted: bool,
+    /// Time from which `stored` needs a renewal.
+    renewal: Duration,
+    /// Time of the next [`Tally::step`].
+    pub(super) due: Duration,
+}
+
+/// State of the settings on one mirror.
+#[derive(Clone, Debug)]
+pub(super) struct State {
+    pub(super) name: Arc<str>,
+    pub(super) index: Index,
+    pub(super) problem: Option<Problem>,
+    pub(super) has_guard: bool,
+}
+
+#[derive(Debug)]
+struct Mirror {
+    state: State,
+    /// Time of the first step since its report at which an edit was newer than the report.
+    behind_since: Option<Duration>,
+}
+
+/// Write that brings the stored summary up to date.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    Put(Summary),
+    Renew,
+    Delete,
+}
+
+impl Tally {
+    /// Records the report of a mirror. `None` stands for one that has left, or no longer follows the settings.
+    pub(super) fn report(&mut self, connection: u64, state: Option<State>) {
+        match state {
+            Some(state) => self.mirrors.insert(connection, Mirror { state, behind_since: None }),
+            None => self.mirrors.remove(&connection),
+        };
+        self.due = Duration::ZERO;
+    }
+
+    /// Whether no mirror follows the settings, and the summary is deleted.
+    pub(super) fn is_done(&self) -> bool {
+        self.mirrors.is_empty() && self.is_deleted
+    }
+
+    /// Returns the write that is needed at `now`. `edit` is the index of the newest change in the directory.
+    pub(super) fn step(&mut self, now: Duration, edit: Index) -> Option<Write> {
+        for Mirror { state, behind_since } in self.mirrors.values_mut() {
+            let read = state.problem.as_ref().map_or(state.index, |problem| problem.index.max(state.index));
+            if read < edit {
+                behind_since.get_or_insert(now);
+            }
+        }
+        let summary = self.summary(now);
+        let write = match &summary {
+            None if self.is_deleted => {
+                self.due = now + RENEWAL_INTERVAL;
+                return None;
+            }
+            None => Write::Delete,
+            Some(new) if summary != self.stored => Write::Put(new.clone()),
+            Some(_) if now < self.renewal => {
+                self.due = self.renewal;
+                return None;
+            }
+            Some(_) => Write::Renew,
+        };
+        (self.stored, self.renewal, self.due) = (summary, now + RENEWAL_INTERVAL, now + RENEWAL_INTERVAL);
+        self.is_deleted = write == Write::Delete;
+        Some(write)
+    }
+
+    /// Records that a put or renewal has failed, or has an unknown outcome.
+    pub(super) fn fail(&mut self, now: Duration) {
+        (self.stored, self.due) = (None, self.due.min(now + RETRY_INTERVAL));
+    }
+
+    /// Sums up the mirrors that are not silent. `None` if there are none.
+    fn summary(&self, now: Duration) -> Option<Summary> {
+        let counts = |mirror: &&Mirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);
+        let states = || self.mirrors.values().filter(counts).map(|mirror| &mirror.state);
+        let mut problems: Vec<_> =
+            states().filter_map(|state| Some((state.problem.as_ref()?, state))).collect();
+        problems.sort_by_key(|(problem, state)| (Reverse(problem.index), state.index));
+        let problems = problems.into_iter().take(PROBLEMS_MAX).map(|(problem, state)| MirrorProblem {
+            mirror: state.name.to_string(),
+            active: state.index,
+            problem: problem.clone(),
+        });
+        Some(Summary {
+            mirrors: states().count() as u64,
+            index: states().map(|state| state.index).min()?,
+            has_guard: states().all(|state| state.has_guard),
+            problems: problems.collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::model::key::Key;
+
+    fn state(connection: u64, index: u64, refused: Option<u64>) -> Option<State> {
+        let problem =
+            refused.map(|index| Problem { key: Key::root(), index: index.into(), reason: "bad".into() });
+        Some(State {
+            name: format!("web-{connection}").into(),
+            index: index.into(),
+            problem,
+            has_guard: true,
+        })
+    }
+
+    fn put(tally: &mut Tally, seconds: u64, edit: u64) -> Summary {
+        match tally.step(Duration::from_secs(seconds), edit.into()) {
+            Some(Write::Put(summary)) => summary,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_summary_names_three_mirrors_that_refuse_the_edit() {
+        let mut tally = Tally::default();
+        tally.report(0, state(0, 20, None));
+        (1..100).for_each(|connection| tally.report(connection, state(connection, 10, Some(20))));
+        let summary = put(&mut tally, 0, 20);
+        assert_eq!((summary.mirrors, summary.index.get()), (100, 10));
+        assert_eq!(summary.refusal(20.into()).unwrap().reason, "mirrors web-1, web-2, web-3: bad");
+        assert_eq!((summary.refusal(10.into()), summary.refusal(21.into())), (None, None));
+    }
+
+    #[test]
+    fn a_silent_mirror_is_left_out_until_it_reports() {
+        let mut tally = Tally::default();
+        tally.report(1, state(1, 10, None));
+        tally.report(2, state(2, 20, None));
+        tally.report(3, state(3, 15, Some(20)));
+        assert_eq!(put(&mut tally, 100, 20).index.get(), 10);
+        assert_eq!(tally.step(Duration::from_secs(101), 20.into()), None);
+        assert_eq!(tally.step(Duration::from_secs(129), 20.into()), Some(Write::Renew));
+        let summary = put(&mut tally, 130, 20);
+        assert_eq!((summary.mirrors, summary.index.get()), (2, 15), "a refusal is no silence");
+        tally.report(1, state(1, 20, None));
+        assert_eq!(put(&mut tally, 131, 20).mirrors, 3);
+    }
+
+    proptest! {
+        /// Mirrors come, report and go while writes fail. After each step whose write succeeds, the store has a summary
+        /// that claims no edit which a mirror lacks, unless that mirror has been silent for long.
+        #[test]
+        fn the_stored_summary_follows_the_reports(actions in prop::collection::vec((0..8_u8, 0..4_u64), 0..200)) {
+            let (mut tally, mut now, mut edit) = (Tally::default(), Duration::ZERO, 1);
+            let (mut mirrors, mut stored) = (BTreeMap::<u64, (u64, Duration)>::new(), None::<(Summary, Duration)>);
+            for (action, n) in actions {
+                match action {
+                    0 | 1 => {
+                        mirrors.insert(n, (edit, now));
+                        tally.report(n, state(n, edit, None));
+                    }
+                    2 => {
+                        mirrors.remove(&n);
+                        tally.report(n, None);
+                    }
+                    3 => edit += 1,
+                    _ => now += Duration::from_secs(n * n),
+                }
+                if now < tally.due {
+                    continue;
+                }
+                let write = tally.step(now, edit.into());
+                prop_assert!(now < tally.due && tally.due <= now + RENEWAL_INTERVAL);
+                if matches!(write, Some(Write::Put(_) | Write::Renew)) && action % 3 == 1 && n < 2 {
+                    tally.fail(now);
+                    continue;
+                }
+                match write {
+                    Some(Write::Put(summary)) => stored = Some((summary, now)),
+                    Some(Write::Renew) => stored.as_mut().unwrap().1 = now,
+                    Some(Write::Delete) => stored = None,
+                    None => prop_assert!(stored.as_ref().is_none_or(|(_, time)| now < *time + RENEWAL_INTERVAL)),
+                }
+                let counted = mirrors.values().filter(|(index, time)| *index == edit || now < *time + SILENCE_MAX);
+                let count = stored.as_ref().map_or(0, |(summary, _)| summary.mirrors as usize);
+                prop_assert!((counted.clone().count()..=mirrors.len()).contains(&count));
+                for (index, _) in counted {
+                    prop_assert!(stored.as_ref().unwrap().0.index.get() <= *index);
+                }
+            }
+        }
+    }
+}
