@@ -194,7 +194,7 @@ mod stream;
 mod test_sizes;
 #[cfg(feature = "testing")]
 pub mod testing;
-#[cfg(any(feature = "client", feature = "tls"))]
+#[cfg(any(feature = "client", feature = "connect-tls", feature = "tls"))]
 mod tls;
 mod tree;
 mod wal;
@@ -211,6 +211,8 @@ pub use store::{
     Builder, CheckBuilder, Delete, Difference, IntoValue, LogStatus, Put, Status, Store, Transaction, View,
     Waiter, WatchBuilder, WeakStore, backup,
 };
+#[cfg(feature = "connect-tls")]
+pub use tls::mirror::ClientTls;
 pub use watch::{Subscription, Watch, WatchIter, WatchStats};
 
 // Paths from before the modules. Programs use them, but the front page does not list them.

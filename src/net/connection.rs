@@ -10,7 +10,7 @@ use std::net::{Shutdown, TcpStream};
 #[cfg(feature = "tls")]
 pub use crate::tls::peers::PeerTls;
 #[cfg(feature = "tls")]
-use crate::tls::peers::TlsSession;
+use crate::tls::session::TlsSession;
 #[cfg(not(feature = "tls"))]
 pub use without_tls::PeerTls;
 #[cfg(not(feature = "tls"))]

@@ -5,21 +5,18 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use rustls::client::Resumption;
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore};
 
 use super::pem::{certificates, mismatched, private_key};
-use super::{provider, verifier};
+use super::{provider, server_name, system_cas, verifier};
 
 /// TLS settings of a client.
 #[derive(Clone)]
-pub(crate) struct TlsClient(TlsConnector);
+pub(crate) struct TlsClient(Arc<ClientConfig>);
 
 /// Certificates in the files of a [`TlsClient`].
 #[derive(Default)]
@@ -52,7 +49,7 @@ impl TlsClient {
                 read.trusted = certificates(path)?;
                 read.trusted.clone()
             }
-            None => rustls_native_certs::load_native_certs().certs,
+            None => system_cas(),
         };
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
@@ -79,18 +76,24 @@ impl TlsClient {
         };
         // A resumed session skips the verifier, so a server's certificate would outlive its end.
         config.resumption = Resumption::disabled();
-        Ok((Self(TlsConnector::from(Arc::new(config))), read))
+        Ok((Self(Arc::new(config)), read))
     }
 
     /// Runs the TLS handshake over `stream` with the server called `host`.
-    pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+    #[cfg(feature = "client")]
+    pub(crate) async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
         &self,
         host: &str,
         stream: S,
-    ) -> io::Result<TlsStream<S>> {
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        self.0.connect(name, stream).await
+    ) -> io::Result<tokio_rustls::client::TlsStream<S>> {
+        tokio_rustls::TlsConnector::from(Arc::clone(&self.0)).connect(server_name(host)?, stream).await
+    }
+
+    /// Creates the state of a connection to the server called `host`, for a blocking socket.
+    #[cfg(feature = "connect-tls")]
+    pub(super) fn session(&self, host: &str) -> io::Result<super::session::TlsSession> {
+        let connection = rustls::ClientConnection::new(Arc::clone(&self.0), server_name(host)?);
+        Ok(super::session::TlsSession::new(connection.map_err(io::Error::other)?.into()))
     }
 }
 

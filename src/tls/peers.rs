@@ -1,43 +1,31 @@
-//! TLS between members: the configuration of a member, and the TLS state of one connection.
-//!
-//! ```text
-//!   frames ──► seal ──► TLS records ──► socket      the thread that has the connection's writer
-//!   frames ◄── read ◄── TLS records ◄── socket      the reader thread
-//! ```
-//! rustls has one state for both directions, so both threads lock it. Neither holds the lock while it waits
-//! for the socket: the reader first waits until the socket has bytes, and the writer sends after it has
-//! encrypted.
+//! TLS between members: the configuration of a member.
 
 use std::fmt;
 use std::io;
-use std::net::TcpStream;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::ring::sign::any_eddsa_type;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
-use tokio_rustls::rustls::server::AlwaysResolvesServerRawPublicKeys;
-use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{
-    AlertDescription, ClientConfig, ClientConnection, Connection, Error, PeerIncompatible, ServerConfig,
-    ServerConnection,
+use rustls::client::Resumption;
+use rustls::crypto::ring::sign::any_eddsa_type;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
+use rustls::{
+    AlertDescription, ClientConfig, ClientConnection, Error, PeerIncompatible, ServerConfig, ServerConnection,
 };
 
 use super::peer_verifier::{AnyKey, MemberVerifier, why_no_member};
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
 use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
+use super::session::TlsSession;
 use super::validity::Validity;
-use super::{provider, verifier};
+use super::{provider, server_name, system_cas, verifier};
 use crate::model::ids::Timestamp;
 use crate::problem::{Problem, ProblemKind};
-
-/// Label of the keying material that identifies a connection.
-const BINDING_LABEL: &[u8] = b"EXPORTER-spinney-peers";
 
 /// PKCS#8 encoding of an Ed25519 key, without its last field, the 32 bytes of the key.
 const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
@@ -169,9 +157,7 @@ impl PeerTls {
 
     /// Creates the state of a connection that this member opens to `host`.
     pub(crate) fn dial(&self, host: &str) -> io::Result<TlsSession> {
-        let name = ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned());
-        let name = name.map_err(io::Error::other)?;
-        let connection = ClientConnection::new(self.configs(CONNECTION_INTERVAL).client, name)
+        let connection = ClientConnection::new(self.configs(CONNECTION_INTERVAL).client, server_name(host)?)
             .map_err(io::Error::other)?;
         Ok(TlsSession::new(connection.into()))
     }
@@ -277,16 +263,6 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(b
     Ok((digest.finalize(), Configs { validity, why_unfit, ..Configs::new(client, server) }))
 }
 
-#[cfg(feature = "cli")]
-fn system_cas() -> Vec<CertificateDer<'static>> {
-    rustls_native_certs::load_native_certs().certs
-}
-
-#[cfg(not(feature = "cli"))]
-fn system_cas() -> Vec<CertificateDer<'static>> {
-    Vec::new()
-}
-
 fn client_builder() -> io::Result<ConfigBuilder<ClientConfig>> {
     ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -299,75 +275,7 @@ fn server_builder() -> io::Result<ConfigBuilder<ServerConfig>> {
         .map_err(io::Error::other)
 }
 
-type ConfigBuilder<Side> = tokio_rustls::rustls::ConfigBuilder<Side, tokio_rustls::rustls::WantsVerifier>;
-
-/// TLS state of a connection between two members.
-pub(crate) struct TlsSession(Mutex<Connection>);
-
-impl TlsSession {
-    fn new(mut connection: Connection) -> Self {
-        // The queue of the peer limits what is encrypted at once.
-        connection.set_buffer_limit(None);
-        Self(Mutex::new(connection))
-    }
-
-    pub(crate) fn is_handshaking(&self) -> bool {
-        self.0.lock().is_handshaking()
-    }
-
-    /// Whether the other member has shown a valid certificate.
-    pub(crate) fn has_peer_certificate(&self) -> bool {
-        self.0.lock().peer_certificates().is_some()
-    }
-
-    /// Returns a value that only the two ends of this connection can compute.
-    pub(crate) fn binding(&self) -> io::Result<[u8; 32]> {
-        self.0.lock().export_keying_material([0; 32], BINDING_LABEL, None).map_err(io::Error::other)
-    }
-
-    /// Waits for bytes of the socket, and decrypts them. Returns their number, which is 0 at the end of the
-    /// connection.
-    pub(crate) fn receive(&self, mut socket: &TcpStream) -> io::Result<usize> {
-        // Waits without the lock. This thread is the only reader, so `read_tls` finds the bytes and does not
-        // block.
-        socket.peek(&mut [0])?;
-        let mut connection = self.0.lock();
-        let count = connection.read_tls(&mut socket)?;
-        connection.process_new_packets().map_err(io::Error::other)?;
-        Ok(count)
-    }
-
-    /// Reads decrypted bytes. If there are none, waits for the socket. An error of the kind `Interrupted` says
-    /// that the connection has received something else: the caller reads again.
-    pub(crate) fn read(&self, socket: &TcpStream, bytes: &mut [u8]) -> io::Result<usize> {
-        if let Some(count) = self.decrypted(bytes)? {
-            return Ok(count);
-        }
-        self.receive(socket)?;
-        self.decrypted(bytes)?.ok_or_else(|| io::ErrorKind::Interrupted.into())
-    }
-
-    fn decrypted(&self, bytes: &mut [u8]) -> io::Result<Option<usize>> {
-        match io::Read::read(&mut self.0.lock().reader(), bytes) {
-            Ok(count) => Ok(Some(count)),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            // Members close connections without a message. Frames are complete or ignored.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Some(0)),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Replaces the bytes from `begins` on by TLS records with them. Records of the handshake come first.
-    pub(crate) fn seal(&self, bytes: &mut Vec<u8>, begins: usize) -> io::Result<()> {
-        let mut connection = self.0.lock();
-        io::Write::write_all(&mut connection.writer(), &bytes[begins..])?;
-        bytes.truncate(begins);
-        while connection.wants_write() {
-            connection.write_tls(bytes)?;
-        }
-        Ok(())
-    }
-}
+type ConfigBuilder<Side> = rustls::ConfigBuilder<Side, rustls::WantsVerifier>;
 
 /// Returns the reason why TLS has failed, if `error` has one.
 pub(crate) fn failure(error: &io::Error) -> Option<String> {

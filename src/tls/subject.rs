@@ -1,6 +1,6 @@
 //! The subject of a certificate.
 
-use tokio_rustls::rustls::pki_types::CertificateDer;
+use rustls::pki_types::CertificateDer;
 
 use super::certificate::{Certificate, fields};
 use super::pem::{field, utf16};

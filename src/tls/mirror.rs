@@ -1,0 +1,218 @@
+//! TLS of a mirror: its settings, and a blocking stream that needs no async runtime.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::{self, Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+
+use super::client::TlsClient;
+use super::pem::shown;
+use super::session::TlsSession;
+use super::verifier;
+
+/// Maximum number of bytes that are encrypted at once, so that a large frame is not copied as a whole.
+const WRITE_BYTES_MAX: usize = 64 << 10;
+
+/// TLS settings of a mirror, for members at `https://` URLs.
+///
+/// Each new connection reads the files again, so renewed certificates need no restart. While the files are invalid, the
+/// previous ones stay in use.
+///
+/// ```no_run
+/// let tls = spinney::ClientTls::new("ca.pem")?;
+/// # Ok::<(), std::io::Error>(())
+/// ```
+#[derive(Clone)]
+pub struct ClientTls {
+    files: Arc<Files>,
+    last_valid: Arc<Mutex<TlsClient>>,
+}
+
+/// The paths are absolute, so that they stay valid if the program changes its working directory.
+struct Files {
+    ca: PathBuf,
+    /// The client's certificate and its key.
+    own: Option<(PathBuf, PathBuf)>,
+}
+
+impl ClientTls {
+    /// Trusts the CAs in the PEM file `ca_file`, and no others. For those of the system, name its bundle, such as
+    /// `/etc/ssl/certs/ca-certificates.crt`.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be read, or has no certificate.
+    pub fn new(ca_file: impl AsRef<Path>) -> io::Result<Self> {
+        Self::from_files(Files { ca: path::absolute(ca_file)?, own: None })
+    }
+
+    /// The same as [`ClientTls::new`], with a certificate for servers that require one. With `--client-cert-auth`, its
+    /// common name is the mirror's user.
+    ///
+    /// # Errors
+    ///
+    /// When a file cannot be read or parsed, or the key does not match the certificate.
+    pub fn with_client_auth(
+        cert_file: impl AsRef<Path>,
+        key_file: impl AsRef<Path>,
+        ca_file: impl AsRef<Path>,
+    ) -> io::Result<Self> {
+        let own = Some((path::absolute(cert_file)?, path::absolute(key_file)?));
+        Self::from_files(Files { ca: path::absolute(ca_file)?, own })
+    }
+
+    fn from_files(files: Files) -> io::Result<Self> {
+        Ok(Self { last_valid: Arc::new(Mutex::new(files.read()?)), files: Arc::new(files) })
+    }
+
+    /// Runs the handshake with the server called `host`, within the timeouts of `socket`.
+    ///
+    /// With TLS 1.3, the first read reports that the server refuses the client's certificate.
+    pub(crate) fn connect(&self, host: &str, socket: TcpStream) -> io::Result<TlsStream> {
+        if let Ok(renewed) = self.files.read() {
+            *self.last_valid.lock() = renewed;
+        }
+        let session = self.last_valid.lock().session(host)?;
+        let shared = Shared { socket, session, records: Mutex::default(), files: Arc::clone(&self.files) };
+        shared.handshake().map_err(|error| self.files.explain(error))?;
+        Ok(TlsStream(Arc::new(shared)))
+    }
+}
+
+/// A panic leaves no half-made change: a configuration is replaced as a whole.
+impl UnwindSafe for ClientTls {}
+
+/// As above.
+impl RefUnwindSafe for ClientTls {}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTls").finish_non_exhaustive()
+    }
+}
+
+impl Files {
+    fn read(&self) -> io::Result<TlsClient> {
+        TlsClient::new(Some(&self.ca), self.own.as_ref().map(|(certificate, key)| (&**certificate, &**key)))
+    }
+
+    /// Adds the cause and the way out to an error of TLS. Errors of the socket stay as they are.
+    fn explain(&self, error: io::Error) -> io::Error {
+        use AlertDescription::{BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown};
+        use AlertDescription::{DecryptError, UnknownCA, UnsupportedCertificate};
+
+        let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) else {
+            return error;
+        };
+        let message = match (cause, &self.own) {
+            (
+                Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature),
+                _,
+            ) => {
+                format!("no CA in {} has signed the server's certificate", shown(&self.ca))
+            }
+            (Error::InvalidCertificate(_), _) => {
+                format!("the server's certificate cannot be used: {}", verifier::explain(cause))
+            }
+            (Error::AlertReceived(CertificateRequired | BadCertificate), None) => {
+                "the server requires a client certificate; use `ClientTls::with_client_auth`".to_owned()
+            }
+            (
+                Error::AlertReceived(
+                    alert @ (BadCertificate
+                    | CertificateExpired
+                    | CertificateUnknown
+                    | DecryptError
+                    | UnknownCA
+                    | UnsupportedCertificate),
+                ),
+                Some((certificate, _)),
+            ) => format!(
+                "the server refuses the certificate in {} ({alert:?}); its log says why",
+                shown(certificate)
+            ),
+            (Error::InvalidMessage(InvalidMessage::InvalidContentType), _) => {
+                "the server does not speak TLS at this port; use http://".to_owned()
+            }
+            _ => format!("TLS has failed: {cause}"),
+        };
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    }
+}
+
+/// Encrypted connection to a member. Clones share it: one thread may read while others write.
+///
+/// A read may time out and be repeated. After a failed write, the connection is of no use.
+#[derive(Clone)]
+pub(crate) struct TlsStream(Arc<Shared>);
+
+struct Shared {
+    socket: TcpStream,
+    session: TlsSession,
+    /// Buffer of the writer. Its lock keeps records in the order in which they were encrypted.
+    records: Mutex<Vec<u8>>,
+    files: Arc<Files>,
+}
+
+impl TlsStream {
+    /// Returns the socket, for timeouts and for a shutdown.
+    pub(crate) fn socket(&self) -> &TcpStream {
+        &self.0.socket
+    }
+}
+
+impl Shared {
+    fn handshake(&self) -> io::Result<()> {
+        self.send(&[])?;
+        while self.session.is_handshaking() {
+            let received = self.session.receive(&self.socket);
+            // After an error, this sends the alert that tells the server why.
+            let sent = self.send(&[]);
+            match received {
+                Ok(0) => {
+                    let message = "the server has closed the connection during the TLS handshake";
+                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));
+                }
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ => sent?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the records that are due, and then `bytes`.
+    fn send(&self, bytes: &[u8]) -> io::Result<()> {
+        let mut records = self.records.lock();
+        records.clear();
+        records.extend_from_slice(bytes);
+        self.session.seal(&mut records, 0)?;
+        (&self.socket).write_all(&records)
+    }
+}
+
+impl Read for TlsStream {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.0.session.read(&self.0.socket, bytes) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result.map_err(|error| self.0.files.explain(error)),
+            }
+        }
+    }
+}
+
+impl Write for TlsStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = bytes.len().min(WRITE_BYTES_MAX);
+        self.0.send(&bytes[..count]).map(|()| count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
