@@ -116,7 +116,7 @@ impl CommandContext {
 
     fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
         let urls = self.named_endpoints().unwrap_or(ENDPOINTS);
-        let endpoints: Result<_, _> = urls.split(',').map(Endpoint::parse).collect();
+        let endpoints: Result<_, _> = urls.split(',').map(Endpoint::parse_given).collect();
         endpoints.map_err(|why| match urls.contains('@') {
             // The comma of a password has split the URL.
             true if urls.split(',').any(|url| !url.contains("://")) => {

@@ -45,6 +45,11 @@ impl<'a> UrlParts<'a> {
     }
 }
 
+/// Returns the path of a Unix socket in `unix:PATH`, or in etcd's form `unix://PATH`.
+pub(crate) fn unix_path(url: &str) -> Option<&str> {
+    url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:"))
+}
+
 /// Splits an address into the host, without brackets, and the port.
 pub(crate) fn split_port(address: &str) -> (&str, Option<&str>) {
     let split = address.rsplit_once(':').filter(|_| !address.ends_with(']'));

@@ -81,22 +81,50 @@ impl Server {
 
     /// Adds a listener for HTTP/1.1.
     pub fn listen(mut self, listener: TcpListener) -> Self {
-        self.listeners.push(Listener { socket: listener, protocol: Protocol::Tcp });
+        self.listeners.push(Listener::tcp(listener, Protocol::Plain));
         self
     }
 
     /// Adds a listener for HTTP/1.1 over TLS.
     #[cfg(feature = "tls")]
     pub fn listen_tls(mut self, listener: TcpListener, tls: super::Tls) -> Self {
-        self.listeners.push(Listener { socket: listener, protocol: Protocol::Tls(tls) });
+        self.listeners.push(Listener::tcp(listener, Protocol::Tls(tls)));
         self
     }
 
     /// Adds a listener for both TLS and plain HTTP/1.1, for the time in which clients migrate to TLS.
     #[cfg(feature = "tls")]
     pub fn listen_both(mut self, listener: TcpListener, tls: super::Tls) -> Self {
-        self.listeners.push(Listener { socket: listener, protocol: Protocol::Either(tls) });
+        self.listeners.push(Listener::tcp(listener, Protocol::Either(tls)));
         self
+    }
+
+    /// Listens for HTTP/1.1 at a Unix socket, for other processes on this host. It serves the whole API, with the same
+    /// users. Its URL is `unix:PATH`, and is not among the [`client_urls`](Self::client_urls).
+    ///
+    /// A process needs write permission for the socket. The umask sets that, as for any new file, and
+    /// [`set_permissions`](std::fs::set_permissions) can change it. A socket that a crashed server has left is replaced.
+    /// The server removes the file when it stops.
+    ///
+    /// # Errors
+    ///
+    /// When another program listens at `path`, it is another kind of file, it has more than about 100 bytes, or its
+    /// directory is missing or not writable.
+    ///
+    /// ```no_run
+    /// # use spinney::{Store, http::Server};
+    /// // curl --unix-socket /run/app/spinney.sock http://localhost/v2/keys/
+    /// let running = Server::new(Store::in_memory()).listen_unix("/run/app/spinney.sock")?.start()?;
+    /// # Ok::<(), std::io::Error>(())
+    /// ```
+    #[cfg(unix)]
+    pub fn listen_unix(mut self, path: impl AsRef<std::path::Path>) -> io::Result<Self> {
+        let path = path.as_ref();
+        let with_path = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot listen on unix:{}: {error}", path.display()))
+        };
+        self.listeners.push(Listener::unix(path).map_err(with_path)?);
+        Ok(self)
     }
 
     /// Sets a function that replaces the library's names of settings in messages.
@@ -112,7 +140,7 @@ impl Server {
         self
     }
 
-    /// Sets the client URLs in `/v2/members` and `/v2/machines`. Default: the addresses of the listeners. A
+    /// Sets the client URLs in `/v2/members` and `/v2/machines`. Default: those of the TCP listeners. A
     /// member of a cluster publishes them to the others, unless `Builder::client_url` has set any.
     pub fn client_urls<T: Into<String>>(mut self, urls: impl IntoIterator<Item = T>) -> Self {
         self.client_urls = urls.into_iter().map(Into::into).collect();
@@ -226,9 +254,12 @@ impl Server {
 
     /// Creates the router, and returns the listeners with it.
     fn into_parts(mut self) -> io::Result<(ApiRouter, Vec<Listener>)> {
+        if self.listeners.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no listener to serve on"));
+        }
         if self.client_urls.is_empty() {
-            let urls = addresses(&self.listeners)?.into_iter().zip(&self.listeners);
-            self.client_urls = urls.flat_map(|(address, listener)| listener.urls(address)).collect();
+            self.client_urls =
+                self.listeners.iter().map(Listener::urls).collect::<io::Result<Vec<_>>>()?.concat();
         }
         let listeners = std::mem::take(&mut self.listeners);
         let protocols: Vec<_> = listeners.iter().map(|listener| listener.protocol.clone()).collect();
@@ -263,7 +294,8 @@ pub(super) fn start_threads<H: Handler>(
     limits: Limits,
     workers: usize,
 ) -> io::Result<Running> {
-    let addresses = addresses(&listeners)?;
+    let addresses =
+        listeners.iter().filter_map(|listener| listener.address().transpose()).collect::<io::Result<_>>()?;
     let (stop, stopped) = watch::channel(false);
     let runtimes = (0..workers).map(|_| ThreadRuntime::new()).collect::<io::Result<Vec<_>>>()?;
     // Listeners are registered with a runtime here, so that the caller gets their errors. The runtime is
@@ -288,13 +320,6 @@ pub(super) fn start_threads<H: Handler>(
         threads.push(spawn("spinney-http", move || runtime.run(serving))?);
     }
     Ok(Running { stop: Stopper(stop), threads, addresses })
-}
-
-fn addresses(listeners: &[Listener]) -> io::Result<Vec<SocketAddr>> {
-    if listeners.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no listener to serve on"));
-    }
-    listeners.iter().map(Listener::address).collect()
 }
 
 /// A server whose listeners are registered with a runtime. It serves nothing until it runs.
@@ -391,7 +416,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Returns the addresses of the listeners, in the order in which they were added.
+    /// Returns the addresses of the TCP listeners, in the order in which they were added.
     #[must_use]
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses

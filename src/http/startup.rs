@@ -237,10 +237,9 @@ mod tests {
     #[test]
     #[ignore = "long"]
     fn idle_connections_do_not_keep_monitoring_out() {
-        let listener =
-            || Listener { socket: TcpListener::bind("127.0.0.1:0").unwrap(), protocol: Protocol::Tcp };
+        let listener = || Listener::tcp(TcpListener::bind("127.0.0.1:0").unwrap(), Protocol::Plain);
         let metrics = listener();
-        let address = metrics.address().unwrap();
+        let address = metrics.address().unwrap().unwrap();
         let _startup =
             Startup::begin(vec![listener()], vec![metrics], HostWhitelist::default(), Limits::default())
                 .unwrap();

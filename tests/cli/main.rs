@@ -35,6 +35,7 @@ mod snapshots;
 mod support;
 mod terminal;
 mod tls;
+mod unix_socket;
 mod watching;
 
 use servers::{Server, etcdctl, spinney};

@@ -7,7 +7,7 @@ use crate::skipped;
 use crate::support::run::Run as _;
 
 /// Runs `serve` with `flags`, which must fail at the start, and returns its log.
-fn refused(flags: &[&str]) -> String {
+pub(crate) fn refused(flags: &[&str]) -> String {
     let directory = tempfile::tempdir().unwrap();
     let mut command = spinney();
     command.arg("serve").arg("--data-dir").arg(directory.path().join("data")).args(flags);

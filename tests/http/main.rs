@@ -28,4 +28,6 @@ mod support;
 #[cfg(feature = "tls")]
 mod tls;
 mod transactions;
+#[cfg(unix)]
+mod unix_socket;
 mod watch;

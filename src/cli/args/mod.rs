@@ -57,7 +57,7 @@ pub(crate) struct Arguments {
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Global {
-    /// URLs of servers, separated by commas and tried in turn [default:
+    /// URLs of servers, or unix:PATH, separated by commas and tried in turn [default:
     /// http://127.0.0.1:2379,http://127.0.0.1:4001]
     #[arg(long, value_name = "URLS", env = "ETCDCTL_ENDPOINTS")]
     pub(crate) endpoints: Option<String>,

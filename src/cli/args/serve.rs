@@ -100,7 +100,7 @@ pub(crate) struct Serve {
     #[arg(long, env = "ETCD_DURABILITY", value_enum, default_value_t = Durability::Disk, help_heading = "Member")]
     pub(crate) durability: Durability,
 
-    /// URLs to listen on for clients, separated by commas: http:// or https://, host and port
+    /// URLs to listen on for clients, separated by commas: http:// or https://, host and port; or unix:PATH
     #[arg(
         long,
         env = "ETCD_LISTEN_CLIENT_URLS",

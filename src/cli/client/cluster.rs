@@ -35,9 +35,13 @@ impl Cluster {
         self.endpoints.borrow().iter().map(Endpoint::to_string).collect()
     }
 
-    /// Replaces the endpoints by the client URLs in the cluster's list of members.
+    /// Replaces the endpoints by the client URLs in the cluster's list of members. With a Unix socket, which no list has,
+    /// the endpoints stay.
     pub(crate) fn synchronize(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
+        if self.endpoints.borrow().iter().any(|endpoint| endpoint.socket().is_some()) {
+            return Ok(());
+        }
         let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
         urls.sort_unstable();
         if urls.is_empty() {

@@ -6,7 +6,9 @@ use std::net::Ipv6Addr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::compat::url::{UrlParts, clean_path, escape_path, is_scheme, split_port, unescape_leniently};
+use crate::compat::url::{
+    UrlParts, clean_path, escape_path, is_scheme, split_port, unescape_leniently, unix_path,
+};
 use crate::model::redact::{Redacted, without_password};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
@@ -20,6 +22,8 @@ pub(crate) struct Endpoint {
     /// Host and port in the URL.
     address: String,
     path: String,
+    /// Path of a Unix socket, which stands for the address.
+    socket: Option<String>,
 }
 
 /// User and password of a command.
@@ -37,6 +41,20 @@ impl Credentials {
 }
 
 impl Endpoint {
+    /// Parses a URL that the user has given. Only such a one may be `unix:PATH`: a server must not send this client,
+    /// with its password, to a local socket.
+    pub(crate) fn parse_given(text: &str) -> Result<Self, String> {
+        match unix_path(text) {
+            None => Self::parse(text),
+            Some("") => Err(format!("\"{text}\" has no path; write unix:PATH")),
+            Some(path) => Ok(Self {
+                text: text.to_owned(),
+                socket: Some(path.to_owned()),
+                ..Self::parse("http://localhost")?
+            }),
+        }
+    }
+
     /// Parses a URL. Errors are in etcdctl's words.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parts = UrlParts::of(text);
@@ -62,7 +80,7 @@ impl Endpoint {
             return Err(format!("parse \"{text}\": invalid port \":{port}\" after host"));
         }
         let (address, path) = (parts.address.to_owned(), parts.path.to_owned());
-        Ok(Self { text, scheme, user: parts.user.map(credentials), address, path })
+        Ok(Self { text, scheme, user: parts.user.map(credentials), address, path, socket: None })
     }
 
     /// Parses a URL without `://` as etcdctl does: a word before a colon is the scheme, and a number there is
@@ -73,7 +91,7 @@ impl Endpoint {
             Some((scheme, _)) if is_scheme(scheme) => {
                 let scheme = scheme.to_ascii_lowercase();
                 let (address, path) = (String::new(), String::new());
-                Ok(Self { text: text.to_owned(), scheme, user: None, address, path })
+                Ok(Self { text: text.to_owned(), scheme, user: None, address, path, socket: None })
             }
             Some(_) if text.starts_with(char::is_whitespace) => {
                 Err(format!("\"{text}\" begins with a space; write {}", with_scheme(text)))
@@ -81,7 +99,7 @@ impl Endpoint {
             Some(_) => Err(format!("\"{text}\" has no http:// or https://; write {}", with_scheme(text))),
             None => {
                 let (text, scheme, address) = (format!("http://{text}"), "http".to_owned(), text.to_owned());
-                Ok(Self { text, scheme, user: None, address, path: String::new() })
+                Ok(Self { text, scheme, user: None, address, path: String::new(), socket: None })
             }
         }
     }
@@ -94,6 +112,10 @@ impl Endpoint {
     /// Returns the user and the password in the URL.
     pub(crate) fn user(&self) -> Option<&Credentials> {
         self.user.as_ref()
+    }
+
+    pub(crate) fn socket(&self) -> Option<&str> {
+        self.socket.as_deref()
     }
 
     pub(super) fn scheme(&self) -> &str {

@@ -202,6 +202,22 @@ pub(super) fn dial_error(host: &str, port: u16, error: &io::Error) -> String {
     format!("dial tcp {}: {why}", address(host, port))
 }
 
+/// Creates the error for a failed connection to the Unix socket at `path`, with Go's message.
+pub(super) fn unix_dial_error(path: &str, error: &io::Error) -> ClientError {
+    let why = match error.kind() {
+        io::ErrorKind::NotFound => "no such file or directory",
+        io::ErrorKind::ConnectionRefused => "connection refused",
+        io::ErrorKind::PermissionDenied => {
+            "permission denied; this user needs write permission for the socket"
+        }
+        _ => &error.to_string(),
+    };
+    ClientError::Connection {
+        what: format!("dial unix {path}: connect: {why}"),
+        fault: ConnectionFault::Unreachable,
+    }
+}
+
 /// Returns the first address of `host`, as Go's messages have it.
 fn address(host: &str, port: u16) -> String {
     let first = (host, port).to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
@@ -236,7 +252,10 @@ pub(super) fn explain(endpoint: &Endpoint, error: &hyper::Error) -> ClientError 
         cause = cause.or_else(|| error.downcast_ref::<io::Error>());
         source = error.source();
     }
-    let read_error = |why| broken(format!("read tcp {}: read: {why}", address(host, port)));
+    let read_error = |why| match endpoint.socket() {
+        Some(path) => broken(format!("read unix {path}: read: {why}")),
+        None => broken(format!("read tcp {}: read: {why}", address(host, port))),
+    };
     match cause {
         Some(cause) => match cause.kind() {
             io::ErrorKind::ConnectionReset => read_error("connection reset by peer"),

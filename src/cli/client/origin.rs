@@ -30,7 +30,10 @@ impl<'a> Origin<'a> {
         if text.ends_with("://") {
             return Err(invalid("http: no Host in request URL".to_owned()));
         }
-        let endpoint = Endpoint::parse(text).map_err(invalid)?;
+        let endpoint = match endpoint.socket() {
+            Some(_) if text == "http://localhost" => endpoint.clone(),
+            _ => Endpoint::parse(text).map_err(invalid)?,
+        };
         Ok(Self { is_tls, text, endpoint, target: if target.is_empty() { "/" } else { target } })
     }
 
@@ -39,6 +42,7 @@ impl<'a> Origin<'a> {
         let ((host, port), (other_host, other_port)) =
             (self.endpoint.host_and_port(), endpoint.host_and_port());
         self.endpoint.scheme() == endpoint.scheme()
+            && self.endpoint.socket() == endpoint.socket()
             && host.eq_ignore_ascii_case(other_host)
             && port == other_port
     }

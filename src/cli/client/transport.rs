@@ -1,4 +1,4 @@
-//! Sends one request to one endpoint, over TCP or TLS.
+//! Sends one request to one endpoint, over TCP, TLS or a Unix socket.
 //!
 //! A ready-made HTTP client would not tell whether a failed request was sent, and would not have etcdctl's errors.
 
@@ -15,13 +15,16 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, PROXY_AUTHORIZA
 use hyper::{HeaderMap, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 use super::curl;
 use super::deadline::Deadline;
 use super::endpoint::{Credentials, Endpoint};
-use super::error::{ClientError, ConnectionFault, dial_error, explain, misdirected, unusable};
+use super::error::{
+    ClientError, ConnectionFault, dial_error, explain, misdirected, unix_dial_error, unusable,
+};
 use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
@@ -66,7 +69,7 @@ pub(crate) struct Transport {
     dial_timeout: Duration,
     debug: bool,
     /// Connection of the last request, with its origin.
-    idle: RefCell<Option<(String, Connection)>>,
+    idle: RefCell<Option<(Endpoint, Connection)>>,
 }
 
 impl Transport {
@@ -174,7 +177,7 @@ impl Transport {
         let mut url = endpoint.url(&request.path, &request.query);
         for _ in 0..=REDIRECTS_MAX {
             if self.debug {
-                curl::show(request, &url);
+                curl::show(request, endpoint, &url);
             }
             let origin = Origin::parse(endpoint, &url)?;
             let is_trusted =
@@ -235,7 +238,7 @@ impl Transport {
                     _ => return Err(explain(&origin.endpoint, &error.into_error())),
                 },
             };
-            self.idle.replace(Some((origin.text.to_owned(), connection)));
+            self.idle.replace(Some((origin.endpoint.clone(), connection)));
             Ok(answer)
         };
         let answer = match limit {
@@ -298,7 +301,7 @@ impl Transport {
     /// Returns the connection of the last request, if it has the same origin and is still open.
     async fn take_idle(&self, origin: &Origin<'_>) -> Option<Connection> {
         let (known, mut connection) = self.idle.take()?;
-        (known == origin.text && connection.ready().await.is_ok()).then_some(connection)
+        (known == origin.endpoint && connection.ready().await.is_ok()).then_some(connection)
     }
 
     /// Connects to the server, directly or through a proxy.
@@ -308,6 +311,10 @@ impl Transport {
         proxy: Option<&Proxy>,
         limit: Option<Duration>,
     ) -> Result<Connection, ClientError> {
+        if let Some(path) = origin.endpoint.socket() {
+            let stream = UnixStream::connect(path).await.map_err(|error| unix_dial_error(path, &error))?;
+            return http_handshake(stream).await.map_err(|error| explain(&origin.endpoint, &error));
+        }
         let (host, port) = origin.endpoint.host_and_port();
         let (first_host, first_port) = proxy.map_or((host, port), Proxy::host_and_port);
         let dial_timeout = limit.map_or(self.dial_timeout, |limit| limit.min(self.dial_timeout));

@@ -19,7 +19,7 @@ pub(super) struct ServeConfig {
     pub(super) durability: Durability,
     pub(super) listen: Vec<Url>,
     pub(super) listen_metrics: Vec<Url>,
-    /// Value of `--advertise-client-urls`. Default: the URLs of the listeners.
+    /// Value of `--advertise-client-urls`. Default: the URLs of the TCP listeners.
     advertise: Option<Vec<String>>,
     pub(super) peers: Peers,
     /// Value of `--force-new-cluster`.
@@ -75,6 +75,11 @@ impl ServeConfig {
         let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
         let advertise = serve.advertise_client_urls.as_deref();
         let advertise = advertise.map(|text| urls("advertise-client-urls", text)).transpose()?;
+        if let Some(url) = advertise.iter().flatten().find(|url| url.is_unix()) {
+            return Err(format!(
+                "--advertise-client-urls {url}: other hosts cannot reach a Unix socket; name it in --listen-client-urls only"
+            ));
+        }
         if advertise.is_none()
             && let Some(url) = listen.iter().find(|url| url.is_unspecified())
         {
@@ -135,9 +140,8 @@ impl ServeConfig {
 
     /// Returns the URLs that clients should use.
     pub(super) fn advertised(&self, listeners: &[Listener]) -> Vec<String> {
-        let actual =
-            || listeners.iter().flat_map(|listener| &listener.urls).map(ToString::to_string).collect();
-        self.advertise.clone().unwrap_or_else(actual)
+        let urls = listeners.iter().flat_map(|listener| &listener.urls).filter(|url| !url.is_unix());
+        self.advertise.clone().unwrap_or_else(|| urls.map(Url::to_string).collect())
     }
 }
 
@@ -166,7 +170,15 @@ pub(super) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<Tls>, Vec
     if has_tls_urls && tls.is_none() {
         return Err("https:// in --listen-client-urls needs --cert-file and --key-file".to_owned());
     }
-    let plain = listen.iter().filter(|url| tls.is_some() && !url.is_tls());
-    let warnings = plain.map(|url| format!("{url} is served without TLS; use https:// for TLS")).collect();
+    let warn = |url: &Url| match (url, tls.as_ref()?) {
+        (Url::Tcp { is_tls: false, .. }, _) => {
+            Some(format!("{url} is served without TLS; use https:// for TLS"))
+        }
+        (Url::Unix(_), Tls { client_ca_file: Some(_), .. }) => {
+            Some(format!("clients at {url} need no certificate; restrict the permissions of the file"))
+        }
+        _ => None,
+    };
+    let warnings = listen.iter().filter_map(warn).collect();
     Ok((tls, warnings))
 }

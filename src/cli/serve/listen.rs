@@ -2,21 +2,27 @@
 
 use std::fmt;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::path::PathBuf;
 
 use socket2::{Domain, Socket, Type};
 
 use super::config::Tls;
 use super::log;
 use crate::cli::client::with_brackets;
-use crate::compat::url::{UrlParts, join_port, split_port};
+use crate::compat::url::{UrlParts, join_port, split_port, unix_path};
 use crate::http;
 use crate::model::redact::without_password;
 
-/// URL of a listener or of a member: scheme, host and port.
+/// URL of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Url {
-    is_tls: bool,
+pub(super) enum Url {
+    Tcp { is_tls: bool, address: HostAndPort },
+    Unix(PathBuf),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct HostAndPort {
     /// Without brackets.
     host: String,
     port: u16,
@@ -24,20 +30,28 @@ pub(super) struct Url {
 
 /// Socket that listens for clients.
 pub(super) struct Listener {
-    /// URLs of the socket, with its actual port: `http://`, `https://` or both.
+    /// URLs of the socket, with its actual port. A TCP socket may have `http://` and `https://`.
     pub(super) urls: Vec<Url>,
-    address: SocketAddr,
-    socket: TcpListener,
+    socket: Bound,
+}
+
+enum Bound {
+    Tcp { requested: SocketAddr, socket: TcpListener },
+    Unix(http::Listener),
 }
 
 impl Url {
-    /// Parses a URL.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let parts = UrlParts::of(text);
-        match parts.scheme {
-            Some("http" | "https") => Self::from_parts(parts),
-            Some("unix" | "unixs") => Err("Unix sockets are not supported".to_owned()),
-            scheme => {
+        match (unix_path(text), parts.scheme) {
+            (Some(""), _) => Err("should have a path, such as unix:/run/spinney.sock".to_owned()),
+            (Some(path), _) => Ok(Self::Unix(path.into())),
+            (_, Some(scheme @ ("http" | "https"))) => {
+                Ok(Self::Tcp { is_tls: scheme == "https", address: HostAndPort::of(parts)? })
+            }
+            _ if text.starts_with("unixs:") => Err("Unix sockets have no TLS; use unix:PATH".to_owned()),
+            _ if text.starts_with('/') => Err(format!("is a path; for a Unix socket, write unix:{text}")),
+            (_, scheme) => {
                 let rest = &text[scheme.map_or(0, |scheme| scheme.len() + "://".len())..];
                 let rest = with_brackets(&without_password(rest));
                 Err(format!("should begin with http:// or https://, such as http://{rest}"))
@@ -45,8 +59,33 @@ impl Url {
         }
     }
 
-    /// Checks all parts but the scheme.
-    pub(super) fn from_parts(parts: UrlParts<'_>) -> Result<Self, String> {
+    pub(super) fn is_tls(&self) -> bool {
+        matches!(self, Self::Tcp { is_tls: true, .. })
+    }
+
+    pub(super) fn is_unix(&self) -> bool {
+        matches!(self, Self::Unix(_))
+    }
+
+    /// Returns whether the host stands for all addresses of the machine.
+    pub(super) fn is_unspecified(&self) -> bool {
+        matches!(self, Self::Tcp { address, .. } if address.host.parse().is_ok_and(|host: IpAddr| host.is_unspecified()))
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp { is_tls: false, address } => write!(f, "http://{address}"),
+            Self::Tcp { is_tls: true, address } => write!(f, "https://{address}"),
+            Self::Unix(path) => write!(f, "unix:{}", path.display()),
+        }
+    }
+}
+
+impl HostAndPort {
+    /// Checks all parts of a URL but the scheme.
+    pub(super) fn of(parts: UrlParts<'_>) -> Result<Self, String> {
         if parts.may_have_user() {
             return Err("should have no user and no password".to_owned());
         }
@@ -60,25 +99,12 @@ impl Url {
         if host.is_empty() {
             return Err("should have a host; 0.0.0.0 stands for all addresses of this machine".to_owned());
         }
-        Ok(Self { is_tls: parts.scheme == Some("https"), host: host.to_owned(), port })
-    }
-
-    pub(super) fn host_and_port(&self) -> String {
-        join_port(&self.host, self.port)
-    }
-
-    pub(super) fn is_tls(&self) -> bool {
-        self.is_tls
-    }
-
-    /// Returns whether the host stands for all addresses of the machine.
-    pub(super) fn is_unspecified(&self) -> bool {
-        self.host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified())
+        Ok(Self { host: host.to_owned(), port })
     }
 
     /// Resolves the host to the address to listen on. If there are several, it prefers IPv4, which every
     /// client can reach.
-    fn address(&self) -> io::Result<SocketAddr> {
+    fn resolve(&self) -> io::Result<SocketAddr> {
         let addresses: Vec<_> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
         let first = addresses.iter().find(|address| address.is_ipv4()).or_else(|| addresses.first());
         let first = first.copied().unwrap_or_else(|| (Ipv4Addr::LOCALHOST, self.port).into());
@@ -87,10 +113,9 @@ impl Url {
     }
 }
 
-impl fmt::Display for Url {
+impl fmt::Display for HostAndPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_tls { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.host_and_port())
+        f.write_str(&join_port(&self.host, self.port))
     }
 }
 
@@ -101,18 +126,10 @@ pub(super) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
 
 /// Listens on all `urls`, the value of `flag`. URLs that differ only in their scheme share a socket.
 pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, String> {
-    let mut listeners: Vec<Listener> = Vec::new();
+    let mut listeners = Vec::new();
     for url in urls {
-        let bound = url.address().and_then(|address| {
-            let has_address = |listener: &&mut Listener| address.port() > 0 && listener.address == address;
-            match listeners.iter_mut().find(has_address) {
-                Some(listener) => listener.urls.push(url.clone()),
-                None => listeners.push(Listener::bind(url, address)?),
-            }
-            Ok(())
-        });
-        bound.map_err(|error| match error.kind() {
-            io::ErrorKind::AddrInUse => {
+        add_listener(&mut listeners, url).map_err(|error| match error.kind() {
+            io::ErrorKind::AddrInUse if !url.is_unix() => {
                 format!(
                     "cannot listen on {url}: another program uses the port; set another one with --{flag}"
                 )
@@ -123,28 +140,50 @@ pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, Strin
     Ok(listeners)
 }
 
+fn add_listener(listeners: &mut Vec<Listener>, url: &Url) -> io::Result<()> {
+    match url {
+        Url::Unix(_) if listeners.iter().any(|listener| listener.urls.contains(url)) => {}
+        Url::Unix(path) => {
+            listeners
+                .push(Listener { urls: vec![url.clone()], socket: Bound::Unix(http::Listener::unix(path)?) });
+        }
+        Url::Tcp { is_tls, address } => {
+            let wanted = address.resolve()?;
+            let is_same = |listener: &&mut Listener| matches!(listener.socket, Bound::Tcp { requested, .. } if requested == wanted);
+            match listeners.iter_mut().find(is_same).filter(|_| wanted.port() > 0) {
+                Some(listener) => listener.urls.push(url.clone()),
+                None => listeners.push(Listener::tcp(*is_tls, &address.host, wanted)?),
+            }
+        }
+    }
+    Ok(())
+}
+
 impl Listener {
-    fn bind(url: &Url, address: SocketAddr) -> io::Result<Self> {
-        let socket = if address.ip().is_unspecified() {
-            bind_unspecified(address.port())?
+    fn tcp(is_tls: bool, host: &str, requested: SocketAddr) -> io::Result<Self> {
+        let socket = if requested.ip().is_unspecified() {
+            bind_unspecified(requested.port())?
         } else {
-            TcpListener::bind(address)?
+            TcpListener::bind(requested)?
         };
         http::widen_backlog(&socket);
-        let port = socket.local_addr()?.port();
-        Ok(Self { urls: vec![Url { port, ..url.clone() }], address, socket })
+        let address = HostAndPort { host: host.to_owned(), port: socket.local_addr()?.port() };
+        Ok(Self { urls: vec![Url::Tcp { is_tls, address }], socket: Bound::Tcp { requested, socket } })
     }
 
     /// Converts to a listener of the HTTP server. `tls` is used if the listener has an `https://` URL.
     pub(super) fn into_http(self, tls: Option<&Tls>) -> io::Result<http::Listener> {
-        let tls = tls.filter(|_| self.urls.iter().any(Url::is_tls)).map(Tls::read).transpose()?;
-        let is_plain = self.urls.iter().any(|url| !url.is_tls);
-        let protocol = match tls {
-            None => http::Protocol::Tcp,
-            Some(tls) if is_plain => http::Protocol::Either(tls),
-            Some(tls) => http::Protocol::Tls(tls),
+        let socket = match self.socket {
+            Bound::Tcp { socket, .. } => socket,
+            Bound::Unix(listener) => return Ok(listener),
         };
-        Ok(http::Listener { socket: self.socket, protocol })
+        let tls = tls.filter(|_| self.urls.iter().any(Url::is_tls)).map(Tls::read).transpose()?;
+        let protocol = match tls {
+            None => http::Protocol::Plain,
+            Some(tls) if self.urls.iter().all(Url::is_tls) => http::Protocol::Tls(tls),
+            Some(tls) => http::Protocol::Either(tls),
+        };
+        Ok(http::Listener::tcp(socket, protocol))
     }
 }
 

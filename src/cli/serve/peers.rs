@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::config::Tls;
-use super::listen::Url;
+use super::listen::HostAndPort;
 use super::{log, own_address};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::compat::url::UrlParts;
@@ -112,7 +112,7 @@ impl Address {
                 "https:// needs --peer-cert-file and --peer-key-file, or --peer-auto-tls"
             }
             (None | Some("tcp" | "https"), _) | (Some("http"), Encryption::Off) => {
-                return Ok(Self(Url::from_parts(parts)?.host_and_port()));
+                return Ok(Self(HostAndPort::of(parts)?.to_string()));
             }
             (Some("http"), Encryption::Files(_)) => {
                 "should begin with https://, because --peer-cert-file is set"

@@ -55,7 +55,8 @@ pub(crate) trait Handler: Send + Sync + 'static {
 /// Request extension with the sender of a request. The router of another application has none.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    pub(crate) address: IpAddr,
+    /// `None` at a Unix socket.
+    pub(crate) address: Option<IpAddr>,
     pub(crate) connection: Arc<ConnectionState>,
 }
 
@@ -105,7 +106,7 @@ pub(crate) async fn serve<H: Handler>(
     let AcceptedConnection { stream, address, protocol, _permit } = connection;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     match protocol {
-        Protocol::Tcp => serve_http(stream, address, None, context, busy_poll).await,
+        Protocol::Plain => serve_http(stream, address, None, context, busy_poll).await,
         #[cfg(feature = "tls")]
         Protocol::Tls(tls) => {
             if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
@@ -125,7 +126,7 @@ pub(crate) async fn serve<H: Handler>(
 
 async fn serve_http<S: Transport, H: Handler>(
     stream: S,
-    address: IpAddr,
+    address: Option<IpAddr>,
     user: Option<CertificateUser>,
     context: ServerContext<H>,
     busy_poll: Option<Arc<BusyPoll>>,
@@ -143,6 +144,7 @@ async fn serve_http<S: Transport, H: Handler>(
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| busy_poll.on_request(*id));
             let is_chunked = request.version() > Version::HTTP_10;
             if !S::IS_TLS
+                && address.is_some()
                 && let Some(refusal) = handler.refuse_host(&request)
             {
                 return Ok(for_connection(refusal, &state));

@@ -2,7 +2,8 @@
 //!
 //! A site can let its own name resolve to the address of this server. A browser then takes the server for the
 //! origin of the site's pages, so CORS does not apply. But the browser still sends the site's name in `Host`. With
-//! TLS, the browser refuses the server's certificate for that name, so those requests need no check.
+//! TLS, the browser refuses the server's certificate for that name, so those requests need no check. Nor do those
+//! at a Unix socket, which no browser can reach.
 
 use axum::http::header::HOST;
 use axum::http::{Request, StatusCode};

@@ -1,18 +1,19 @@
 //! Listeners: they accept connections, with or without TLS, and assign them to workers.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::connection::{ServerContext, wait_for_stop};
 #[cfg(feature = "tls")]
 use super::tls::Tls;
+#[cfg(unix)]
+use super::unix_socket::{self, SocketFile};
 use super::workers::WorkerPool;
 
 /// Length of the queue of connections that wait to be accepted. The system reduces it to its own limit, which
@@ -29,7 +30,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Protocol below HTTP.
 #[derive(Clone, Debug)]
 pub(crate) enum Protocol {
-    Tcp,
+    Plain,
     #[cfg(feature = "tls")]
     Tls(Tls),
     /// TLS or plain TCP, as each client chooses.
@@ -41,7 +42,7 @@ pub(crate) enum Protocol {
 impl Protocol {
     pub(crate) fn tls(&self) -> Option<&Tls> {
         match self {
-            Self::Tcp => None,
+            Self::Plain => None,
             Self::Tls(tls) | Self::Either(tls) => Some(tls),
         }
     }
@@ -50,69 +51,129 @@ impl Protocol {
 /// A listening socket and its protocol.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    pub(crate) socket: TcpListener,
+    socket: Socket,
     pub(crate) protocol: Protocol,
+}
+
+#[derive(Debug)]
+enum Socket {
+    Tcp(TcpListener),
+    #[cfg(unix)]
+    Unix(SocketFile, std::os::unix::net::UnixListener),
 }
 
 /// A listener that is registered with a runtime.
 pub(crate) struct BoundListener {
-    socket: tokio::net::TcpListener,
+    socket: BoundSocket,
     protocol: Protocol,
+}
+
+enum BoundSocket {
+    Tcp(tokio::net::TcpListener),
+    #[cfg(unix)]
+    Unix {
+        _file: SocketFile,
+        listener: tokio::net::UnixListener,
+    },
 }
 
 /// An accepted connection. It counts towards [`Limits::connections`](crate::http::Limits::connections) until it is
 /// dropped.
 pub(crate) struct AcceptedConnection {
-    pub(crate) stream: std::net::TcpStream,
-    pub(crate) address: IpAddr,
+    /// May be a Unix socket. Reads and writes are the same system calls, and another type would compile all code for
+    /// connections once more.
+    pub(crate) stream: TcpStream,
+    /// `None` at a Unix socket.
+    pub(crate) address: Option<IpAddr>,
     pub(crate) protocol: Protocol,
     pub(crate) _permit: OwnedSemaphorePermit,
 }
 
 /// Sets the backlog of `listener` to the maximum of the system. With the 128 of the standard library, a burst
 /// of clients finds the queue full, and those clients try again after a second or more.
-pub(crate) fn widen_backlog(listener: &TcpListener) {
+pub(crate) fn widen_backlog<'a>(listener: impl Into<SockRef<'a>>) {
     // After an error, the shorter queue works too, only more slowly.
-    let _ = SockRef::from(listener).listen(BACKLOG);
+    let _ = listener.into().listen(BACKLOG);
 }
 
 impl Listener {
-    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
+    pub(crate) fn tcp(socket: TcpListener, protocol: Protocol) -> Self {
+        Self { socket: Socket::Tcp(socket), protocol }
     }
 
-    /// Returns the URLs of this listener, whose address is `address`.
-    pub(crate) fn urls(&self, address: SocketAddr) -> Vec<String> {
+    /// Listens at `path`: see [`unix_socket`].
+    #[cfg(unix)]
+    pub(crate) fn unix(path: &std::path::Path) -> io::Result<Self> {
+        let (file, socket) = unix_socket::bind(path)?;
+        Ok(Self { socket: Socket::Unix(file, socket), protocol: Protocol::Plain })
+    }
+
+    /// Returns the address, or `None` for a Unix socket.
+    pub(crate) fn address(&self) -> io::Result<Option<SocketAddr>> {
+        match &self.socket {
+            Socket::Tcp(socket) => socket.local_addr().map(Some),
+            #[cfg(unix)]
+            Socket::Unix(..) => Ok(None),
+        }
+    }
+
+    /// Returns the URLs for the list of members. A Unix socket has none, because other hosts cannot reach it.
+    pub(crate) fn urls(&self) -> io::Result<Vec<String>> {
+        let Some(address) = self.address()? else { return Ok(Vec::new()) };
         let schemes: &[&str] = match self.protocol {
-            Protocol::Tcp => &["http"],
+            Protocol::Plain => &["http"],
             #[cfg(feature = "tls")]
             Protocol::Tls(_) => &["https"],
             #[cfg(feature = "tls")]
             Protocol::Either(_) => &["http", "https"],
         };
-        schemes.iter().map(|scheme| format!("{scheme}://{address}")).collect()
+        Ok(schemes.iter().map(|scheme| format!("{scheme}://{address}")).collect())
     }
 
     /// Registers the socket with the current runtime.
     pub(crate) fn bind(self) -> io::Result<BoundListener> {
-        let Self { socket, protocol } = self;
-        widen_backlog(&socket);
-        socket.set_nonblocking(true)?;
-        Ok(BoundListener { socket: tokio::net::TcpListener::from_std(socket)?, protocol })
+        let socket = match self.socket {
+            Socket::Tcp(socket) => {
+                widen_backlog(&socket);
+                socket.set_nonblocking(true)?;
+                BoundSocket::Tcp(socket.try_into()?)
+            }
+            #[cfg(unix)]
+            Socket::Unix(_file, socket) => {
+                widen_backlog(&socket);
+                socket.set_nonblocking(true)?;
+                BoundSocket::Unix { _file, listener: socket.try_into()? }
+            }
+        };
+        Ok(BoundListener { socket, protocol: self.protocol })
+    }
+}
+
+impl BoundSocket {
+    /// Accepts a connection. It belongs to no runtime, so that any worker can take it.
+    async fn accept(&self) -> io::Result<(TcpStream, Option<IpAddr>)> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, client) = listener.accept().await?;
+                let stream = stream.into_std()?;
+                set_options(&stream);
+                Ok((stream, Some(client.ip())))
+            }
+            #[cfg(unix)]
+            Self::Unix { listener, .. } => {
+                let stream = listener.accept().await?.0.into_std()?;
+                Ok((std::os::fd::OwnedFd::from(stream).into(), None))
+            }
+        }
     }
 }
 
 #[cfg(test)]
 impl AcceptedConnection {
     /// Creates a connection without TLS and with a permit of its own.
-    pub(crate) fn for_test(stream: std::net::TcpStream) -> Self {
+    pub(crate) fn for_test(stream: TcpStream) -> Self {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore has a permit");
-        Self {
-            stream,
-            address: std::net::Ipv4Addr::LOCALHOST.into(),
-            protocol: Protocol::Tcp,
-            _permit: permit,
-        }
+        Self { stream, address: None, protocol: Protocol::Plain, _permit: permit }
     }
 }
 
@@ -146,13 +207,9 @@ async fn accept(
             biased;
             () = wait_for_stop(&mut stopped) => return,
             (accepted, permit) = accepted => match accepted {
-                Ok((stream, client)) => {
-                    set_options(&stream);
-                    // A connection that cannot be moved to another runtime is closed.
-                    if let Ok(stream) = stream.into_std() {
-                        let (address, protocol) = (client.ip(), listener.protocol.clone());
-                        workers.assign(AcceptedConnection { stream, address, protocol, _permit: permit });
-                    }
+                Ok((stream, address)) => {
+                    let protocol = listener.protocol.clone();
+                    workers.assign(AcceptedConnection { stream, address, protocol, _permit: permit });
                 }
                 Err(error) if is_connection_error(&error) => {}
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,

@@ -3,6 +3,7 @@
 //! ```text
 //!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper ─► Handler
 //!
+//!   sockets   TCP, or unix_socket
 //!   input     request_line, hosts, request_body, certificate_user
 //!   output    response, pieces, pacing, waiting, write_timeout
 //!   bounds    limits, memory
@@ -27,6 +28,8 @@ mod request_line;
 pub(super) mod response;
 #[cfg(feature = "tls")]
 pub(super) mod tls;
+#[cfg(unix)]
+mod unix_socket;
 pub(super) mod waiting;
 mod wake_batch;
 pub(super) mod workers;

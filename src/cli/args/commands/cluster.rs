@@ -65,7 +65,7 @@ pub(crate) enum MemberCommand {
         --listen-client-urls http://127.0.0.1:8080\n  spinney proxy --endpoints https://db1:2379 --ca-file ca.pem"
 )]
 pub(crate) struct Proxy {
-    /// URLs to listen on for clients, separated by commas: http:// or https://, host and port
+    /// URLs to listen on for clients, separated by commas: http:// or https://, host and port; or unix:PATH
     #[arg(
         long,
         env = "ETCD_LISTEN_CLIENT_URLS",

@@ -148,7 +148,7 @@ impl Passwords {
         fingerprint: blake3::Hash,
         verify: impl FnOnce() -> F,
     ) -> bool {
-        let address = client.map(|client| client.address);
+        let address = client.and_then(|client| client.address);
         let had_wrong_password = client.is_some_and(|client| client.connection.had_wrong_password());
         let _source = self.sources.wait(Source { address, user: user.to_owned(), had_wrong_password }).await;
         // The rest of a burst leaves here, and does not wait for other sources again.
@@ -227,7 +227,7 @@ mod tests {
         let (mut tasks, gate) = (JoinSet::new(), Arc::new(Semaphore::new(0)));
         for (address, had_wrong_password, user, password) in attempts {
             let (passwords, hashed, gate) = (Arc::clone(&passwords), Arc::clone(&hashed), Arc::clone(&gate));
-            let client = Client { address: [10, 0, 0, address].into(), connection: Arc::default() };
+            let client = Client { address: Some([10, 0, 0, address].into()), connection: Arc::default() };
             if had_wrong_password {
                 client.connection.set_wrong_password();
             }
