@@ -70,8 +70,6 @@ pub use registration::Registration;
 
 #[doc(inline)]
 pub use crate::error::Loss;
-#[cfg(feature = "client")]
-pub(crate) use crate::node::leased::{is_contender, is_leased, is_renewed};
 use crate::store::{IntoValue, Store, Waiter, parse};
 
 /// TTL of locks and elections, unless the caller sets one.

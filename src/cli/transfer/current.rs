@@ -3,7 +3,7 @@
 use super::document::name;
 use crate::cli::client;
 use crate::compat::key_encoding;
-use crate::locks::{is_contender, is_renewed};
+use crate::node::leased::{is_contender, is_renewed};
 use crate::model::ids::Timestamp;
 use crate::node;
 

@@ -8,7 +8,7 @@ use anstyle::{AnsiColor, Style};
 use super::current::{Content, Current};
 use super::document::{self, Document};
 use crate::cli::terminal;
-use crate::locks::is_contender;
+use crate::node::leased::is_contender;
 
 /// Remaining TTLs in seconds, by key. Other keys have no TTL.
 pub(crate) type Lifetimes = BTreeMap<String, u64>;

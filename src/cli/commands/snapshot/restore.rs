@@ -16,7 +16,7 @@ use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::plan::Lifetimes;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::locks::is_leased;
+use crate::node::leased::is_leased;
 use crate::model::ids::Timestamp;
 use crate::node::{Children as Nodes, Node};
 use crate::store::{BackupInfo, Store};
