@@ -3,9 +3,9 @@
 use super::document::name;
 use crate::cli::client;
 use crate::compat::key_encoding;
-use crate::node::leased::{is_contender, is_renewed};
 use crate::model::ids::Timestamp;
 use crate::node;
+use crate::node::leased::{is_contender, is_renewed};
 
 /// A key with all keys below it.
 #[derive(Debug)]
