@@ -1,6 +1,9 @@
 //! Clock of an engine. No other file of the crate reads a clock.
 #![allow(clippy::disallowed_methods, reason = "all other files read the clock by this one")]
 
+#[cfg(feature = "testing")]
+mod faults;
+
 use std::time::{Duration, Instant, SystemTime};
 
 #[cfg(feature = "cluster")]
@@ -9,7 +12,7 @@ use crate::model::ids::Timestamp;
 use crate::replica::ClockReading;
 
 #[cfg(feature = "testing")]
-pub(crate) use crate::testing::ClockFaults;
+pub(crate) use faults::{ClockControl, ClockFaults};
 
 /// Faults of a member's clocks. Only the feature `testing` has any.
 #[cfg(not(feature = "testing"))]

@@ -31,9 +31,9 @@ mod standalone;
 mod stats;
 mod sync_primitives;
 
-#[cfg(feature = "testing")]
-pub(crate) use clock::ClockFaults;
 pub(crate) use clock::{Clock, Moment};
+#[cfg(feature = "testing")]
+pub(crate) use clock::{ClockControl, ClockFaults};
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::join_protocol;
 #[cfg(feature = "cli")]

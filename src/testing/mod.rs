@@ -18,7 +18,6 @@
 //! # Ok::<(), spinney::Error>(())
 //! ```
 
-mod clock;
 mod disk;
 mod links;
 
@@ -30,13 +29,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::engine::{Clock, ClusterStatus};
+use crate::engine::{Clock, ClockControl, ClusterStatus};
 use crate::error::Error;
 use crate::net::NetError;
 use crate::store::{Builder, Store, start_in_test};
 use crate::wal::WalError;
-use clock::ClockControl;
-pub(crate) use clock::ClockFaults;
 use disk::MemberDisk;
 use links::Links;
 

@@ -23,8 +23,6 @@ const LAYERS: &[&[&str]] = &[
 const EXCEPTIONS: &[(&str, &str)] = &[
     // A change has nodes, and a node has keys and indexes. Both modules are plain data.
     ("model/event.rs", "node"),
-    // Faults of the clock exist only with the feature `testing`.
-    ("engine/clock.rs", "testing"),
 ];
 
 fn layer(module: &str) -> Option<usize> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::Clock;
+use super::Clock;
 use crate::model::ids::Timestamp;
 
 /// Faults of all members in tests, by the number in [`ClockFaults`]. A member has many copies of its clock.
@@ -72,17 +72,17 @@ impl ClockFaults {
 
 /// Controls the clocks of a member. The faults end when it is dropped.
 #[derive(Debug)]
-pub(super) struct ClockControl(u64);
+pub(crate) struct ClockControl(u64);
 
 impl ClockControl {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         FAULTS.lock().insert(number, Faults::default());
         Self(number)
     }
 
-    pub(super) fn faults(&self) -> ClockFaults {
+    pub(crate) fn faults(&self) -> ClockFaults {
         ClockFaults(Some(self.0))
     }
 
@@ -94,12 +94,12 @@ impl ClockControl {
     }
 
     /// Sets the time by which the wall clock is ahead.
-    pub(super) fn set_ahead(&self, ahead: Duration) {
+    pub(crate) fn set_ahead(&self, ahead: Duration) {
         self.change(|faults| faults.ahead = ahead);
     }
 
     /// Freezes the member until `end`.
-    pub(super) fn freeze(&self, end: Instant, clocks_stop: bool) {
+    pub(crate) fn freeze(&self, end: Instant, clocks_stop: bool) {
         self.change(|faults| {
             faults.resume();
             faults.stopped += if clocks_stop { Clock::until(end) } else { Duration::ZERO };
@@ -108,7 +108,7 @@ impl ClockControl {
     }
 
     /// Ends the pause, if there is one.
-    pub(super) fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.change(Faults::resume);
     }
 }
