@@ -125,7 +125,7 @@
 //! | call | does |
 //! | --- | --- |
 //! | [`Store::get`], [`Store::list`] | read from memory, without waiting |
-//! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`](settings::Live) value |
+//! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`] value |
 //! | [`Store::history`], [`Store::get_at`], [`Store::revert`] | list changes, read earlier content, and restore it |
 //! | [`Store::guard`] | refuses edits that would leave a bad directory |
 //! | [`Store::view`] | shows all keys at one index; [`View::diff`] compares two views |
@@ -134,7 +134,7 @@
 //! | [`Store::put`], [`Store::remove`] | write with conditions and TTLs; directories |
 //! | [`Store::txn`] | changes several keys together, under conditions |
 //! | [`Store::watch`] | delivers changes, from now on or from a past index: a [`Watch`] |
-//! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`](locks::Lock); elect a leader |
+//! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`]; elect a leader |
 //! | [`Store::register`], [`Store::lease`] | keep keys alive as long as the process |
 //! | [`Store::backup`], [`Store::restore`], [`Store::verify`] | copy a store, and check copies |
 //! | [`Store::builder`] | opens a store with other settings |
