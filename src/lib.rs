@@ -211,6 +211,8 @@ pub use store::{
     Builder, CheckBuilder, Delete, Difference, IntoValue, LogStatus, Put, Status, Store, Transaction, View,
     Waiter, WatchBuilder, WeakStore, backup,
 };
+#[cfg(feature = "connect")]
+pub use store::{Connector, MirrorStatus};
 #[cfg(feature = "connect-tls")]
 pub use tls::mirror::ClientTls;
 pub use watch::{Subscription, Watch, WatchIter, WatchStats};
@@ -328,6 +330,8 @@ pub mod internals {
     /// Protocol between mirrors and members.
     #[cfg(any(feature = "connect", feature = "http"))]
     pub mod mirror {
+        #[cfg(feature = "connect")]
+        pub use crate::engine::mirror::{Address, Attempt, Cache, CacheHeader, Session, Setback};
         pub use crate::mirror::*;
     }
     /// Messages for joining a cluster.

@@ -52,6 +52,9 @@ pub(crate) enum ProblemKind {
     CertificateRefused,
 
     NoDescriptors,
+    /// The cache of a mirror cannot be written.
+    #[cfg(feature = "connect")]
+    CacheFailed,
 }
 
 impl Problem {

@@ -15,13 +15,19 @@ use parking_lot::Mutex;
 
 #[cfg(feature = "cluster")]
 use super::ClusterEngine;
+#[cfg(feature = "connect")]
+use super::MirrorEngine;
 use super::admission::{Reservation, Ticket};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
+#[cfg(feature = "connect")]
+use super::result::pending;
 use super::result::pending::{Answer, Outcome, Pending};
 use super::shared::{Deadline, Help, Shared};
 use super::{BackupFacts, LogStats, StandaloneEngine, StoreConfig};
 use crate::error::Error;
+#[cfg(feature = "connect")]
+use crate::mirror::Ask;
 use crate::model::ids::{Index, Timestamp};
 #[cfg(feature = "http")]
 use crate::model::ids::{LogIndex, Term};
@@ -29,13 +35,13 @@ use crate::node::Node;
 use crate::os::calls::Process;
 use crate::problem::Problem;
 use crate::replica::StateMachine;
-use crate::tree::{self, Command, Transaction, Tree};
+use crate::tree::{self, Command, OperationRef, Transaction, Tree};
 use crate::wal::{Disk, Identity};
 use crate::watch::{Watch, WatchRequest};
 
 /// Maximum time that closing waits for the cluster to answer one guarded write. It is longer than an election with
 /// the default timeouts.
-#[cfg(feature = "cluster")]
+#[cfg(any(feature = "cluster", feature = "connect"))]
 const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Engine of a store. Clones are handles of the same engine.
@@ -70,6 +76,8 @@ enum EngineKind {
     Standalone(Arc<StandaloneEngine>),
     #[cfg(feature = "cluster")]
     Cluster(Arc<ClusterEngine>),
+    #[cfg(feature = "connect")]
+    Mirror(Arc<MirrorEngine>),
 }
 
 impl From<Arc<StandaloneEngine>> for Engine {
@@ -85,13 +93,25 @@ impl From<Arc<ClusterEngine>> for Engine {
     }
 }
 
-/// Makes a call that every kind of engine has.
+#[cfg(feature = "connect")]
+impl From<Arc<MirrorEngine>> for Engine {
+    fn from(engine: Arc<MirrorEngine>) -> Self {
+        Self::new(Arc::clone(&engine.shared), EngineKind::Mirror(engine))
+    }
+}
+
+/// Makes a call that every kind of engine has. A mirror can have a result of its own.
 macro_rules! dispatch {
     ($self:expr, $engine:ident => $call:expr) => {
+        dispatch!($self, $engine => $call, $engine => $call)
+    };
+    ($self:expr, $engine:ident => $call:expr, $mirror:pat => $on_mirror:expr) => {
         match &$self.kind {
             EngineKind::Standalone($engine) => $call,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster($engine) => $call,
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror($mirror) => $on_mirror,
         }
     };
 }
@@ -137,6 +157,8 @@ impl Engine {
             EngineKind::Standalone(_) => None,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => Some(engine.request_deadline()),
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror(engine) => Some(engine.request_deadline()),
         }
     }
 
@@ -154,12 +176,15 @@ impl Engine {
             EngineKind::Standalone(_) => Ok(()),
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => engine.catch_up(),
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror(_) => Ok(()),
         }
     }
 
     /// Adds a guard: see [`guards`](super::guards).
     pub(crate) fn add_guard(&self, directory: &Arc<GuardedDirectory>) -> Result<(), Error> {
         self.check_process()?;
+        self.check_mirrored(&directory.dir)?;
         let unguarded = Self { guards: Arc::default(), ..self.clone() };
         self.guards.add(unguarded, Arc::clone(directory))
     }
@@ -186,6 +211,10 @@ impl Engine {
 
     /// Runs `transaction` on a view of the tree. Other reads and writes do not wait for it.
     pub(crate) fn preview(&self, transaction: Transaction) -> Result<Preview, Error> {
+        let checked = transaction.checks.iter().map(|check| &check.key);
+        checked
+            .chain(transaction.iter().map(OperationRef::key))
+            .try_for_each(|key| self.check_mirrored(key))?;
         let tree = self.tree();
         let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
         drop(tree);
@@ -201,6 +230,8 @@ impl Engine {
             EngineKind::Standalone(_) => true,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => engine.check_versions(version).is_ok(),
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror(engine) => engine.knows_version(version),
         }
     }
 
@@ -233,6 +264,10 @@ impl Engine {
             EngineKind::Standalone(engine) => engine.write(command),
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => engine.write(&command, deadline),
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror(engine) => {
+                pending::wait(&*engine.submit(command, Ticket::default(), deadline)?)
+            }
         }
     }
 
@@ -272,6 +307,8 @@ impl Engine {
             (EngineKind::Standalone(engine), _) => engine.submit(command, ticket),
             #[cfg(feature = "cluster")]
             (EngineKind::Cluster(engine), _) => engine.submit(&command, ticket, deadline, help),
+            #[cfg(feature = "connect")]
+            (EngineKind::Mirror(engine), _) => engine.submit(command, ticket, deadline),
         };
         Pending::new(queued, &self.shared.callbacks)
     }
@@ -286,6 +323,10 @@ impl Engine {
             EngineKind::Standalone(_) => None,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => Some(engine.start_linearizable_read(engine.request_deadline())),
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror(engine) => {
+                Some(Pending::new(engine.queue(Ask::Latest, Ticket::default(), None), &self.shared.callbacks))
+            }
         }
     }
 
@@ -300,6 +341,10 @@ impl Engine {
         match (&self.kind, deadline) {
             #[cfg(feature = "cluster")]
             (EngineKind::Cluster(engine), Some(deadline)) => engine.wait_for_linearizable_read(deadline),
+            #[cfg(feature = "connect")]
+            (EngineKind::Mirror(engine), _) => {
+                pending::wait(&*engine.queue(Ask::Latest, Ticket::default(), deadline)?).map(drop)
+            }
             _ => Ok(()),
         }
     }
@@ -308,9 +353,25 @@ impl Engine {
     #[cfg(feature = "cluster")]
     pub(crate) fn cluster(&self) -> Option<&Arc<ClusterEngine>> {
         match &self.kind {
-            EngineKind::Standalone(_) => None,
             EngineKind::Cluster(engine) => Some(engine),
+            _ => None,
         }
+    }
+
+    /// The engine of a mirror; `None` for any other store.
+    #[cfg(feature = "connect")]
+    pub(crate) fn mirror(&self) -> Option<&Arc<MirrorEngine>> {
+        dispatch!(self, _engine => None, mirror => Some(mirror))
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        dispatch!(self, _engine => false, _ => true)
+    }
+
+    /// Checks that the tree has all there is at the canonical `path`. Only that of a mirror may not.
+    #[cfg_attr(not(feature = "connect"), allow(unused_variables, reason = "only a mirror lacks keys"))]
+    pub(crate) fn check_mirrored(&self, path: &str) -> Result<(), Error> {
+        dispatch!(self, _engine => Ok(()), mirror => mirror.config.prefixes.check(path))
     }
 
     /// Locks the tree for reading.
@@ -333,7 +394,8 @@ impl Engine {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        self.shared.identity
+        let identity = self.shared.identity;
+        dispatch!(self, _engine => identity, mirror => Identity { cluster: mirror.cluster(), ..identity })
     }
 
     pub(crate) fn watch(&self, request: WatchRequest) -> Watch {
@@ -358,25 +420,29 @@ impl Engine {
     /// Reason why a write that needs space would fail now.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
-        dispatch!(self, engine => engine.why_read_only())
+        dispatch!(self, engine => engine.why_read_only(), _ => None)
     }
 
     /// Takes a snapshot and returns when it is on disk.
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
         self.check_process()?;
-        dispatch!(self, engine => engine.take_snapshot())
+        dispatch!(self, engine => engine.take_snapshot(), _ => Err(Error::InvalidRequest {
+            reason: "a mirror has no log: take the snapshot on a member",
+        }))
     }
 
     /// Writes a backup of the current content to `writer`.
     pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupFacts, Error> {
         self.check_process()?;
-        dispatch!(self, engine => engine.backup(writer))
+        dispatch!(self, engine => engine.backup(writer), _ => Err(Error::InvalidRequest {
+            reason: "a mirror has only a part of the data: take the backup on a member, or with `spinney snapshot save`",
+        }))
     }
 
     /// Position and term of the last applied entry.
     #[cfg(feature = "http")]
     pub(crate) fn position(&self) -> (LogIndex, Term) {
-        dispatch!(self, engine => engine.position())
+        dispatch!(self, engine => engine.position(), _ => Default::default())
     }
 
     /// Closes the engine. Further calls do nothing.
@@ -391,6 +457,8 @@ impl Engine {
             EngineKind::Standalone(_) => Duration::MAX,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
+            #[cfg(feature = "connect")]
+            EngineKind::Mirror(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
         };
         self.guards.close(patience, || dispatch!(self, engine => engine.close()));
     }

@@ -24,6 +24,8 @@ mod config;
 mod dispatch;
 mod guards;
 mod ids;
+#[cfg(feature = "connect")]
+pub(crate) mod mirror;
 mod offline;
 mod result;
 mod shared;
@@ -46,6 +48,8 @@ pub use config::Durability;
 pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::Engine;
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
+#[cfg(feature = "connect")]
+pub(crate) use mirror::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;

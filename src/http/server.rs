@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::Request;
+use axum::http::{Request, StatusCode};
 use tokio::runtime::{self, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,6 +25,9 @@ use super::transport::memory::Pool;
 use super::transport::workers::{Worker, WorkerPool};
 use crate::os::threads::spawn;
 use crate::store::Store;
+
+/// Reason why a server refuses the store of a mirror.
+const NO_MIRROR: &str = "a mirror cannot serve the HTTP API, because it has no users and would serve all clients: use a member or a proxy";
 
 /// Server of etcd's v2 API for a [`Store`]. [`start`](Server::start) runs it on threads of its own, and
 /// [`run`](Server::run) on the caller's runtime. [`router`](Server::router) returns the API for an existing
@@ -240,6 +243,9 @@ impl Server {
     /// # let _ = application;
     /// ```
     pub fn router(self) -> Router {
+        if self.store.engine().is_mirror() {
+            return Router::new().fallback(async || (StatusCode::NOT_IMPLEMENTED, NO_MIRROR));
+        }
         let api = Arc::new(self.api_router(&[]));
         Router::new().fallback(move |request: Request<Body>| {
             let api = Arc::clone(&api);
@@ -254,6 +260,9 @@ impl Server {
 
     /// Creates the router, and returns the listeners with it.
     fn into_parts(mut self) -> io::Result<(ApiRouter, Vec<Listener>)> {
+        if self.store.engine().is_mirror() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, NO_MIRROR));
+        }
         if self.listeners.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no listener to serve on"));
         }

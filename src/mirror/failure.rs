@@ -11,8 +11,17 @@ use crate::node::Node;
 use crate::tree::NodeImage;
 
 /// Texts of [`Error::TooLarge`] that a mirror knows.
-const SIZE_TEXTS: &[&str] =
-    &["key", "value", "transaction", "key_bytes", "value_bytes", "transaction_bytes", "segment_bytes"];
+const SIZE_TEXTS: &[&str] = &[
+    "key",
+    "value",
+    "value to compare with",
+    "value with one to compare with",
+    "transaction",
+    "key_bytes",
+    "value_bytes",
+    "transaction_bytes",
+    "segment_bytes",
+];
 
 /// An [`Error`] of a member, as its mirror gets it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

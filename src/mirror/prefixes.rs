@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::key::{self, Key};
 use crate::node::Node;
@@ -35,6 +36,15 @@ impl Prefixes {
     #[must_use]
     pub fn contains(&self, path: &str) -> bool {
         !is_within(path, OWN_DIRECTORY) && self.0.iter().any(|prefix| is_within(path, prefix))
+    }
+
+    /// Checks that the canonical `path` is mirrored.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotMirrored`].
+    pub fn check(&self, path: &str) -> Result<(), Error> {
+        if self.contains(path) { Ok(()) } else { Err(Error::NotMirrored { key: Key::from_canonical(path) }) }
     }
 
     /// Whether a mirror gets `change`: it is no renewal, and is at a mirrored key or removes a directory above one.

@@ -49,6 +49,8 @@ mod apply;
 mod background;
 mod clock;
 mod log_space;
+#[cfg(feature = "connect")]
+mod mirrored;
 mod open;
 mod pending_syncs;
 pub(crate) mod snapshot_content;

@@ -40,7 +40,9 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn history(&self, key: impl AsRef<str>) -> Result<Vec<Arc<Change>>, Error> {
-        Ok(self.recorded_changes(&parse(key.as_ref())?, true).1)
+        let key = parse(key.as_ref())?;
+        self.engine().check_mirrored(&key)?;
+        Ok(self.recorded_changes(&key, true).1)
     }
 
     /// Returns the changes at `key`, and below it if `recursive`. They come with the index of the state before
@@ -70,6 +72,7 @@ impl Store {
     /// ```
     pub fn get_at(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Result<Option<Node>, Error> {
         let (key, index) = (parse(key.as_ref())?, index.into());
+        self.engine().check_mirrored(&key)?;
         let view = self.view();
         if index > view.index() {
             return Err(Error::InvalidRequest { reason: "this member has not reached the index yet" });
@@ -119,6 +122,11 @@ impl Store {
         let (store, dir, index) = (self.clone(), parse(dir.as_ref()), index.into());
         Waiter::new(async move {
             let dir = dir?;
+            // A mirror gets no renewals, so it would take live keys for expired.
+            #[cfg(feature = "connect")]
+            if let Some(mirror) = store.engine().mirror() {
+                return mirror.revert(dir, index).await;
+            }
             // Another member may have told the caller the index.
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;

@@ -6,6 +6,8 @@ mod builder;
 mod cluster;
 #[cfg(feature = "cluster")]
 mod cluster_builder;
+#[cfg(feature = "connect")]
+mod connect;
 mod delete;
 mod history;
 #[cfg(feature = "http")]
@@ -36,6 +38,8 @@ pub(crate) use builder::start_in_test;
 pub use builder::{Builder, open_on};
 #[cfg(feature = "cluster")]
 pub use cluster::{Cluster, MemberInfo};
+#[cfg(feature = "connect")]
+pub use connect::{Connector, MirrorStatus};
 pub use delete::Delete;
 #[cfg(feature = "http")]
 pub(crate) use http_support::ReadResult;
@@ -218,7 +222,9 @@ impl Store {
         if let Some(file) = tree.file(text) {
             return Ok(file.clone());
         }
-        Ok(tree.get(&canonical(text)?)?.clone())
+        let path = canonical(text)?;
+        self.engine().check_mirrored(&path)?;
+        Ok(tree.get(&path)?.clone())
     }
 
     /// Returns the node at `key` with all writes that any member acknowledged before the call (a linearizable
@@ -237,6 +243,10 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn get_latest(&self, key: impl AsRef<str>) -> Result<Node, Error> {
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = self.engine().mirror() {
+            return Waiter::new(mirror.node(parse(key.as_ref())?)).wait();
+        }
         self.engine().wait_for_linearizable_read()?;
         self.get(key)
     }
@@ -401,7 +411,10 @@ impl Store {
     #[must_use]
     pub fn view(&self) -> View {
         let tree = self.engine().tree();
-        View::new(tree.root().clone(), tree.index(), tree.time())
+        let view = View::new(tree.root().clone(), tree.index(), tree.time());
+        #[cfg(feature = "connect")]
+        let view = view.within(self.engine().mirror().map(|mirror| Arc::clone(&mirror.config.prefixes)));
+        view
     }
 
     /// Index of the newest change. etcd calls it `X-Etcd-Index`.

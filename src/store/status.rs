@@ -40,6 +40,10 @@ pub struct Status {
     pub waiting: usize,
     /// Status of the log; `None` for an in-memory store.
     pub log: Option<LogStatus>,
+    /// Status of a mirror; `None` for any other store.
+    #[cfg(feature = "connect")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<super::MirrorStatus>,
     /// Current problems, as texts for people. For a member of a cluster, this includes a missing leader,
     /// members that are unreachable or far behind, a slow or full disk, and a clock that differs from the
     /// leader's by a second or more.
@@ -97,6 +101,8 @@ impl Status {
             watches,
             waiting,
             log,
+            #[cfg(feature = "connect")]
+            mirror: engine.mirror().map(|mirror| super::MirrorStatus::of(mirror)),
             problems: problems.into_iter().map(|problem| problem.text).collect(),
             warnings,
         }

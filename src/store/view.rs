@@ -1,7 +1,12 @@
 //! [`View`]: all keys at one index.
 
+#[cfg(feature = "connect")]
+use std::sync::Arc;
+
 use super::canonical;
 use crate::error::Error;
+#[cfg(feature = "connect")]
+use crate::mirror::Prefixes;
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
@@ -27,6 +32,9 @@ pub struct View {
     root: Node,
     index: Index,
     time: Timestamp,
+    /// Prefixes, in the view of a mirror.
+    #[cfg(feature = "connect")]
+    prefixes: Option<Arc<Prefixes>>,
 }
 
 /// Difference between two views at one key, from [`View::diff`].
@@ -59,7 +67,18 @@ impl Difference {
 
 impl View {
     pub(super) fn new(root: Node, index: Index, time: Timestamp) -> Self {
-        Self { root, index, time }
+        Self {
+            root,
+            index,
+            time,
+            #[cfg(feature = "connect")]
+            prefixes: None,
+        }
+    }
+
+    #[cfg(feature = "connect")]
+    pub(super) fn within(self, prefixes: Option<Arc<Prefixes>>) -> Self {
+        Self { prefixes, ..self }
     }
 
     /// Index of the newest change in the view.
@@ -74,7 +93,8 @@ impl View {
         self.time
     }
 
-    /// Root directory with everything below it.
+    /// Root directory with everything below it. On a mirror, the directories above the prefixes have only the mirrored
+    /// children.
     #[must_use]
     pub fn root(&self) -> &Node {
         &self.root
@@ -87,6 +107,8 @@ impl View {
     /// Those of [`Store::get`](super::Store::get).
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
         let path = canonical(key.as_ref())?;
+        #[cfg(feature = "connect")]
+        self.prefixes.iter().try_for_each(|prefixes| prefixes.check(&path))?;
         Ok(crate::tree::find(&self.root, &path, self.index)?.clone())
     }
 

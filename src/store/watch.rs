@@ -75,8 +75,10 @@ impl<'a> WatchBuilder<'a> {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`] if the key is invalid.
+    /// [`Error::InvalidKey`] if the key is invalid. [`Error::NotMirrored`] if a mirror lacks it.
     pub fn start(self) -> Result<Watch, Error> {
-        Ok(self.store.engine().watch(self.request?))
+        let request = self.request?;
+        self.store.engine().check_mirrored(&request.key)?;
+        Ok(self.store.engine().watch(request))
     }
 }

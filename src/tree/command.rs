@@ -164,9 +164,26 @@ pub(crate) enum OperationRef<'a> {
     CreateInOrder(&'a CreateInOrder),
 }
 
-impl OperationRef<'_> {
+impl<'a> OperationRef<'a> {
+    /// Key of the node, or of the directory in which it is created.
+    pub(crate) fn key(self) -> &'a Key {
+        match self {
+            Self::Put(Put { key, .. }) | Self::Delete(Delete { key, .. }) => key,
+            Self::CreateInOrder(create) => &create.directory,
+        }
+    }
+
     pub(crate) fn is_delete(self) -> bool {
         matches!(self, Self::Delete(_))
+    }
+
+    /// TTL that the operation sets.
+    #[cfg(feature = "connect")]
+    pub(crate) fn ttl_ms(self) -> Option<u64> {
+        match self {
+            Self::Put(Put { ttl_ms, .. }) | Self::CreateInOrder(CreateInOrder { ttl_ms, .. }) => *ttl_ms,
+            Self::Delete(_) => None,
+        }
     }
 
     /// Whether the operation only sets the TTL of an existing node.

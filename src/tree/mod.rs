@@ -204,16 +204,6 @@ impl Tree {
         is_known.then(|| self.due.pop()).flatten().map(|Reverse(due)| due)
     }
 
-    /// Returns the root that `transaction` would leave, without a change of this tree. The cost depends on the
-    /// operations, not on the size of the tree.
-    ///
-    /// # Errors
-    ///
-    /// [`TreeError`] if the tree would refuse the transaction.
-    pub fn preview(&self, transaction: Transaction) -> Result<Node, TreeError> {
-        preview(self.root().clone(), self.index, self.time, transaction)
-    }
-
     /// Index of the newest change.
     pub fn index(&self) -> Index {
         self.index

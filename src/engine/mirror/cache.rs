@@ -1,0 +1,183 @@
+//! The cache: the content of a mirror in a file, for a start while no member answers.
+//!
+//! ```text
+//!   file   │ "spinney cache 1\n" │ header │ part │ part │ … │ crc32 u32 │        header and parts are frames
+//! ```
+//! The checksum is little-endian and covers all bytes before it. The file is replaced by a rename.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use serde::{Deserialize, Serialize};
+
+use super::MirrorEngine;
+use crate::mirror::{self, FRAME_BYTES_MAX, Followed, Image, ImageLoader, Prefixes};
+use crate::model::event::Change;
+use crate::model::ids::Index;
+use crate::model::key::Key;
+use crate::node::Node;
+use crate::watch::Filter;
+
+const MAGIC: &[u8] = b"spinney cache 1\n";
+
+/// Minimum interval between two writes.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum time after the start for which the file is kept for settings that the last process followed. Until they
+/// have started, the content may have a bad edit.
+const SETTINGS_START_MAX: Duration = Duration::from_secs(60);
+
+/// Content of a cache file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cache {
+    /// Description of the mirror.
+    pub header: CacheHeader,
+    /// Content of the mirror.
+    pub image: Image,
+}
+
+/// Description of the mirror that has written a cache.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheHeader {
+    /// Name of its user.
+    pub user: Option<String>,
+    /// Its prefixes.
+    pub prefixes: Prefixes,
+    /// Directories of the settings that it followed.
+    pub settings: Vec<Key>,
+}
+
+impl Cache {
+    /// Writes the bytes of the file.
+    ///
+    /// # Errors
+    ///
+    /// Those of `file`.
+    pub fn encode(&self, file: &mut impl Write) -> io::Result<()> {
+        let (mut checksum, mut bytes) = (crc32fast::Hasher::new(), MAGIC.to_vec());
+        mirror::encode(&self.header, &mut bytes).map_err(io::Error::other)?;
+        for part in self.image.parts() {
+            mirror::encode(&part, &mut bytes).map_err(io::Error::other)?;
+            checksum.update(&bytes);
+            file.write_all(&bytes)?;
+            bytes.clear();
+        }
+        file.write_all(&checksum.finalize().to_le_bytes())
+    }
+
+    /// Reads the bytes of a file. Returns `None` if they are damaged, or have another format.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (bytes, checksum) = bytes.split_last_chunk()?;
+        let mut rest =
+            bytes.strip_prefix(MAGIC).filter(|_| crc32fast::hash(bytes).to_le_bytes() == *checksum)?;
+        let (header, mut length) = mirror::decode(rest, FRAME_BYTES_MAX).ok()??;
+        let mut loader = ImageLoader::default();
+        loop {
+            rest = &rest[length..];
+            let part;
+            (part, length) = mirror::decode(rest, FRAME_BYTES_MAX).ok()??;
+            if let Some(image) = loader.add(part).ok()? {
+                return Some(Self { header, image });
+            }
+        }
+    }
+
+    /// Reads the file at `path`, if there is one. The error says why a mirror with this header cannot use it.
+    pub(super) fn load(path: &Path, own: &CacheHeader, bytes_max: usize) -> Result<Option<Self>, String> {
+        let mut bytes = Vec::new();
+        let read = fs::metadata(path).and_then(|metadata| match metadata.is_file() {
+            true => File::open(path)?.take(bytes_max as u64).read_to_end(&mut bytes),
+            false => Err(io::Error::other("it is not a file")),
+        });
+        match read.map(|_| Self::decode(&bytes)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.to_string()),
+            Ok(None) => Err("it is damaged, or has another format".to_owned()),
+            Ok(Some(cache)) if cache.header.user != own.user => Err("it is that of another user".to_owned()),
+            Ok(Some(cache)) if cache.header.prefixes != own.prefixes => {
+                Err("it has other prefixes".to_owned())
+            }
+            Ok(cache) => Ok(cache),
+        }
+    }
+
+    /// Replaces the file at `path`. Only its owner can read it.
+    fn save(&self, path: &Path) -> io::Result<()> {
+        if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(io::Error::other("it is not a file"));
+        }
+        let mut temporary = PathBuf::from(path);
+        temporary.as_mut_os_string().push(".tmp");
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let _ = fs::remove_file(&temporary);
+        let mut file =
+            BufWriter::new(File::options().mode(0o600).write(true).create_new(true).open(&temporary)?);
+        let saved = self.encode(&mut file).and_then(|()| file.into_inner()?.sync_all());
+        saved.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| _ = fs::remove_file(&temporary))
+    }
+}
+
+impl MirrorEngine {
+    /// Writes the cache after each message of `changes`, and a last time when the mirror is closed.
+    pub(super) fn run_cache(&self, path: &Path, changes: &Receiver<()>) {
+        let earlier = self.cached.as_ref().map(|cache| cache.header.settings.clone()).unwrap_or_default();
+        let (mut is_stale, mut next_write, mut is_closed) = (false, Duration::ZERO, false);
+        while !is_closed {
+            let message = match is_stale {
+                true => changes.recv_timeout(next_write.saturating_sub(self.running())),
+                false => changes.recv().map_err(RecvTimeoutError::from),
+            };
+            is_stale |= message.is_ok();
+            is_closed = message == Err(RecvTimeoutError::Disconnected);
+            let now = self.running();
+            if !is_stale || (now < next_write && !is_closed) {
+                continue;
+            }
+            next_write = now + WRITE_INTERVAL;
+            let Some((image, settings)) = self.capture() else { continue };
+            let have_started =
+                now > SETTINGS_START_MAX || earlier.iter().all(|dir| settings.contains_key(dir));
+            if have_started && settings.iter().all(|(directory, state)| is_good(&image, directory, state)) {
+                let header = CacheHeader {
+                    settings: settings.keys().cloned().collect(),
+                    ..self.config.cache_header()
+                };
+                let saved = Cache { header, image }.save(path);
+                is_stale = saved.is_err();
+                self.inner.lock().cache_failure =
+                    saved.err().map(|error| format!("cannot write the cache {}: {error}", path.display()));
+            }
+        }
+    }
+
+    /// Returns the content, and the states of settings.
+    fn capture(&self) -> Option<(Image, BTreeMap<Key, Followed>)> {
+        let _content = self.content.lock();
+        let inner = self.inner.lock();
+        let (position, followed) = (inner.session.position()?, inner.settings.clone());
+        drop(inner);
+        let recorded = self.shared.state.recorded(Index::default());
+        let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
+        let tree = self.shared.state.tree();
+        let image =
+            Image::new(&self.config.prefixes, tree.root(), history, recorded.first, position, tree.time());
+        Some((image, followed))
+    }
+}
+
+/// Whether the settings in `directory` have read all its edits in `image`, and have no problem.
+fn is_good(image: &Image, directory: &Key, state: &Followed) -> bool {
+    let filter = Filter { key: directory.clone(), recursive: true, hidden: false };
+    let is_unread = |change: &Change| change.index() > state.index && filter.matches(change);
+    let node = image.root.descendant(directory);
+    let mut nodes = node.into_iter().chain(node.into_iter().flat_map(Node::descendants));
+    state.problem.is_none()
+        && !image.history.iter().any(|change| is_unread(change))
+        && nodes.all(|node| node.modified() <= state.index || node.deadline().is_some())
+}

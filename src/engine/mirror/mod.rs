@@ -1,0 +1,469 @@
+//! The engine of a mirror: a copy of some prefixes, which follows one member and sends its writes there.
+//!
+//! ```text
+//!   callers ── submit ──► Session ── outbox ──► `spinney-send` ─────► member
+//!      ▲                    ▲                                            │
+//!      └── results ─────────┴── `spinney-mirror` ◄── frames ─────────────┘
+//!                                     └─► tree, watchers ──► `spinney-cache`, if there is a cache
+//! ```
+//! [`Session`] makes the decisions. The threads do what it says: see [`threads`]. The frames are in
+//! [`mirror`](crate::mirror).
+//!
+//! Lock order: `content`, then `inner` or the tree. No caller is woken under `inner`.
+
+mod address;
+mod cache;
+mod connection;
+mod members;
+mod requests;
+mod session;
+mod threads;
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::hash::{BuildHasher, RandomState};
+use std::net::Shutdown;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Sender, bounded};
+use parking_lot::{Condvar, Mutex};
+
+pub use address::Address;
+pub use cache::{Cache, CacheHeader};
+pub(crate) use connection::Credentials;
+pub use members::Setback;
+pub use session::{Attempt, Session};
+
+use super::admission::Ticket;
+use super::clock::TIMEOUT_MAX;
+use super::result::pending::{self, Answer, Queued, WriteResult};
+use super::result::responder::{Responder, ResultIfDropped};
+use super::shared::{Deadline, Shared};
+use super::{Clock, LogStats, StoreConfig};
+use crate::error::Error;
+use crate::mirror::{Ask, Followed, Prefixes, Reply};
+use crate::model::event::Change;
+use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
+use crate::model::key::Key;
+use crate::node::Node;
+use crate::os::calls::Process;
+use crate::os::threads::spawn;
+use crate::problem::{Problem, ProblemKind};
+use crate::replica::StateMachine;
+use crate::tree::{Command, Expect, Tree};
+use crate::wal::Identity;
+use crate::watch::{CatchUp, History, Watch, WatchRequest};
+use connection::Socket;
+
+/// Maximum time beyond `request_timeout` for the first image, and for `Live::applied`.
+const LONG_WAIT: Duration = Duration::from_secs(60);
+
+/// Maximum time that closing waits for a connection, if writes are left.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Name of the thread that connects and reads.
+const READER: &str = "spinney-mirror";
+
+/// Config of a mirror, besides that of any store.
+#[derive(Clone, Debug)]
+pub(crate) struct MirrorConfig {
+    /// At least one address.
+    pub(crate) addresses: Vec<Address>,
+    pub(crate) prefixes: Arc<Prefixes>,
+    pub(crate) credentials: Credentials,
+    pub(crate) request_timeout: Duration,
+    pub(crate) cache: Option<PathBuf>,
+}
+
+/// Engine of a mirror, from [`MirrorEngine::connect`] until [`MirrorEngine::close`].
+pub(crate) struct MirrorEngine {
+    pub(super) shared: Arc<Shared>,
+    pub(crate) config: MirrorConfig,
+    started: Instant,
+    inner: Mutex<Inner>,
+    /// Notified after each step of the session.
+    changed: Condvar,
+    wake_writer: Condvar,
+    /// Held while tree, history and position change, or are read together.
+    content: Mutex<()>,
+    /// The cache, as it was at the start.
+    cached: Option<Cache>,
+    /// Reason why the file was of no use then.
+    cache_warning: Option<String>,
+    /// The process that has the threads. In a fork, `inner` may stay locked.
+    process: Process,
+    #[cfg(feature = "tracing")]
+    reported: Mutex<crate::problem::ReportedProblems>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+struct Inner {
+    session: Session<Caller>,
+    /// Socket of the session's connection.
+    socket: Option<Socket>,
+    /// Time until which the writer sleeps.
+    wake_at: Option<Duration>,
+    /// Whether the reader is connecting, which nothing can interrupt.
+    is_dialing: bool,
+    to_cache: Option<Sender<()>>,
+    /// Last states of the settings, for the cache. Those that have ended stay: a program drops them before its store.
+    settings: BTreeMap<Key, Followed>,
+    cache_failure: Option<String>,
+}
+
+/// Receiver of a request's result.
+enum Caller {
+    Pending(Responder<Answer>),
+    Ask(Responder<Result<Reply, Error>>),
+}
+
+impl ResultIfDropped for Result<Reply, Error> {
+    fn result_if_dropped() -> Self {
+        Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
+    }
+}
+
+impl MirrorConfig {
+    fn cache_header(&self) -> CacheHeader {
+        let user = self.credentials.user.as_ref().map(|(user, _)| user.clone());
+        CacheHeader { user, prefixes: (*self.prefixes).clone(), settings: Vec::new() }
+    }
+}
+
+impl MirrorEngine {
+    /// Starts a mirror, and waits for its content.
+    pub(crate) fn connect(store: StoreConfig, config: MirrorConfig) -> Result<Arc<Self>, Error> {
+        let engine = Arc::new(Self::new(store, config));
+        let started = engine.start_threads().and_then(|()| engine.wait_for_content());
+        started.inspect_err(|_| engine.close()).map(|()| engine)
+    }
+
+    fn new(store: StoreConfig, config: MirrorConfig) -> Self {
+        let bytes_max = store.tree_bytes.saturating_add(store.history.bytes);
+        let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
+            Cache::load(path, &config.cache_header(), bytes_max).map_err(|why| {
+                format!("the cache {} was ignored, and will be replaced: {why}", path.display())
+            })
+        });
+        let clock = Clock::start(Timestamp::default());
+        // The forks of a process share its `RandomState`.
+        let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
+        let name = store.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
+        let session =
+            Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
+        let state = Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default())));
+        let identity = Identity { cluster: ClusterId::default(), member: MemberId::default() };
+        Self {
+            shared: Shared::new(identity, store, clock, &state),
+            config,
+            started: clock.monotonic(),
+            inner: Mutex::new(Inner {
+                session,
+                socket: None,
+                wake_at: None,
+                is_dialing: false,
+                to_cache: None,
+                settings: BTreeMap::new(),
+                cache_failure: None,
+            }),
+            changed: Condvar::new(),
+            wake_writer: Condvar::new(),
+            content: Mutex::new(()),
+            cache_warning: loaded.as_ref().err().cloned(),
+            cached: loaded.unwrap_or_default(),
+            process: Process::current(),
+            #[cfg(feature = "tracing")]
+            reported: Mutex::default(),
+            threads: Mutex::default(),
+        }
+    }
+
+    fn start_threads(self: &Arc<Self>) -> Result<(), Error> {
+        if let Some(path) = self.config.cache.clone() {
+            let (to_cache, changes) = bounded(1);
+            self.inner.lock().to_cache = Some(to_cache);
+            self.start_thread("spinney-cache", move |engine| engine.run_cache(&path, &changes))?;
+        }
+        self.start_thread("spinney-send", |engine| engine.run_writer())?;
+        self.start_thread(READER, Self::run_reader)
+    }
+
+    /// Waits for current content. After `request_timeout`, takes a member's old content, or else the cache.
+    fn wait_for_content(self: &Arc<Self>) -> Result<(), Error> {
+        let mut inner = self.inner.lock();
+        let timeout = self.config.request_timeout.min(TIMEOUT_MAX);
+        while !inner.session.is_ready() {
+            let end = match inner.session.welcome() {
+                Some(_) => timeout + LONG_WAIT,
+                None if inner.session.members().is_hopeless() => break,
+                None => timeout,
+            };
+            let Some(left) = end.checked_sub(self.running()) else { break };
+            self.changed.wait_for(&mut inner, left);
+        }
+        if inner.session.is_ready() {
+            let is_confirmed = inner.session.welcome().is_some_and(|welcome| welcome.has_leader);
+            drop(inner);
+            if !is_confirmed
+                && let Ok(read) = self.queue(Ask::Latest, Ticket::default(), Some(self.started + timeout))
+            {
+                let _ = pending::wait(&read);
+            }
+            return Ok(());
+        }
+        drop(inner);
+        let _content = self.content.lock();
+        let inner = self.inner.lock();
+        let (has_content, problem) = (inner.session.position().is_some(), inner.session.problem());
+        drop(inner);
+        match (problem, &self.cached, &self.cache_warning) {
+            _ if has_content => Ok(()),
+            (Some(refusal @ Error::Unauthorized { .. }), ..) => Err(refusal),
+            (_, Some(cache), _) => {
+                self.install(cache.image.clone(), None);
+                Ok(())
+            }
+            (Some(Error::NotConnected { why }), _, Some(warning)) => {
+                Err(Error::NotConnected { why: format!("{why}; {warning}") })
+            }
+            (problem, ..) => Err(problem.unwrap_or(Error::TimedOut)),
+        }
+    }
+
+    /// Time since the start, as the session counts it.
+    fn running(&self) -> Duration {
+        self.shared.clock.monotonic().saturating_duration_since(self.started)
+    }
+
+    /// Runs `action` on the session, then wakes the threads and callers for which there is news.
+    fn step<R>(&self, action: impl FnOnce(&mut Inner, Duration) -> R) -> R {
+        let mut inner = self.inner.lock();
+        let result = self.step_locked(&mut inner, action);
+        let done = inner.session.take_done();
+        drop(inner);
+        self.deliver(done);
+        result
+    }
+
+    /// Does the same as [`MirrorEngine::step`], but wakes no caller.
+    fn step_locked<R>(&self, inner: &mut Inner, action: impl FnOnce(&mut Inner, Duration) -> R) -> R {
+        let now = self.running();
+        let result = action(inner, now);
+        let is_earlier =
+            inner.session.tick(now).is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
+        if is_earlier || inner.session.has_outbox() || inner.session.is_silent() || inner.session.has_ended()
+        {
+            self.wake_writer.notify_one();
+        }
+        self.changed.notify_all();
+        result
+    }
+
+    fn deliver(&self, done: Vec<(Caller, Result<Reply, Error>)>) {
+        for (caller, result) in done {
+            match caller {
+                Caller::Ask(responder) => responder.send(result),
+                Caller::Pending(responder) => responder.send(result.map(|reply| match reply {
+                    Reply::Changes(changes) => WriteResult::new(changes.into_iter()),
+                    _ => WriteResult::Many(Vec::new()),
+                })),
+            }
+            self.changed.notify_all();
+        }
+    }
+
+    /// Queues a request. The caller may hold a lock, so no other caller is woken on this thread.
+    fn push(&self, ask: Ask, deadline: Deadline, caller: Caller) -> Result<(), Error> {
+        let deadline =
+            deadline.unwrap_or_else(|| self.request_deadline()).saturating_duration_since(self.started);
+        let mut inner = self.inner.lock();
+        let queued =
+            self.step_locked(&mut inner, |inner, now| inner.session.submit(now, ask, deadline, caller));
+        if !inner.session.requests().done.is_empty() {
+            self.wake_writer.notify_one();
+        }
+        queued
+    }
+
+    /// Queues a request whose result is that of a write.
+    pub(super) fn queue(&self, ask: Ask, ticket: Ticket, deadline: Deadline) -> Queued {
+        let (responder, result) = Responder::new();
+        self.push(ask, deadline, Caller::Pending(responder.holding(ticket))).map(|()| result)
+    }
+
+    /// Queues a write.
+    pub(super) fn submit(&self, command: Command, ticket: Ticket, deadline: Deadline) -> Queued {
+        // The caller has counted the nodes in a view.
+        let mut checks = command.transaction().into_iter().flat_map(|transaction| &transaction.checks);
+        checks.try_for_each(|check| match check.expect {
+            Expect::Unchanged { .. } => self.config.prefixes.check(&check.key),
+            _ => Ok(()),
+        })?;
+        self.queue(Ask::Write(command), ticket, deadline)
+    }
+
+    /// Sends a request to the member. The reply has the kind that the request names.
+    pub(crate) fn ask(&self, ask: Ask) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
+        let extra = if matches!(ask, Ask::Applied(..)) { LONG_WAIT } else { Duration::ZERO };
+        let (responder, result) = Responder::new();
+        let queued = match self.process.is_current() {
+            true => self.push(ask, Some(self.request_deadline() + extra), Caller::Ask(responder)),
+            false => Err(Error::Forked),
+        };
+        async move {
+            queued?;
+            poll_fn(|context| result.poll(context)).await
+        }
+    }
+
+    /// Asks the member for the node at `key`.
+    pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {
+        let reply = self.ask(Ask::Node(key));
+        async move {
+            let Reply::Node(node) = reply.await? else { unreachable!("the session checks the kind") };
+            Ok(node)
+        }
+    }
+
+    /// Has the member revert `dir` to `index`.
+    pub(crate) async fn revert(&self, dir: Key, index: Index) -> Result<Vec<Arc<Change>>, Error> {
+        let reply = self.ask(Ask::Revert(dir, index)).await?;
+        let Reply::Changes(changes) = reply else { unreachable!("the session checks the kind") };
+        Ok(changes)
+    }
+
+    /// Tells the member the state of the settings `id` in `directory`. `None` ends them.
+    pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<Followed>) {
+        if self.process.is_current() {
+            self.step_locked(&mut self.inner.lock(), |inner, _| {
+                inner.session.report(id, directory, state);
+                inner.settings.extend(inner.session.followed());
+            });
+            self.cache_changed();
+        }
+    }
+
+    /// Root and index of the cache, as it was at the start.
+    pub(crate) fn cached(&self) -> Option<(Node, Index)> {
+        self.cached.as_ref().map(|cache| (cache.image.root.clone(), cache.image.position.index))
+    }
+
+    fn cache_changed(&self) {
+        if let Some(to_cache) = &self.inner.lock().to_cache {
+            let _ = to_cache.try_send(());
+        }
+    }
+
+    pub(super) fn request_deadline(&self) -> Instant {
+        self.shared.clock.monotonic() + self.config.request_timeout.min(TIMEOUT_MAX)
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        self.inner.lock().session.log_time(self.running())
+    }
+
+    pub(super) fn cluster(&self) -> ClusterId {
+        self.inner.lock().session.position().unwrap_or_default().cluster
+    }
+
+    pub(super) fn knows_version(&self, version: u16) -> bool {
+        self.inner.lock().session.version().is_none_or(|known| known >= version)
+    }
+
+    pub(super) fn pending_requests(&self) -> usize {
+        self.inner.lock().session.requests().len()
+    }
+
+    /// Election timeout of the cluster, if this mirror is connected to one.
+    pub(crate) fn election_timeout(&self) -> Option<Duration> {
+        let milliseconds = self.inner.lock().session.welcome()?.election_timeout_ms;
+        (milliseconds > 0).then(|| Duration::from_millis(milliseconds).min(TIMEOUT_MAX))
+    }
+
+    /// Returns the name of the member, and the time since the content was that of a member with a leader.
+    pub(crate) fn member_and_age(&self) -> (Option<String>, Option<Duration>) {
+        let inner = self.inner.lock();
+        (inner.session.welcome().map(|welcome| welcome.member.clone()), inner.session.age(self.running()))
+    }
+
+    /// A mirror has no log, only problems.
+    pub(super) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
+        let inner = self.inner.lock();
+        let old = inner.session.problem().map(|cause| match cause {
+            Error::Stopped { .. } | Error::Closed => Problem::new(ProblemKind::Stopped, cause.to_string()),
+            _ => Problem::new(
+                ProblemKind::NotCaughtUp,
+                format!("the content of this mirror may be old: {cause}"),
+            ),
+        });
+        let cache = inner.cache_failure.as_ref().map(|text| Problem::new(ProblemKind::CacheFailed, text));
+        (None, old.into_iter().chain(cache).collect())
+    }
+
+    /// Tells `tracing` of problems that have begun or ended.
+    fn trace_problems(&self) {
+        #[cfg(feature = "tracing")]
+        self.reported.lock().update(self.log_status().1);
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.cache_warning.clone()
+    }
+
+    pub(super) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {
+        let (watch, catch_up) = self.shared.state.begin_watch(request);
+        self.start_catch_up(catch_up);
+        watch
+    }
+
+    fn start_catch_up(self: &Arc<Self>, catch_up: CatchUp) {
+        let run = |engine: &Arc<Self>| engine.shared.state.run_catch_up();
+        if catch_up == CatchUp::Start && self.start_thread("spinney-watch", run).is_err() {
+            self.shared.state.catch_up_not_started();
+        }
+    }
+
+    fn start_thread(
+        self: &Arc<Self>,
+        name: &str,
+        run: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> Result<(), Error> {
+        let engine = Arc::clone(self);
+        let thread = spawn(name, move || run(&engine)).map_err(|source| Error::NoThread { source })?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
+    /// Completes the writes while there is a connection, ends all watches, and stops the threads.
+    pub(super) fn close(&self) {
+        let threads = std::mem::take(&mut *self.threads.lock());
+        // A waker may have had the last handle of the store. Its thread cannot wait for the mirror.
+        let is_own_thread = threads.iter().any(|thread| thread.thread().id() == thread::current().id());
+        let mut inner = self.inner.lock();
+        let give_up_at = self.running() + CLOSE_TIMEOUT;
+        while !is_own_thread
+            && inner.session.requests().has_writes()
+            && (inner.session.is_ready() || self.running() < give_up_at)
+        {
+            self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
+        }
+        drop(inner);
+        let is_dialing = self.step(|inner, _| {
+            inner.session.close();
+            inner.socket.take().inspect(|socket| socket.shut_down(Shutdown::Both));
+            inner.to_cache = None;
+            inner.is_dialing
+        });
+        self.shared.state.close();
+        for thread in threads.into_iter().filter(|_| !is_own_thread) {
+            // A reader that is connecting ends by itself when that attempt does.
+            if !(is_dialing && thread.thread().name() == Some(READER)) {
+                let _ = thread.join();
+            }
+        }
+        self.shared.callbacks.close();
+    }
+}
