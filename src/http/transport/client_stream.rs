@@ -85,6 +85,8 @@ pub(crate) struct ConnectionState {
     is_urgent: AtomicBool,
     /// Whether a head has reserved memory of a tight pool. Only the end of the connection releases it.
     must_close: AtomicBool,
+    /// Whether a response had status 101. Later input is not HTTP.
+    is_upgraded: AtomicBool,
 }
 
 impl ConnectionState {
@@ -100,6 +102,10 @@ impl ConnectionState {
 
     pub(crate) fn must_close(&self) -> bool {
         self.must_close.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_upgraded(&self) {
+        self.is_upgraded.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn end_body(&self) {
@@ -349,6 +355,9 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
             ready!(this.poll_socket(context, buffer))?;
         } else {
             this.fill(buffer);
+        }
+        if this.state.is_upgraded.load(Ordering::Relaxed) {
+            return Poll::Ready(Ok(()));
         }
         if !this.state.is_body_unread() && !this.head.add(&this.state, buffer.filled().len() - before) {
             // hyper then writes an error after the responses that it still has, and this stream replaces the error.

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{AUTHORIZATION, CONNECTION, HeaderValue};
-use axum::http::{Request, Version};
+use axum::http::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
+use axum::http::{Request, StatusCode, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -33,6 +33,7 @@ use super::pacing::PacedBody;
 use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
+use super::upgrade::Successor;
 use super::waiting::{WaitingBody, Waits};
 
 /// Handler of the requests of all connections.
@@ -135,11 +136,16 @@ async fn serve_http<S: Transport, H: Handler>(
     let (state, shutdown) = (Arc::<ConnectionState>::default(), Shutdown(stopped.clone()));
     let stream = TokioIo::new(ClientStream::new(stream, Arc::clone(&state), Arc::clone(&limits), heads));
     let busy_poll = busy_poll.map(|busy_poll| (busy_poll.new_connection(), busy_poll));
+    let successor = Successor::default();
+    let for_requests = successor.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let (handler, busy_poll) = (Arc::clone(&handler), busy_poll.clone());
         let (state, shutdown, user) = (Arc::clone(&state), shutdown.clone(), user.clone());
         // hyper reads the body before it polls the future, and the stream must not take that input for a head.
         let mut request = track_body(request, &state);
+        if request.headers().contains_key(UPGRADE) {
+            request.extensions_mut().insert(for_requests.clone());
+        }
         async move {
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| busy_poll.on_request(*id));
             let is_chunked = request.version() > Version::HTTP_10;
@@ -176,7 +182,8 @@ async fn serve_http<S: Transport, H: Handler>(
         .max_headers(limits.headers)
         .max_buf_size(limits.head_bytes.max(8192))
         .title_case_headers(true)
-        .serve_connection(stream, service);
+        .serve_connection(stream, service)
+        .with_upgrades();
     let mut connection = pin!(connection);
     // Errors of a connection are ignored: the client notices them.
     tokio::select! {
@@ -186,6 +193,7 @@ async fn serve_http<S: Transport, H: Handler>(
             let _ = connection.await;
         }
     }
+    successor.run(async move { wait_for_stop(&mut stopped).await }).await;
 }
 
 /// Keeps a slow or idle client from holding the memory of a tight pool.
@@ -193,7 +201,9 @@ fn for_connection(mut response: ApiResponse, state: &ConnectionState) -> ApiResp
     if response.extensions().get::<Urgent>().is_some() {
         state.set_urgent();
     }
-    if state.must_close() {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        state.set_upgraded();
+    } else if state.must_close() {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response

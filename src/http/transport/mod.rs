@@ -30,6 +30,7 @@ pub(super) mod response;
 pub(super) mod tls;
 #[cfg(unix)]
 mod unix_socket;
+pub(super) mod upgrade;
 pub(super) mod waiting;
 mod wake_batch;
 pub(super) mod workers;

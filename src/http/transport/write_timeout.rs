@@ -13,7 +13,7 @@ use tokio::time::{Sleep, sleep};
 const COPIED_BYTES_MAX: usize = 1024;
 
 /// A stream whose writes fail after they have been pending for `limit`.
-pub(super) struct WriteTimeout<S> {
+pub(crate) struct WriteTimeout<S> {
     stream: S,
     limit: Duration,
     /// Deadline of the pending write; `None` while there is none.
