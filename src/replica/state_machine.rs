@@ -118,6 +118,12 @@ impl StateMachine {
         self.hub.past(index, count)
     }
 
+    /// Returns the newest change of the history whose index is at most `index`.
+    #[cfg(feature = "http")]
+    pub(crate) fn newest_until(&self, index: Index) -> Past {
+        self.hub.newest_until(index)
+    }
+
     /// Serves slow watchers once. For owners without a catch-up thread.
     pub fn serve_watchers(&self) {
         let mut slow_watchers = self.slow_watchers.lock();

@@ -10,7 +10,7 @@ use crate::model::event::{Change, Effect};
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::undo;
+use crate::tree::{Command, undo};
 use crate::watch::Filter;
 use revert::Revert;
 
@@ -119,7 +119,18 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn revert(&self, dir: impl AsRef<str>, index: impl Into<Index>) -> Waiter<Vec<Arc<Change>>> {
-        let (store, dir, index) = (self.clone(), parse(dir.as_ref()), index.into());
+        let engine = self.engine().clone();
+        self.revert_with(parse(dir.as_ref()), index.into(), move |command| engine.submit(command))
+    }
+
+    /// Does the same as [`Store::revert`], and submits each try by `submit`.
+    pub(crate) fn revert_with<F: Future<Output = Result<Vec<Arc<Change>>, Error>> + Send>(
+        &self,
+        dir: Result<Key, Error>,
+        index: Index,
+        submit: impl Fn(Command) -> F + Send + 'static,
+    ) -> Waiter<Vec<Arc<Change>>> {
+        let store = self.clone();
         Waiter::new(async move {
             let dir = dir?;
             // A mirror gets no renewals, so it would take live keys for expired.
@@ -145,7 +156,8 @@ impl Store {
                 if !revert.has_changes {
                     return Ok(Vec::new());
                 }
-                match revert.transaction.submit().await {
+                let result = submit(revert.transaction.into_command()?);
+                match result.await {
                     Err(Error::CompareFailed { .. }) => {}
                     // Another writer has created, deleted or replaced a key since it was read.
                     Err(error) if !is_strict && error.index().is_some() => {}

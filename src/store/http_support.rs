@@ -1,9 +1,11 @@
 //! Functions that only the HTTP API needs: etcd's commands, reads with their index, and the history.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Store;
-use crate::engine::{Outcome, Pending, SyncTimes};
+use crate::engine::{Deadline, Outcome, Pending, SyncTimes, VERSION_WITH_UNCHANGED};
+use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::ids::{Index, LogIndex, Term, Timestamp};
 use crate::model::key::Key;
@@ -51,6 +53,40 @@ impl Store {
             Ok(()) => self.engine().write_or_submit(command),
             Err(error) => Pending::ready(Err(error)),
         }
+    }
+
+    /// Checks all limits of a command that another process has built.
+    pub(crate) fn limit_foreign(&self, command: &Command) -> Result<(), Error> {
+        self.limits().operations(command)?;
+        command.transaction().map_or(Ok(()), |_| self.limits().transaction(command))
+    }
+
+    /// Returns the deadline of a request that begins now, as a function of its timeout. The store's own
+    /// `request_timeout` is the maximum.
+    pub(crate) fn deadline_from_now(&self) -> impl Fn(Duration) -> Deadline + use<> {
+        #[cfg(feature = "cluster")]
+        let limits = self
+            .engine()
+            .cluster()
+            .map(|engine| (engine.deadline(Duration::ZERO), engine.request_deadline()));
+        #[cfg(not(feature = "cluster"))]
+        let limits: Option<(std::time::Instant, _)> = None;
+        move |timeout| limits.map(|(now, latest)| (now + timeout).min(latest))
+    }
+
+    /// Whether this member works and knows a leader, and the version of the protocol that all members know.
+    pub(crate) fn leader_and_version(&self) -> (bool, u16) {
+        #[cfg(feature = "cluster")]
+        if let Some(engine) = self.engine().cluster() {
+            let status = engine.status().get();
+            return (status.works_with_leader(), status.common_version());
+        }
+        (true, VERSION_WITH_UNCHANGED)
+    }
+
+    /// Returns the newest change of the history whose index is at most `index`.
+    pub(crate) fn newest_until(&self, index: Index) -> Past {
+        self.engine().state().newest_until(index)
     }
 
     pub(crate) fn begin_watch(&self, request: WatchRequest) -> Watch {

@@ -55,25 +55,32 @@ impl Limits<'_> {
         check("transaction", codec::encoded_len(command), self.0.transaction_bytes, "transaction_bytes")
     }
 
-    /// Checks a command of the HTTP API: first the key, then the values.
+    /// Checks a command of the HTTP API. Its transactions are checked while they are built.
     #[cfg(feature = "http")]
     pub(super) fn command(self, command: &Command) -> Result<(), Error> {
-        match command {
-            Command::Put(put) => {
+        if command.transaction().is_some() { Ok(()) } else { self.operations(command) }
+    }
+
+    /// Checks each operation of a command: first the key, then the values.
+    #[cfg(feature = "http")]
+    pub(super) fn operations(self, command: &Command) -> Result<(), Error> {
+        use crate::tree::{OperationRef, PutMode};
+
+        command.operations().try_for_each(|operation| match operation {
+            OperationRef::Put(put) => {
                 self.key(&put.key)?;
                 let condition = match &put.mode {
-                    crate::tree::PutMode::Swap(condition) => Some(condition),
+                    PutMode::Swap(condition) => Some(condition),
                     _ => None,
                 };
                 self.values(&put.value.0, condition)
             }
-            Command::CreateInOrder(create) => {
+            OperationRef::CreateInOrder(create) => {
                 self.key_in_order(&create.directory)?;
                 self.values(&create.value.0, None)
             }
-            Command::Delete(delete) => self.values(&[], delete.condition.as_ref()),
-            Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Expire => Ok(()),
-        }
+            OperationRef::Delete(delete) => self.values(&[], delete.condition.as_ref()),
+        })
     }
 }
 

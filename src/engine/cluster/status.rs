@@ -200,6 +200,19 @@ impl ClusterStatus {
         }
     }
 
+    /// Whether this member knows a leader, and has neither stopped nor stalled.
+    #[cfg(feature = "http")]
+    pub(crate) fn works_with_leader(&self) -> bool {
+        self.leader.is_some() && self.stopped.is_none() && self.failure.is_none() && self.stall().is_none()
+    }
+
+    /// Newest version of the protocol that all members are known to have.
+    #[cfg(feature = "http")]
+    pub(crate) fn common_version(&self) -> u16 {
+        use crate::net::wire::{VERSION_MAX, VERSION_MIN};
+        self.peers.iter().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
+    }
+
     /// Name of a member; its id if it has no name.
     pub(crate) fn name_of(&self, member: MemberId) -> String {
         match self.membership.contacts.get(&member).map(|addresses| addresses.name.as_str()) {

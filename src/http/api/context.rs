@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::auth::passwords::Passwords;
 use super::encode::EncodedEventCache;
 use super::error::ApiError;
+use super::mirror::Mirrors;
 use super::stats::Stats;
 use crate::http::metrics::RequestMetrics;
 use crate::http::transport::limits::Limits;
@@ -63,6 +64,7 @@ pub(crate) struct ApiContext {
     passwords: Passwords,
     memory: MemoryBudget,
     threads: Threads,
+    mirrors: Mirrors,
     event_cache: Arc<EncodedEventCache>,
     watch_permits: Arc<Semaphore>,
     backup_permits: Arc<Semaphore>,
@@ -87,6 +89,7 @@ impl ApiContext {
             passwords: Passwords::new(),
             memory: MemoryBudget::new(&limits),
             threads: Threads::new(),
+            mirrors: Mirrors::new(),
             event_cache: Arc::default(),
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
@@ -126,6 +129,10 @@ impl ApiContext {
 
     pub(crate) fn threads(&self) -> &Threads {
         &self.threads
+    }
+
+    pub(super) fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
     }
 
     pub(crate) fn event_cache(&self) -> Arc<EncodedEventCache> {

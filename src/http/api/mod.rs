@@ -20,6 +20,7 @@ mod encode;
 pub(super) mod error;
 mod keys;
 mod members;
+mod mirror;
 pub(super) mod route;
 pub(super) mod router;
 mod settings;

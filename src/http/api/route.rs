@@ -18,6 +18,7 @@ pub(crate) enum Route<'a> {
     Snapshot,
     Transaction,
     Leader,
+    Mirror,
     Metrics,
     Status(Report),
     /// A path with `.`, `..` or `//`. The field is its clean form.
@@ -68,6 +69,7 @@ impl<'a> Route<'a> {
             b"/spinney/v1/snapshot" => Self::Snapshot,
             b"/spinney/v1/txn" => Self::Transaction,
             b"/spinney/v1/leader" => Self::Leader,
+            b"/spinney/v1/mirror" => Self::Mirror,
             b"/spinney/v1/status" => Self::Status(Report::MemberStatus),
             b"/v2/machines" => Self::Status(Report::Machines),
             b"/v2/stats/self" => Self::Status(Report::OwnStats),
@@ -110,7 +112,12 @@ impl<'a> Route<'a> {
     pub(crate) fn shows_indexes(&self) -> bool {
         matches!(
             self,
-            Self::Keys(_) | Self::History(_) | Self::Revert(_) | Self::Snapshot | Self::Transaction
+            Self::Keys(_)
+                | Self::History(_)
+                | Self::Revert(_)
+                | Self::Snapshot
+                | Self::Transaction
+                | Self::Mirror
         )
     }
 }

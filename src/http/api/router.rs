@@ -1,5 +1,7 @@
 //! Router: the host, CORS, then the handler of the request's path.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
 use axum::http::request::Parts;
@@ -8,7 +10,7 @@ use axum::http::{Method, Request, Response, StatusCode};
 use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
-use super::{auth, keys, members, settings, snapshot, status, store_metrics, transaction};
+use super::{auth, keys, members, mirror, settings, snapshot, status, store_metrics, transaction};
 use crate::compat::url;
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::certificate_user::CertificateUser;
@@ -22,14 +24,14 @@ const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
 /// Handler of all requests to the API.
 pub(crate) struct ApiRouter {
-    context: ApiContext,
+    context: Arc<ApiContext>,
     cors: Cors,
     hosts: HostWhitelist,
 }
 
 impl ApiRouter {
     pub(crate) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
-        Self { context, cors, hosts }
+        Self { context: Arc::new(context), cors, hosts }
     }
 }
 
@@ -88,7 +90,7 @@ impl Handler for ApiRouter {
 
 /// Calls the handler of `route`.
 async fn dispatch(
-    context: &ApiContext,
+    context: &Arc<ApiContext>,
     parts: &Parts,
     route: Route<'_>,
     body: &mut Body,
@@ -107,6 +109,8 @@ async fn dispatch(
         Route::Snapshot => snapshot::handle(context, parts).await,
         Route::Transaction => transaction::handle(context, parts, body).await,
         Route::Leader => members::transfer::handle(context, parts, body).await,
+        // The box keeps this rare request out of the future of each one.
+        Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
         // etcd serves its metrics to any method.
         Route::Metrics => store_metrics::handle(context).await,
         Route::Status(report) => status::handle(context, &parts.method, report).await,

@@ -92,6 +92,8 @@ struct MemberStatus<'a> {
     /// Whether the member is new, and gets a vote when it has caught up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     awaits_vote: bool,
+    /// Number of connected mirrors.
+    mirrors: usize,
     problems: Vec<String>,
 }
 
@@ -109,6 +111,7 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         applied: store.position().0.get(),
         full: store.why_full().map(|why| context.name_settings(&why)),
         awaits_vote: store.awaits_vote(),
+        mirrors: context.mirrors().connected(),
         problems: status.problems.iter().map(|problem| context.name_settings(problem)).collect(),
     };
     let body = serde_json::to_vec(&body).expect("strings and numbers can be encoded");

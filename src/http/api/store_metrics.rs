@@ -72,6 +72,11 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
         watches.lagging,
     );
     text.gauge("spinney_resyncs", "Number of times that a watch has missed events.", watches.resyncs);
+    text.gauge(
+        "spinney_mirrors",
+        "Mirrors that are connected to this server.",
+        context.mirrors().connected(),
+    );
     text.gauge("spinney_writes_waiting", "Writes in the queue.", status.waiting);
     text.gauge("spinney_problems", "Number of present problems; the log names them.", status.problems.len());
     text.gauge("spinney_applied_index", "Log position up to which entries are applied.", applied);

@@ -216,6 +216,16 @@ impl MemoryBudget {
         Ok(response.map(|body| Body::new(ReservedBody { body, held })))
     }
 
+    /// Enlarges the reservation of input that is not a request's body to `bytes`, without waiting.
+    pub(crate) fn grow_body(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), BuffersFull> {
+        self.bodies.grow(reservation, bytes)
+    }
+
+    /// Reserves the memory of output that is not a response's body, without waiting. Small output needs none.
+    pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
+        if bytes <= SMALL_BYTES_MAX { Ok(Reservation::default()) } else { self.responses.try_reserve(bytes) }
+    }
+
     /// Returns the bytes that are reserved for bodies and responses.
     pub(crate) fn reserved_bytes(&self) -> usize {
         [&self.bodies, &self.commands, &self.responses].into_iter().map(Pool::reserved_bytes).sum()

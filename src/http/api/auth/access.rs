@@ -109,6 +109,39 @@ impl WriteRights {
     }
 }
 
+/// Permissions of a connection that reads and writes many keys. Guests need a pattern with `*` for recursion, too.
+pub(in crate::http) struct KeyRights(Vec<Role>);
+
+impl KeyRights {
+    /// Returns the permissions of a request, or `None` if its credentials are wrong.
+    pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
+        let registry = Registry(context.store());
+        if !registry.is_enabled() {
+            return Some(Self(vec![Role::for_all_keys(ROOT)]));
+        }
+        match Principal::of(context, parts).await {
+            Principal::Refused => None,
+            principal => Some(Self(principal.roles(&registry).collect())),
+        }
+    }
+
+    #[cfg(test)]
+    pub(in crate::http) fn with_patterns(read: &[&str], write: &[&str]) -> Self {
+        let role = serde_json::json!({"permissions": {"kv": {"read": read, "write": write}}});
+        Self(vec![serde_json::from_value(role).unwrap()])
+    }
+
+    /// Whether the key at `path`, which begins with a slash, may be read or written.
+    pub(in crate::http) fn allow(&self, path: &[u8], write: bool, recursive: bool) -> bool {
+        self.0.iter().any(|role| role.allows(path, write, recursive))
+    }
+
+    /// Whether any key may be written.
+    pub(in crate::http) fn may_write(&self) -> bool {
+        self.0.iter().any(|role| !names(&role.permissions.kv.write).is_empty())
+    }
+}
+
 /// Returns the user that the client's certificate names. etcd also accepts the names of the CAs that have
 /// signed the certificate. Then all clients of a CA could have the rights of one user.
 ///

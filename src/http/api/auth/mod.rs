@@ -25,7 +25,7 @@ use super::context::ApiContext;
 use crate::compat::json_reader::{FromJson, JsonValue};
 use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-pub(super) use access::{WriteRights, is_root, may_access};
+pub(super) use access::{KeyRights, WriteRights, is_root, may_access};
 use failure::Failure;
 
 /// Resource below `/v2/auth`.

@@ -1,0 +1,111 @@
+//! `GET /spinney/v1/mirror`: the member's side of the [protocol of mirrors](crate::mirror).
+//!
+//! ```text
+//!   upgrade ─► Hello ─► greeting: linearizable read, rights, fence, resume or image ─► session
+//!
+//!   session   mirror ─► socket ─► rights ─► requests ─► engine
+//!                          ▲                   │ answers    │ changes
+//!                          └───────────────────┴── feed ◄───┘ one watch for each prefix
+//! ```
+//! One task serves each connection. It has no queue: while a mirror reads slowly, its watches lag, and catch up from
+//! the history or end in an image.
+//!
+//! Invariants:
+//! - A position is an index at which the tree was between two commands, and follows all changes up to it.
+//! - An answer follows a position that the store had after the result.
+//! - No content is sent, and no request starts, by rights that an earlier change of the users has revoked.
+//! - A write is applied only before its deadline, and only while the fence of its connection is absent.
+//! - A `Goodbye` is sent only if each write has its answer.
+
+mod deadlines;
+mod feed;
+mod greeting;
+mod login;
+mod reports;
+mod requests;
+mod rights;
+mod session;
+mod socket;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::http::header::UPGRADE;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode};
+use tokio::sync::Semaphore;
+
+use super::context::ApiContext;
+use super::error::ApiError;
+use crate::http::transport::response::{self, ApiResponse};
+use crate::http::transport::upgrade::{self, Upgrade};
+use crate::mirror;
+use login::Login;
+use socket::SharedFrames;
+
+/// Maximum number of images that are sent at the same time. After a restart of the cluster, all mirrors may need one,
+/// and each image keeps a view of the tree.
+const IMAGES_MAX: usize = 8;
+
+const PROTOCOL: HeaderValue = HeaderValue::from_static(mirror::UPGRADE);
+
+/// State that the connections of all mirrors of a server share.
+pub(super) struct Mirrors {
+    connected: AtomicUsize,
+    image_permits: Semaphore,
+    frames: SharedFrames,
+}
+
+impl Mirrors {
+    pub(super) fn new() -> Self {
+        let image_permits = Semaphore::new(IMAGES_MAX);
+        Self { connected: AtomicUsize::new(0), image_permits, frames: SharedFrames::default() }
+    }
+
+    /// Number of mirrors that this server has accepted and still serves.
+    pub(super) fn connected(&self) -> usize {
+        self.connected.load(Ordering::Relaxed)
+    }
+
+    fn count(&self) -> Counted<'_> {
+        self.connected.fetch_add(1, Ordering::Relaxed);
+        Counted(&self.connected)
+    }
+}
+
+/// Mirror that counts as connected until this is dropped.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Handles the request with which a mirror connects.
+pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, Method::GET.as_str()) {
+        return response;
+    }
+    if !upgrade::is_offered(parts, mirror::UPGRADE) {
+        let message = format!(
+            "this path is for `Store::connect`, and needs the header `Upgrade: {}`; a proxy has to pass it on",
+            mirror::UPGRADE
+        );
+        let mut response = response::message(StatusCode::UPGRADE_REQUIRED, message);
+        response.headers_mut().insert(UPGRADE, PROTOCOL);
+        return response;
+    }
+    let Some(upgrade) = Upgrade::of(parts) else {
+        let message = "this connection cannot be upgraded: use HTTP/1.1, and a server with upgrades, such as \
+                       `axum::serve` or `Server::start`";
+        return response::message(StatusCode::NOT_IMPLEMENTED, message);
+    };
+    let Some(login) = Login::new(context, parts).await else {
+        return ApiError::unauthorized().into_response();
+    };
+    let shared = Arc::clone(context);
+    upgrade.accept(PROTOCOL, context.limits(), move |stream, stop| async move {
+        session::serve(&shared, login, stream, stop).await;
+    })
+}

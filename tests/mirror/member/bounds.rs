@@ -1,0 +1,66 @@
+//! Mirrors leave nothing behind, and a connection takes little memory.
+
+use std::time::Duration;
+
+use socket2::SockRef;
+use spinney::internals::mirror::Ask;
+
+use super::Member;
+use super::wire::Wire;
+use crate::support::{is_alone, quick_and_long, threads, wait_until};
+
+/// Returns the memory of this process that is not backed by files.
+fn memory_bytes() -> usize {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
+}
+
+/// Connects a mirror that vanishes as a killed process does, without keeping its port.
+fn vanishing(member: &Member) -> Wire {
+    let wire = Wire::mirror(member.address, &["/app"]);
+    SockRef::from(&wire.stream).set_linger(Some(Duration::ZERO)).unwrap();
+    wire
+}
+
+fn mirrors_come_and_go_and_leave_nothing(mirrors: usize) {
+    const AT_ONCE: usize = 50;
+    if !cfg!(target_os = "linux") || !is_alone() {
+        return;
+    }
+    let member = Member::start();
+    member.store.set("/app/a", 1).unwrap();
+    let come_and_go = |mirrors: usize| {
+        for _ in 0..mirrors / AT_ONCE {
+            let mut wires = [(); AT_ONCE].map(|()| vanishing(&member));
+            wires.iter_mut().for_each(|wire| wire.submit(Ask::Latest));
+        }
+        member.wait_for_mirrors(0);
+        wait_until("no watch is left", || member.store.status().watches.watchers == 0);
+    };
+    come_and_go(10 * AT_ONCE);
+    let (view, thread_count, memory) = (member.store.view(), threads().len(), memory_bytes());
+    come_and_go(mirrors);
+    assert!(member.store.index() == view.index() && member.store.view().root() == view.root());
+    wait_until("no thread is left", || threads().len() <= thread_count);
+    let growth = memory_bytes().saturating_sub(memory);
+    assert!(growth < 2 << 20, "{growth} bytes more after {mirrors} mirrors");
+}
+
+quick_and_long!(mirrors_come_and_go_and_leave_nothing, 500, 100_000);
+
+#[test]
+fn a_connected_mirror_takes_no_thread_and_less_than_30_kb() {
+    const MIRRORS: usize = 400;
+    if !cfg!(target_os = "linux") || !is_alone() {
+        return;
+    }
+    let member = Member::start();
+    member.store.set("/app/a", 1).unwrap();
+    let _first = [(); 20].map(|()| vanishing(&member));
+    let (thread_count, memory) = (threads().len(), memory_bytes());
+    let _sockets: Vec<_> = (0..MIRRORS).map(|_| vanishing(&member).stream).collect();
+    let each = memory_bytes().saturating_sub(memory) / MIRRORS;
+    println!("{each} bytes per mirror");
+    assert!(each < 30_000 && threads().len() <= thread_count, "{each} bytes per mirror");
+}

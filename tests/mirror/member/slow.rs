@@ -1,0 +1,80 @@
+//! Mirrors that read slowly, or not at all.
+
+use std::time::Duration;
+
+use socket2::SockRef;
+use spinney::Store;
+use spinney::http::Limits;
+use spinney::internals::mirror::ToMirror;
+
+use super::Member;
+use super::wire::{Wire, hello};
+
+const VALUE_BYTES: usize = 1 << 20;
+
+/// Number of values that are more than the buffers of a connection hold.
+const VALUES: usize = 12;
+
+/// Opens a connection whose receive buffer does not grow.
+fn narrow(member: &Member) -> Wire {
+    let wire = Wire::upgrade(member.address, None).unwrap();
+    SockRef::from(&wire.stream).set_recv_buffer_size(256 << 10).unwrap();
+    wire
+}
+
+fn fill(store: &Store) {
+    (0..VALUES).for_each(|number| drop(store.set(format!("/app/{number}"), vec![7; VALUE_BYTES]).unwrap()));
+}
+
+#[test]
+fn a_slow_mirror_catches_up_from_the_history_or_by_an_image() {
+    for (history, images) in [(1_000, 1), (10, 2)] {
+        let member = Member::of(Store::builder().history(history).open().unwrap(), Limits::default());
+        let (mut slow, mut fast) =
+            (narrow(&member).ready(hello(&["/app"])), Wire::mirror(member.address, &["/app/n"]));
+        fill(&member.store);
+        for number in 0..500 {
+            fast.read_until(member.store.set("/app/n", number).unwrap().index());
+        }
+        slow.read_until(member.store.index());
+        assert_eq!(slow.images.len(), images);
+        if images == 1 {
+            assert_eq!(slow.changes.len(), VALUES + 500);
+        } else {
+            assert!(slow.images[1].root == *member.store.view().root(), "the image has the current content");
+        }
+    }
+}
+
+#[test]
+fn a_stuck_mirror_is_closed_after_the_write_timeout() {
+    let mut limits = Limits::default();
+    limits.write_timeout = Duration::from_millis(100);
+    let member = Member::of(Store::in_memory(), limits);
+    let mut stuck = narrow(&member).ready(hello(&["/app"]));
+    fill(&member.store);
+    member.wait_for_mirrors(0);
+    assert!(stuck.read_to_goodbye().is_none());
+    assert_eq!(member.store.status().watches.watchers, 0);
+}
+
+#[test]
+fn the_ninth_image_waits_with_heartbeats_and_other_mirrors_do_not() {
+    let member = Member::of(Store::builder().history(1).open().unwrap(), Limits::default());
+    fill(&member.store);
+    let mut connected = Wire::mirror(member.address, &["/small"]);
+    let mut stuck = Vec::new();
+    for _ in 0..8 {
+        let mut wire = narrow(&member);
+        wire.greet(hello(&["/app"])).unwrap();
+        while !matches!(wire.next().unwrap(), ToMirror::Image(_)) {}
+        stuck.push(wire);
+    }
+    let mut ninth = Wire::upgrade(member.address, None).unwrap();
+    ninth.greet(hello(&["/small"])).unwrap();
+    assert!(matches!(ninth.next(), Some(ToMirror::Changes(heartbeat)) if heartbeat.position.is_none()));
+    let index = member.store.set("/small", 1).unwrap().index();
+    connected.read_until(index);
+    stuck.pop();
+    ninth.read_until(index);
+}

@@ -1,0 +1,123 @@
+//! Writes: their answers, limits, guards, deadlines and fences.
+
+use spinney::http::Limits;
+use spinney::internals::mirror::{Ask, Fence, Hello, Reply, Request, ToMember};
+use spinney::internals::tree::{Command, Operation, Transaction};
+use spinney::{Error, Store};
+
+use super::wire::{Wire, hello, put, set};
+use super::{Member, key};
+use crate::support::http_client::FOREVER;
+
+fn is_timed_out_and_not_applied(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { may_have_applied: false, .. })
+        && matches!(error.root_cause(), Error::TimedOut)
+}
+
+#[test]
+fn writes_keep_their_order_and_each_answer_follows_its_changes() {
+    // More than the member lets be in progress.
+    const WRITES: usize = 1_500;
+    let member = Member::of(Store::builder().history(10_000).open().unwrap(), Limits::default());
+    let mut wire = Wire::mirror(member.address, &["/a"]);
+    (0..WRITES).for_each(|number| wire.submit(set("/a", number.to_string())));
+    for _ in 0..WRITES {
+        let Ok(Reply::Changes(changes)) = wire.answer() else { panic!("a write fails") };
+        assert!(wire.position().index >= changes[0].index());
+    }
+    assert!(wire.changes.iter().map(|change| change.node.parse::<usize>().unwrap()).eq(0..WRITES));
+}
+
+#[test]
+fn the_limits_and_guards_of_the_member_apply() {
+    let store = Store::builder().key_bytes(20).value_bytes(100).transaction_bytes(300).open().unwrap();
+    store.set("/workers", 4).unwrap();
+    let _workers = store.settings::<u32>("/workers").guard().start().wait().unwrap();
+    let member = Member::of(store, Limits::default());
+    let mut wire = Wire::mirror(member.address, &[]);
+    let transaction = |path: &str, bytes, count| {
+        let operations = vec![Operation::Put(put(path, vec![0; bytes])); count];
+        Ask::Write(Command::Transaction(Transaction { checks: Vec::new(), operations }))
+    };
+    for (ask, expected) in [
+        (set("/a", [0; 101]), "value_bytes"),
+        (transaction("/a", 101, 1), "value_bytes"),
+        (transaction("/a/key/that/is/too/long", 1, 1), "key_bytes"),
+        (transaction("/a", 100, 3), "transaction_bytes"),
+    ] {
+        let error = wire.ask(ask).unwrap_err();
+        assert!(matches!(error, Error::TooLarge { setting, .. } if setting == expected), "{error}");
+    }
+    assert!(matches!(wire.ask(set("/workers", "many")), Err(Error::Refused { .. })));
+    wire.ask(set("/workers", "5")).unwrap();
+    assert!(member.store.get("/a").is_err());
+}
+
+#[test]
+fn a_write_that_is_read_after_its_deadline_is_not_applied() {
+    let member = Member::start();
+    let mut wire = Wire::mirror(member.address, &[]);
+    wire.submit_until(set("/a", "late"), wire.time);
+    assert!(is_timed_out_and_not_applied(&wire.answer().unwrap_err()));
+    assert!(member.store.get("/a").is_err());
+}
+
+#[test]
+fn a_fence_stops_writes_and_reverts_of_the_earlier_connection() {
+    let member = Member::start();
+    let first = member.store.set("/app/a", "first").unwrap().index();
+    let earlier = hello(&["/"]);
+    let mut old = Wire::upgrade(member.address, None).unwrap().ready(earlier.clone());
+
+    let fence = Fence { connection: earlier.connection, until: old.time.after(FOREVER) };
+    let mut new = Wire::upgrade(member.address, None).unwrap();
+    assert!(new.greet(Hello { fence: Some(fence), ..hello(&["/"]) }).unwrap().is_fenced);
+    assert!(member.store.get(earlier.connection.fence_key()).unwrap().deadline().unwrap() > fence.until);
+    new.read_until(member.store.index());
+    new.ask(set("/app/a", "new")).unwrap();
+
+    for ask in [set("/app/a", "old"), Ask::Revert(key("/app"), first)] {
+        assert!(is_timed_out_and_not_applied(&old.ask(ask).unwrap_err()));
+    }
+    assert_eq!(member.store.get("/app/a").unwrap().text(), Some("new"));
+    assert!(!old.has_received("fences"));
+    new.ask(Ask::Revert(key("/app"), first)).unwrap();
+    assert_eq!(member.store.get("/app/a").unwrap().text(), Some("first"));
+}
+
+#[test]
+fn a_fence_that_would_last_too_long_is_not_created() {
+    let member = Member::start();
+    let (index, until) = (member.store.index(), member.store.now().after(100 * FOREVER));
+    let fence = Some(Fence { connection: hello(&[]).connection, until });
+    assert!(
+        !Wire::upgrade(member.address, None).unwrap().greet(Hello { fence, ..hello(&[]) }).unwrap().is_fenced
+    );
+    assert_eq!(member.store.index(), index);
+}
+
+#[test]
+fn large_frames_share_the_buffers_of_the_server() {
+    let mut limits = Limits::default();
+    limits.buffer_bytes = 400 << 10;
+    let member = Member::of(Store::in_memory(), limits);
+    let mut slow = Wire::mirror(member.address, &[]);
+    let (request, mut bytes) = (
+        Request { number: 1, deadline: slow.time.after(FOREVER), ask: set("/a", [7; 200 << 10]) },
+        Vec::new(),
+    );
+    spinney::internals::mirror::encode(&ToMember::Request(request), &mut bytes).unwrap();
+    let (most, rest) = bytes.split_at(bytes.len() - 1);
+    std::io::Write::write_all(&mut slow.stream, most).unwrap();
+    crate::support::wait_until("the frame has all buffers for bodies", || {
+        member.get("/metrics").text().contains("\nspinney_http_buffer_bytes 102400\n")
+    });
+
+    let mut other = Wire::mirror(member.address, &[]);
+    other.ask(set("/small", "1")).unwrap();
+    other.submit(set("/b", [7; 50 << 10]));
+    assert!(matches!(other.read_to_goodbye(), Some(Some(Error::Busy))));
+    std::io::Write::write_all(&mut slow.stream, rest).unwrap();
+    slow.answer().unwrap();
+    assert!(member.store.get("/b").is_err());
+}
