@@ -2,7 +2,7 @@
 //! expire on all of them, and stops the leader during writes. No acknowledged write is lost.
 //!
 //! ```text
-//!   cargo run --example cluster
+//!   cargo run --release --example cluster
 //! ```
 
 #![allow(clippy::disallowed_methods, reason = "an example may read the clock")]

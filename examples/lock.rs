@@ -2,7 +2,7 @@
 //! its late write is refused.
 //!
 //! ```text
-//!   cargo run --example lock
+//!   cargo run --release --example lock
 //! ```
 
 use std::thread;

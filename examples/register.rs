@@ -1,7 +1,7 @@
 //! Replicas that know each other: each registers its address, and the others see it come and go.
 //!
 //! ```text
-//!   cargo run --example register
+//!   cargo run --release --example register
 //! ```
 
 use std::error::Error;

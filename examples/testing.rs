@@ -2,7 +2,7 @@
 //! one learns of it.
 //!
 //! ```text
-//!   cargo run --features testing --example testing
+//!   cargo run --release --features testing --example testing
 //! ```
 
 use std::time::Duration;
