@@ -1,7 +1,7 @@
 //! Queues of the engines and the renewer of leases, in thousands of thread orders. The files are the crate's own.
 //! Only their locks are those of shuttle, which decides the order in which the threads run, and detects deadlocks.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod combiner;
 mod renewer;
@@ -10,5 +10,9 @@ mod test_sizes;
 mod write_queue;
 
 // The included files find these at the root of their crate.
-use spinney::Key;
 use spinney::internals::tree;
+mod model {
+    pub(crate) mod key {
+        pub(crate) use spinney::Key;
+    }
+}
