@@ -14,9 +14,9 @@ const LAYERS: &[&[&str]] = &[
     &["engine"],
     &["mirror"],
     &["replica", "error"],
-    &["tree", "watch", "raft", "wal", "net", "problem"],
+    &["tree", "watch", "raft", "wal", "net"],
     &["tls", "node"],
-    &["model", "os"],
+    &["model", "os", "problem"],
 ];
 
 /// Imports that point up: the file, and the module that it imports.
