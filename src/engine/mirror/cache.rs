@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
+#[cfg(unix)]
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -116,8 +117,10 @@ impl Cache {
         temporary.as_mut_os_string().push(".tmp");
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let _ = fs::remove_file(&temporary);
-        let mut file =
-            BufWriter::new(File::options().mode(0o600).write(true).create_new(true).open(&temporary)?);
+        let mut options = File::options();
+        #[cfg(unix)]
+        options.mode(0o600);
+        let mut file = BufWriter::new(options.write(true).create_new(true).open(&temporary)?);
         let saved = self.encode(&mut file).and_then(|()| file.into_inner()?.sync_all());
         saved.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| _ = fs::remove_file(&temporary))
     }

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+#[cfg(unix)]
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,6 +48,7 @@ impl Credentials {
 #[derive(Clone)]
 pub(super) enum Socket {
     Tcp(Arc<TcpStream>),
+    #[cfg(unix)]
     Unix(Arc<UnixStream>),
     #[cfg(feature = "connect-tls")]
     Tls(TlsStream),
@@ -63,6 +65,7 @@ macro_rules! with_raw {
     ($self:expr, $raw:ident => $call:expr, $tls:ident => $encrypted:expr) => {
         match $self {
             Socket::Tcp($raw) => $call,
+            #[cfg(unix)]
             Socket::Unix($raw) => $call,
             #[cfg(feature = "connect-tls")]
             Socket::Tls($tls) => $encrypted,
@@ -217,6 +220,9 @@ impl Socket {
     fn connect(address: &Address, credentials: &Credentials, timeout: Duration) -> io::Result<Self> {
         let (host, port) = match address {
             Address::Tcp { host, port, .. } => (host, *port),
+            #[cfg(not(unix))]
+            Address::Unix(_) => return Err(ErrorKind::Unsupported.into()),
+            #[cfg(unix)]
             Address::Unix(path) => {
                 let stream = UnixStream::connect(path)?;
                 stream.set_write_timeout(Some(timeout))?;
