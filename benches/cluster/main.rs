@@ -5,6 +5,7 @@
 //! ```text
 //!   cargo bench --features cli --bench cluster                  every row
 //!   cargo bench --features cli --bench cluster -- PUT killed    only the rows whose name contains one of these
+//!   cargo bench --features cli --bench cluster -- mirror        the rows about mirrors
 //!   cargo bench --features cli --bench cluster -- --quick       fewer and shorter rounds, fewer keys
 //!   cargo bench --bench cluster                                 the rows about members in one process
 //!   cargo bench --bench cluster -- --dir /mnt/d                 on another disk than the one of the build directory
@@ -22,6 +23,10 @@ mod fleet;
 #[path = "../store/machine.rs"]
 mod machine;
 mod members;
+#[cfg(all(feature = "cli", feature = "connect"))]
+mod mirrors;
+#[cfg(all(feature = "http", feature = "connect"))]
+mod one_mirror;
 #[cfg(feature = "cli")]
 mod processes;
 #[path = "../store/limits/raw_log.rs"]
@@ -93,6 +98,10 @@ fn main() -> ExitCode {
     if arguments.first().is_some_and(|first| first == shared::servers::FLAG) {
         return exit(shared::servers::serve(&arguments[1..]));
     }
+    #[cfg(all(feature = "cli", feature = "connect"))]
+    if arguments.first().is_some_and(|first| first == mirrors::broadcast::FLAG) {
+        return exit(mirrors::broadcast::serve(&arguments[1..]));
+    }
     // Only `cargo bench` passes `--bench`. `cargo test --all-targets` starts this program too.
     if arguments.iter().all(|argument| argument != "--bench") {
         println!("nothing is measured except by `cargo bench`");
@@ -153,6 +162,14 @@ fn measure(options: &Options) -> Result<()> {
     }
     #[cfg(not(feature = "cli"))]
     eprintln!("rows about processes want --features cli");
+    #[cfg(all(feature = "http", feature = "connect"))]
+    one_mirror::measure(options, scratch.path(), &mut table)?;
+    #[cfg(all(feature = "cli", feature = "connect"))]
+    mirrors::measure(options, scratch.path(), &mut table)?;
+    #[cfg(not(all(feature = "cli", feature = "connect")))]
+    eprintln!(
+        "rows about one mirror want --features connect,http, and those about many --features connect,cli"
+    );
     print!("{table}");
     Ok(())
 }

@@ -96,6 +96,10 @@ impl Trio {
         self.members.iter().map(|member| member.clients).collect()
     }
 
+    pub(crate) fn process(&self, member: usize) -> Result<&Child> {
+        Ok(self.members[member].child.as_ref().ok_or("it does not run")?)
+    }
+
     /// Returns the private memory, in bytes, of the member that has the most.
     pub(crate) fn own_bytes(&self) -> Result<f64> {
         let children = self.members.iter().filter_map(|member| member.child.as_ref());
@@ -109,7 +113,7 @@ impl Trio {
     }
 
     /// Finds the leader. Only the leader has statistics of its followers.
-    fn leader(&self) -> Result<usize> {
+    pub(crate) fn leader(&self) -> Result<usize> {
         let leads = |address| {
             let asked = Connection::new(address)
                 .and_then(|mut connection| connection.call(&request("GET", "/v2/stats/leader", "")));
@@ -127,16 +131,24 @@ impl Trio {
     pub(crate) fn kill_leader(&mut self) -> Result<f64> {
         let leader = self.leader()?;
         let began = Instant::now();
-        if let Some(child) = &mut self.members[leader].child {
-            child.kill()?;
-        }
+        self.kill(leader)?;
         let took = self.next_write(leader, began)?;
-        if let Some(mut child) = self.members[leader].child.take() {
+        self.restart(leader)?;
+        Ok(took)
+    }
+
+    /// Kills a member, without waiting for its end.
+    pub(crate) fn kill(&mut self, member: usize) -> Result<()> {
+        Ok(self.members[member].child.as_mut().ok_or("it does not run")?.kill()?)
+    }
+
+    /// Starts a member that was killed, and waits until it has caught up.
+    pub(crate) fn restart(&mut self, member: usize) -> Result<()> {
+        if let Some(mut child) = self.members[member].child.take() {
             child.wait()?;
         }
-        self.open(leader)?;
-        self.rest(leader)?;
-        Ok(took)
+        self.open(member)?;
+        self.rest(member)
     }
 
     /// Freezes the leader, whose connections stay open. Returns the milliseconds until another member has
@@ -151,8 +163,7 @@ impl Trio {
     }
 
     fn signal(&self, member: usize, signal: &str) -> Result<()> {
-        let child = self.members[member].child.as_ref().ok_or("it does not run")?;
-        Command::new("kill").args(["-s", signal, &child.id().to_string()]).status()?;
+        Command::new("kill").args(["-s", signal, &self.process(member)?.id().to_string()]).status()?;
         Ok(())
     }
 

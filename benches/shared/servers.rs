@@ -96,7 +96,7 @@ impl Contestant {
 
     /// Returns the number of threads of the process.
     pub(crate) fn threads(&self) -> Result<f64> {
-        status(&self.process, "Threads:")
+        threads(&self.process)
     }
 
     /// Returns the number of open sockets of the process.
@@ -135,6 +135,20 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
 /// Returns the private memory of a process in bytes.
 pub(crate) fn own_bytes(process: &Child) -> Result<f64> {
     status(process, "RssAnon:").map(|kilobytes| kilobytes * 1024.0)
+}
+
+/// Returns the number of threads of a process.
+pub(crate) fn threads(process: &Child) -> Result<f64> {
+    status(process, "Threads:")
+}
+
+/// Returns the processor time of the current threads of a process.
+pub(crate) fn processor_time(process: &Child) -> Result<Duration> {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id()))?;
+    // A thread may end while the directory is read.
+    let texts =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok());
+    texts.map(|text| Ok(Duration::from_nanos(text.split(' ').next().ok_or("no value")?.parse()?))).sum()
 }
 
 fn status(process: &Child, field: &str) -> Result<f64> {

@@ -18,7 +18,7 @@ pub(crate) fn in_turns<const TURNS: usize, const VALUES: usize>(
         }
     }
     Ok(measured.map(|values: Vec<[f64; VALUES]>| {
-        std::array::from_fn(|value| Series(values.iter().map(|round| round[value]).collect()))
+        std::array::from_fn(|value| Series::of(values.iter().map(|round| round[value])))
     }))
 }
 
@@ -27,6 +27,10 @@ pub(crate) fn in_turns<const TURNS: usize, const VALUES: usize>(
 pub(crate) struct Series(Vec<f64>);
 
 impl Series {
+    pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Self {
+        Self(values.into_iter().collect())
+    }
+
     pub(crate) fn median(&self) -> f64 {
         let sorted = self.sorted();
         sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
