@@ -69,11 +69,12 @@ pub(crate) struct Selection<'a> {
 }
 
 /// Parses a whole file for the directory `key`.
+#[cfg(any(test, feature = "cli"))]
 pub(crate) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
     read_selected(text, format, key, Selection::default())
 }
 
-/// As [`read`], for a part of the file.
+/// Parses a part of a file for the directory `key`.
 pub(crate) fn read_selected(
     text: &str,
     format: TextFormat,
