@@ -197,6 +197,14 @@ mod tests {
     }
 
     #[test]
+    fn only_the_user_can_name_a_socket() {
+        for url in ["unix:/run/s", "unix:///run/s"] {
+            assert_eq!(Endpoint::parse_given(url).unwrap().socket(), Some("/run/s"));
+            assert_eq!(Endpoint::parse(url).unwrap().socket(), None);
+        }
+    }
+
+    #[test]
     fn urls_can_have_a_user_and_hide_the_password() {
         let endpoint = Endpoint::parse("http://root:p%40ss@a:1/b").unwrap();
         let user = endpoint.user().unwrap();
