@@ -1,5 +1,7 @@
 //! TLS between clients, proxies and servers, and invalid certificate files.
 
+#[cfg(feature = "connect-tls")]
+mod mirrors;
 mod proxy;
 
 use std::io::{BufRead as _, BufReader};

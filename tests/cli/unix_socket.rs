@@ -79,3 +79,18 @@ fn invalid_urls_of_sockets_are_refused_with_the_way_out() {
         assert!(said.contains(way_out), "{said}");
     }
 }
+
+#[test]
+#[cfg(feature = "connect")]
+fn a_mirror_follows_a_server_at_a_socket_across_a_crash() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("unix:{}/s", directory.path().display());
+    let mut server = Server::spinney(&["--listen-client-urls", &url]);
+    let connector = spinney::Store::connector([&url]).request_timeout(crate::support::http_client::FOREVER);
+    let mirror = connector.connect().unwrap();
+    mirror.set("/a", "1").unwrap();
+    server.kill();
+    let _server = Server::spinney_in(server.wait().2, &["--listen-client-urls", &url]);
+    assert_eq!(run(&url, "set /a 2 --swap-with-value 1").0, 0);
+    crate::support::wait_until("the mirror has the change", || mirror.get("/a").unwrap().value() == b"2");
+}

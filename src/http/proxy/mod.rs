@@ -6,6 +6,7 @@
 //! ```
 //! - Responses of members are forwarded unchanged. The proxy's own responses are those of etcd's proxy.
 //! - Clients that wait for the same key share one watch at a member: see [`shared_watch`].
+//! - A mirror gets a connection of its own to a member: see [`tunnel`].
 //! - All clients use one member as long as it responds. So later reads do not return older data.
 //! - A write that a member may have executed is not sent to another member: the client gets status 502.
 //!   etcd's proxy sends it again, which may execute it twice.
@@ -17,6 +18,7 @@ mod client_name;
 mod headers;
 mod members;
 mod shared_watch;
+mod tunnel;
 mod upstream;
 
 use std::io;
@@ -55,6 +57,7 @@ use members::Members;
 pub(crate) use members::parse_url;
 pub(crate) use shared_watch::decoder::EventDecoder;
 use shared_watch::{SharedWatches, WatchRequest};
+use tunnel::Tunnel;
 
 /// Memory per byte of a request body, besides its frames: their copy in one piece.
 const BODY_EXPANSION: usize = 1;
@@ -128,10 +131,11 @@ pub(crate) async fn run(
 impl Handler for Proxy {
     async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
         let (mut parts, mut body) = request.into_parts();
+        let tunnel = Tunnel::of(&parts);
         remove_hop_by_hop(&mut parts.headers);
         name_client(&mut parts);
         let account = self.memory.meter(&mut body, BODY_EXPANSION);
-        let response = self.respond(&parts, body).await;
+        let response = self.respond(&parts, body, tunnel).await;
         let response = self.memory.admit(&parts.method, account, response).await.unwrap_or_else(|_| {
             let mut response = buffers_full();
             Cors::Any.apply(&parts.headers, response.headers_mut());
@@ -147,7 +151,7 @@ impl Handler for Proxy {
 }
 
 impl Proxy {
-    async fn respond(&self, parts: &Parts, body: Body) -> ApiResponse {
+    async fn respond(&self, parts: &Parts, body: Body, tunnel: Option<Tunnel>) -> ApiResponse {
         if self.members.via_request.is_in(&parts.headers) {
             return response::message(
                 StatusCode::LOOP_DETECTED,
@@ -159,6 +163,10 @@ impl Proxy {
             *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
             return response;
         }
+        if self.is_read_only && tunnel.is_some() {
+            let message = "httpproxy: a read-only proxy serves no mirrors, because they can write";
+            return response::message(StatusCode::NOT_IMPLEMENTED, message);
+        }
         let mut response = match parts.uri.path() {
             // Only members know which web pages may send requests.
             _ if parts.method == Method::OPTIONS && !parts.headers.contains_key(ORIGIN) => {
@@ -167,7 +175,7 @@ impl Proxy {
             "/v2/config/local/proxy" => self.endpoints(&parts.method),
             // The proxy's own metrics, as in etcd. Those of a member would change with the member.
             "/metrics" => self.metrics(&parts.method),
-            _ => match self.forward(parts, body).await {
+            _ => match self.forward(parts, body, tunnel).await {
                 // The member has set the CORS headers.
                 Ok(response) => return response,
                 Err(response) => response,
@@ -209,7 +217,12 @@ impl Proxy {
     }
 
     /// Forwards a request to the members, or lets it share a watch. The error is the proxy's own response.
-    async fn forward(&self, parts: &Parts, mut body: Body) -> Result<ApiResponse, ApiResponse> {
+    async fn forward(
+        &self,
+        parts: &Parts,
+        mut body: Body,
+        tunnel: Option<Tunnel>,
+    ) -> Result<ApiResponse, ApiResponse> {
         if body.is_end_stream()
             && let Some(watch) = WatchRequest::parse(parts)
             && let Some(response) = self.shared_watches.respond(watch).await
@@ -226,8 +239,12 @@ impl Proxy {
             response::message(status, format!("httpproxy: failed to read request body: {error}"))
         })?;
         let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let response = self.members.send(is_read, || upstream_request(parts, body.clone())).await;
-        response.map(|response| client_response(response, is_watch(parts))).map_err(|tried| match tried {
+        let request = || {
+            let mut request = upstream_request(parts, body.clone());
+            tunnel.iter().for_each(|tunnel| tunnel.offer(request.headers_mut()));
+            request
+        };
+        let response = self.members.send(is_read, request).await.map_err(|tried| match tried {
             0 => {
                 let message = "httpproxy: zero endpoints currently available";
                 response::message(StatusCode::SERVICE_UNAVAILABLE, message)
@@ -236,6 +253,10 @@ impl Proxy {
                 let message = format!("httpproxy: unable to get response from {tried} endpoint(s)");
                 response::message(StatusCode::BAD_GATEWAY, message)
             }
+        })?;
+        Ok(match tunnel.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+            Some(tunnel) => tunnel.open(response, &self.limits).await,
+            None => client_response(response, is_watch(parts)),
         })
     }
 }

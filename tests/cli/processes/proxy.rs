@@ -2,6 +2,8 @@
 
 mod forwarding;
 mod memory;
+#[cfg(feature = "connect")]
+mod mirrors;
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

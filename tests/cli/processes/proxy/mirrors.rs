@@ -1,0 +1,62 @@
+//! Mirrors behind a proxy.
+
+use std::net::SocketAddr;
+
+use spinney::{Connector, Error, Store};
+
+use super::{Proxy, address_of, url};
+use crate::servers::Server;
+use crate::support::http_client::FOREVER;
+use crate::support::wait_until;
+
+/// Keeps the proxy from the list of members, whose URLs lead nowhere.
+const FIXED: [&str; 2] = ["--proxy-refresh-interval", "0"];
+
+/// Advertises a URL that mirrors ignore, so that they can reach the member only through the proxy.
+const HIDDEN: [&str; 2] = ["--advertise-client-urls", "https://127.0.0.1:9"];
+
+fn connector(proxy: SocketAddr) -> Connector {
+    Store::connector([url(proxy)]).request_timeout(FOREVER)
+}
+
+#[test]
+fn a_mirror_reads_and_writes_through_two_proxies_and_outlives_one() {
+    let server = Server::with_default_sizes(&HIDDEN);
+    let inner = Proxy::start(&[address_of(&server)], &FIXED);
+    let mut outer = Proxy::start(&[inner.address], &FIXED);
+    let writer = connector(outer.address).connect().unwrap();
+    let large: String = (0..100_000).map(|number| format!("{number},")).collect();
+    writer.set("/large", large.as_str()).unwrap();
+    let reader = connector(outer.address).connect().unwrap();
+    assert!(reader.get("/large").unwrap().value() == large.as_bytes());
+
+    crate::servers::signal_process(&outer.child, "TERM");
+    assert!(super::ended(&mut outer.child).unwrap().success(), "{}", outer.said());
+    server.request("PUT", "/v2/keys/missed", "value=1");
+    let _outer = Proxy::start_at(outer.address, &[inner.address], &FIXED);
+    wait_until("the mirror catches up", || reader.get("/missed").is_ok());
+
+    drop((reader, writer));
+    wait_until("the tunnels end", || server.request("GET", "/metrics", "").contains("\nspinney_mirrors 0\n"));
+}
+
+#[test]
+fn a_mirror_has_the_rights_of_its_own_user() {
+    let server = Server::spinney(&HIDDEN);
+    server.request("PUT", "/v2/keys/app/a", "value=1");
+    server.enable_authentication("reader", "/app*");
+    let proxy = Proxy::start(&[address_of(&server)], &FIXED);
+    let connect = |password| connector(proxy.address).mirror("/app").user("reader", password).connect();
+    let mirror = connect("reader").unwrap();
+    assert_eq!(mirror.get("/app/a").unwrap().value(), b"1");
+    assert!(matches!(mirror.set("/app/a", "2"), Err(Error::Unauthorized { .. })));
+    assert!(matches!(connect("wrong"), Err(Error::Unauthorized { .. })));
+}
+
+#[test]
+fn a_read_only_proxy_refuses_mirrors() {
+    let server = Server::spinney(&HIDDEN);
+    let proxy = Proxy::start(&[address_of(&server)], &[&FIXED[..], &["--readonly"]].concat());
+    let error = connector(proxy.address).connect().unwrap_err().to_string();
+    assert!(error.contains("cannot upgrade the connection"), "{error}");
+}
