@@ -197,6 +197,7 @@ pub mod testing;
 #[cfg(any(feature = "client", feature = "connect-tls", feature = "tls"))]
 mod tls;
 mod tree;
+mod voters;
 mod wal;
 mod watch;
 
@@ -321,6 +322,10 @@ pub mod internals {
     pub mod replica {
         pub use crate::replica::*;
         pub use crate::watch::HistoryLimits;
+    }
+    /// Choice of the members that vote.
+    pub mod voters {
+        pub use crate::voters::*;
     }
     /// Network protocol between members.
     #[cfg(feature = "cluster")]

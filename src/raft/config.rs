@@ -32,6 +32,9 @@ pub struct RaftConfig {
     /// Maximum size of the applied entries that stay in memory, for members that are a little behind.
     /// Default: 8 MiB.
     pub cache_bytes: u64,
+    /// Number of ticks without an answer after which a leader keeps no entries for a member, which then needs a
+    /// snapshot. Default: the maximum, so entries are kept while the log has space.
+    pub retention_ticks: u32,
     /// Maximum number of reads that wait for their index. Default: 65,536.
     pub reads: usize,
     /// Size of the parts in which a snapshot is sent. Default: 256 KiB.
@@ -66,6 +69,7 @@ impl Default for RaftConfig {
             inflight_bytes: 8 << 20,
             uncommitted_bytes: 64 << 20,
             cache_bytes: 8 << 20,
+            retention_ticks: u32::MAX,
             reads: 1 << 16,
             chunk_bytes: 256 << 10,
             lease: None,

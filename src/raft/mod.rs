@@ -100,6 +100,7 @@ use membership_history::MembershipHistory;
 pub use message::{AppendOutcome, Command, Envelope, LeaderError, LeaderResponse, Message, Request};
 use pending_syncs::PendingSyncs;
 use proposals::Proposals;
+pub(crate) use quorum::is_quorum;
 use random::Random;
 use reads::Reads;
 use snapshots::Receiving;
@@ -444,8 +445,24 @@ impl Raft {
     /// Returns the last entry that another member has acknowledged. `None` if this member does not lead.
     #[must_use]
     pub fn matched(&self, member: MemberId) -> Option<LogIndex> {
+        self.progress_of(member).map(|progress| progress.matched)
+    }
+
+    /// Whether this member leads, and `member` has answered it within an election timeout.
+    #[must_use]
+    pub fn is_answered_by(&self, member: MemberId) -> bool {
+        self.progress_of(member).is_some_and(|progress| progress.is_active(&self.config))
+    }
+
+    /// Whether this member leads, and `member` keeps up well enough to vote.
+    #[must_use]
+    pub fn has_caught_up(&self, member: MemberId) -> bool {
+        self.progress_of(member).is_some_and(|progress| progress.has_caught_up(&self.config))
+    }
+
+    fn progress_of(&self, member: MemberId) -> Option<&progress::Progress> {
         match &self.state {
-            State::Leader(leader) => leader.peers.get(&member).map(|progress| progress.matched),
+            State::Leader(leader) => leader.peers.get(&member),
             _ => None,
         }
     }

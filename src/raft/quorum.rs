@@ -42,7 +42,7 @@ pub(super) fn quorum_value<T: Copy + Ord + Default>(
 }
 
 /// Whether the members for which `holds` is true are a quorum.
-pub(super) fn is_quorum(membership: &Membership, holds: impl Fn(MemberId) -> bool) -> bool {
+pub(crate) fn is_quorum(membership: &Membership, holds: impl Fn(MemberId) -> bool) -> bool {
     quorum_value(membership, holds)
 }
 

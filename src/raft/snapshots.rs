@@ -62,6 +62,7 @@ impl Raft {
     pub fn releasable(&self, is_full: bool) -> LogIndex {
         let State::Leader(leader) = &self.state else { return self.last_snapshot.index };
         let needed = leader.peers.values().filter_map(|peer| match peer.mode {
+            _ if peer.ticks_since_reply > self.config.retention_ticks => None,
             Mode::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
             Mode::Snapshot { snapshot, .. } => Some(snapshot.index),
             _ if is_full => None,

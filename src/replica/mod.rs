@@ -34,6 +34,7 @@
 //! | Which writes are refused or delayed when the log or the disk is full? | `admission` |
 //! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
 //! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
+//! | How does a removed member go on as a new one? | `rejoin` |
 //! | Where does log time come from? | `clock` |
 //! | What is encoded between members? | `wire` |
 //!
@@ -53,6 +54,7 @@ mod log_space;
 mod mirrored;
 mod open;
 mod pending_syncs;
+mod rejoin;
 pub(crate) mod snapshot_content;
 mod snapshots;
 mod space_watch;

@@ -263,7 +263,7 @@ fn load_marked(
     snapshot_content::open(snapshot)
 }
 
-fn remove_other_snapshots(disk: &Arc<dyn Disk>, last_snapshot: EntryId) -> Result<(), WalError> {
+pub(super) fn remove_other_snapshots(disk: &Arc<dyn Disk>, last_snapshot: EntryId) -> Result<(), WalError> {
     for index in wal::snapshots(disk)?.into_iter().filter(|index| *index != last_snapshot.index) {
         wal::remove_snapshot(disk, index)?;
     }

@@ -88,6 +88,11 @@ impl Snapshots {
         self.error.as_deref()
     }
 
+    /// Whether no job prepares a segment, or writes or checks a snapshot.
+    pub(super) fn is_idle(&self) -> bool {
+        !(self.is_preparing || self.is_taking_snapshot || self.is_checking)
+    }
+
     /// Notes a reading of the monotonic clock.
     pub(super) fn set_time(&mut self, now: Duration) {
         self.now = now;

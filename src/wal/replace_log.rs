@@ -1,5 +1,5 @@
 //! Replaces a log by a new one with another identity, in the same directory.
-//! [`ClusterRecovery`](crate::ClusterRecovery) uses this.
+//! [`ClusterRecovery`](crate::ClusterRecovery) uses this, and so does a removed member that joins anew.
 //!
 //! ```text
 //!   0…03.wal   0…04.wal                        0…05.wal
@@ -21,6 +21,17 @@ use super::segment_pool::SegmentAllocator;
 use super::state::LogState;
 use crate::model::entry::{EntryId, HardState};
 
+impl Identity {
+    /// Whether this is the same member in another cluster, or a later member of the same cluster.
+    pub(super) fn may_replace(self, before: Self) -> bool {
+        if self.cluster == before.cluster {
+            self.member > before.member
+        } else {
+            self.member == before.member
+        }
+    }
+}
+
 impl Recovery {
     /// Replaces this log by a log of `identity` with this hard state. The new log follows `snapshot`, which
     /// must be durable. Its segments have the size of the old log's last segment.
@@ -31,7 +42,8 @@ impl Recovery {
     ///
     /// # Panics
     ///
-    /// If `identity` is not the same member in another cluster, or if the snapshot does not cover the log.
+    /// If `identity` is another member of another cluster, or an earlier one of the same. If it is of another cluster,
+    /// and the snapshot does not cover the log.
     pub fn replace_log(
         self,
         salt_seed: u64,
@@ -42,14 +54,16 @@ impl Recovery {
         let Some(found) = &self.found else {
             return Err(WalError::NoLog { path: self.files.path("") });
         };
-        let Identity { cluster, member } = found.active.identity;
-        assert!(identity.cluster != cluster && identity.member == member, "the same member elsewhere");
-        assert!(snapshot > found.state.last(), "what takes the place of a log is ahead of it");
+        let before = found.active.identity;
+        assert!(identity.may_replace(before), "the log belongs to another member of another cluster");
+        // Within a cluster, the other members have the entries that are lost here.
+        assert!(identity.cluster == before.cluster || snapshot > found.state.last(), "entries would be lost");
         self.files.sync_directory()?;
         self.remove_later(found)?;
         let config = WalConfig { segment_bytes: found.active.bytes, salt_seed };
         let allocator = SegmentAllocator::new(self.files.clone(), identity, config);
-        let state = LogState::after(snapshot, Some(hard_state), Some(snapshot));
+        let mark = Some(snapshot).filter(|snapshot| *snapshot != EntryId::default());
+        let state = LogState::after(snapshot, Some(hard_state), mark);
         let sequence = found.end.sequence + 1;
         let (active, end) = allocator.create_first(sequence, &Opening::new(0, &state))?;
         self.remove_replaced()?;

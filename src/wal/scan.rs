@@ -114,7 +114,7 @@ fn truncated_segment(files: &Files, sequence: u64, other: Header) -> WalError {
 
 /// Whether this segment starts a log that replaced the log of `before`: see [`Opening::starts_log`].
 fn replaces_log(files: &Files, header: Header, before: Identity) -> Result<bool, WalError> {
-    if header.identity.member != before.member {
+    if !header.identity.may_replace(before) {
         return Ok(false);
     }
     let segment = Segment::load_beginning(files, header)?;

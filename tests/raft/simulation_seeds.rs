@@ -55,6 +55,14 @@ fn a_few_short_seeds_pass() {
     }
 }
 
+/// Every fifth seed has automatic voters.
+#[test]
+fn seeds_with_automatic_voters_pass() {
+    for seed in crate::support::seeds(1..3) {
+        sweep(5 * seed, 1, false);
+    }
+}
+
 /// Runs the same seeds each time, and each of them twice to check that a run depends on its seed only. Many
 /// seeds must also meet all rare events, or they prove little.
 #[test]

@@ -40,6 +40,12 @@ const OFTEN: &[&str] = &[
     "a leader without a quorum stepped down",
     "entries were read from the log for a member that was behind",
     "log time restarted from a wall clock",
+    "an absent member was forgotten",
+    "an absent voter was replaced",
+    "a standby got a free vote",
+    "a member that closed handed over its vote",
+    "the voters became fewer",
+    "a removed member joined anew with its data",
 ];
 
 /// Events that two thousand seeds meet.

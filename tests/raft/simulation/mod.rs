@@ -4,7 +4,7 @@
 //! ```text
 //!   seed ─► Plan ─► World ─┬─ Machine: Replica (core, log, snapshots, tree, deduplication, watchers)
 //!                          │     SimulatedDisk, clocks, process
-//!                          ├─ Network, Clients, Admin, and faults: nemesis, leader_faults
+//!                          ├─ Network, Clients, Admin, and faults: nemesis, leader_faults, replacement
 //!                          └─ checkers: ReferenceLog, invariants, promise_checker, linear, watch_checker
 //!
 //!   faults ─► heal ─► recovery within a limit ─► final checks
@@ -36,6 +36,7 @@ mod random;
 mod rare_events;
 mod recovery_phase;
 mod reference_log;
+mod replacement;
 pub mod report;
 mod settings;
 mod steps;

@@ -48,6 +48,7 @@ impl World {
             Fault::OldDisk => self.put_disk_back(),
             Fault::Burst => self.burst(),
             Fault::DiskLoss => self.lose_disk(),
+            Fault::Replacement => self.replace_member(),
             _ => return,
         };
         if made {
@@ -179,7 +180,7 @@ impl World {
     }
 
     /// Returns any machine, often the leader's.
-    fn likely_leader(&mut self) -> Place {
+    pub(super) fn likely_leader(&mut self) -> Place {
         let leader = self.leaders.values().next_back().and_then(|member| self.places.get(member)).copied();
         match leader {
             Some(place) if self.faults.one_in(2) => place,

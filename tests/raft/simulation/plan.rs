@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use spinney::internals::voters::VotersConfig;
+
 use super::random::Random;
 
 /// Virtual time in microseconds.
@@ -98,6 +100,8 @@ faults! {
     Membership = "membership" in "admin",
     /// The leadership is transferred.
     Transfer = "transfer" in "admin",
+    /// Replicas close, leave or are killed for good, new ones join, and the cluster chooses its voters by itself.
+    Replacement = "replacement" in "admin",
     /// Settings have extreme values: for example, one entry in a message.
     Degenerate = "degenerate" in "settings",
     /// The log is very short, so that members that are behind need snapshots.
@@ -211,6 +215,8 @@ pub struct Plan {
     pub restarts: bool,
     /// Whether clients continue during the recovery.
     pub is_busy: bool,
+    /// Settings of automatic voters, with [`Fault::Replacement`].
+    pub voters: Option<VotersConfig>,
 }
 
 impl Plan {
@@ -222,10 +228,14 @@ impl Plan {
         let odds = *random.pick(&[150, 350, 500, 500, 700, 1_000]);
         // Each class has its own random stream, so a new class does not change the others.
         let is_drawn = |fault: &&Fault| Random::stream(seed, fault.name()).chance(odds);
-        let drawn: BTreeSet<Fault> = Fault::ALL.iter().filter(is_drawn).copied().collect();
+        let mut drawn: BTreeSet<Fault> = Fault::ALL.iter().filter(is_drawn).copied().collect();
+        let voters = voters_of(seed);
+        drawn.retain(|fault| *fault != Fault::Replacement);
+        drawn.extend(voters.map(|_| Fault::Replacement));
         let faults = Faults(drawn.intersection(&allowed.0).copied().collect());
         Self {
             seed,
+            voters: voters.filter(|_| faults.0.contains(&Fault::Replacement)),
             faults,
             initial_members: *random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]),
             clients: random.between(1, 6),
@@ -260,4 +270,13 @@ impl Plan {
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.0.contains(&fault)
     }
+}
+
+/// Returns the settings of automatic voters, for one seed in five. They replace the administrator's part, which the other
+/// seeds test.
+fn voters_of(seed: u64) -> Option<VotersConfig> {
+    let mut random = Random::stream(seed, "voters");
+    let (count, replace_ticks) = (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[5, 50, 200]));
+    let forget_ticks = replace_ticks + *random.pick(&[0, 100, 1_000]);
+    seed.is_multiple_of(5).then_some(VotersConfig { count, replace_ticks, forget_ticks })
 }

@@ -10,6 +10,7 @@ use super::machine::{Condition, Machine};
 use super::network::Place;
 use super::plan::{Fault, MS, SECOND, Time};
 use super::random::Random;
+use super::replacement::Policy;
 use super::settings;
 use super::world::{CLUSTER, Event, World};
 
@@ -66,6 +67,7 @@ impl World {
             if self.is_running(place, process) {
                 self.machines[place.0].ticks += 1;
                 self.step(place, Input::Tick);
+                self.tick_voters(place);
             }
         }
     }
@@ -107,7 +109,13 @@ impl World {
         if machine.condition == Condition::Damaged {
             machine.condition = Condition::Sound;
         }
-        let (process, tick) = (machine.process, machine.tick());
+        machine.policy = self.plan.voters.map(Policy::new);
+        self.begin_process(place);
+    }
+
+    /// Gives a new process its connections and its first tick.
+    pub(super) fn begin_process(&mut self, place: Place) {
+        let (process, tick) = (self.machines[place.0].process, self.machines[place.0].tick());
         self.after(tick, Event::Tick { place, process });
         let replica = self.machines[place.0].replica.as_ref();
         if replica.is_some_and(|replica| replica.raft().is_bootstrapping()) {

@@ -164,6 +164,7 @@ impl World {
         let Some(first) = &self.machines[leader.0].replica else { return false };
         let last = first.raft().last();
         !membership.is_joint()
+            && self.has_right_voters()
             && first.applied() == last
             && self.clients.waiting() == 0
             && self.admin.lost_members.iter().all(|member| !membership.contains(*member))

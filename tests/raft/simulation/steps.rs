@@ -34,6 +34,12 @@ impl World {
             self.coverage.reach("a damaged frame was refused");
             return self.break_link(frame.from, place);
         };
+        if envelope.to != self.machines[place.0].member()
+            || envelope.from != self.machines[frame.from.0].member()
+        {
+            // One of the two has joined anew, which has ended the connection.
+            return;
+        }
         let (leader, term) = (frame.from, envelope.term);
         let is_from_leader = is_leader_message(&envelope, self.plan.has(Fault::FullDisk));
         self.has_granted_lease = false;

@@ -1,0 +1,217 @@
+//! Automatic voters: a cluster keeps a set number of voters among its live members, and the others stand by as
+//! learners.
+//!
+//! ```text
+//!   connections, reports of peers ─► Voters ── tick, on the leader ─► choice ─► Request ─► Raft
+//!                                      └── report ─► peers
+//! ```
+//! This is a policy beside Raft, without clock or sockets. It requests the changes of membership that an operator
+//! could request, and Raft checks each of them. So a wrong choice can cost availability, but no data.
+//!
+//! - Each member counts for how long the others have been absent, and a new member takes over the counts of its peers.
+//!   So they outlast leaders and rolling replacements.
+//! - Absence counts only while this member knows a leader. A cluster that was down, or a member that was cut off,
+//!   forgets no member for that.
+//! - A member is a standby only after it has reported that it wants a vote.
+
+mod choice;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::ids::MemberId;
+use crate::raft::{LogSpace, Raft, Request, Role};
+pub use choice::ABSENT_STANDBYS_MAX;
+use choice::{Choice, Member};
+
+/// Settings of automatic voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VotersConfig {
+    /// Number of voters to keep.
+    pub count: usize,
+    /// Ticks of absence after which a voter loses its vote to a standby.
+    pub replace_ticks: u64,
+    /// Ticks of absence after which a member is removed. `replace_ticks` must have passed, too.
+    pub forget_ticks: u64,
+}
+
+/// Part that a member wants to have in its cluster, in order of how urgently it gives up a vote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Intent {
+    /// It takes a vote.
+    #[default]
+    Vote,
+    /// It takes no vote, and gives its own to a standby: it closes, or stays a learner.
+    Abstain,
+    /// It gives up its vote even without a standby, because it leaves for good.
+    Leave,
+}
+
+/// Report of a member to its peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Its number of voters. `None` if it lacks the setting, and so asks for a vote by itself.
+    pub count: Option<usize>,
+    /// Its intent.
+    pub intent: Intent,
+    /// Ticks for which other members have been absent.
+    pub absent: BTreeMap<MemberId, u64>,
+}
+
+/// Knowledge of one member about the presence and the intents of the others.
+#[derive(Clone, Debug)]
+pub struct Voters {
+    config: VotersConfig,
+    intent: Intent,
+    /// Connected peers, with their reports once these have arrived.
+    peers: BTreeMap<MemberId, Option<Report>>,
+    absences: BTreeMap<MemberId, Absence>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Absence {
+    ticks: u64,
+    /// Whether the member was ever present for this one. Until then, the counts of peers are better.
+    was_seen: bool,
+}
+
+impl Voters {
+    /// Creates the state of a member without connections.
+    #[must_use]
+    pub fn new(config: VotersConfig, intent: Intent) -> Self {
+        Self { config, intent, peers: BTreeMap::new(), absences: BTreeMap::new() }
+    }
+
+    /// Notes a new connection. The owner sends the peer a [`report`](Self::report).
+    pub fn connected(&mut self, peer: MemberId) {
+        self.peers.insert(peer, None);
+    }
+
+    /// Notes that a peer has no connection any more.
+    pub fn disconnected(&mut self, peer: MemberId) {
+        self.peers.remove(&peer);
+    }
+
+    /// Notes the report of a connected peer.
+    pub fn receive(&mut self, peer: MemberId, report: Report) {
+        self.peers.entry(peer).and_modify(|known| *known = Some(report));
+    }
+
+    /// Returns the intent of this member.
+    #[must_use]
+    pub fn intent(&self) -> Intent {
+        self.intent
+    }
+
+    /// Changes the intent of this member. The owner sends all peers a [`report`](Self::report).
+    pub fn set_intent(&mut self, intent: Intent) {
+        self.intent = intent;
+    }
+
+    /// Returns the report of this member.
+    #[must_use]
+    pub fn report(&self) -> Report {
+        let absent = self.absences.iter().map(|(member, absence)| (*member, absence.ticks));
+        let absent = absent.filter(|(_, ticks)| *ticks > 0).collect();
+        Report { count: Some(self.config.count), intent: self.intent, absent }
+    }
+
+    /// Handles a tick. Returns the next request if this member leads, and the membership should change.
+    pub fn tick(&mut self, raft: &Raft) -> Option<Request> {
+        raft.leader()?;
+        self.count_absences(raft);
+        if raft.role() != Role::Leader || is_changing(raft) {
+            return None;
+        }
+        // While members disagree, each of their numbers will do. Otherwise each new leader would undo the last one.
+        let counts = || self.reports().map(|(_, report)| report.count).chain([Some(self.config.count)]);
+        let fewest = counts().flatten().min()?;
+        let most = counts().map(|count| count.unwrap_or(usize::MAX)).max()?;
+        let members: Vec<_> = raft.membership().contacts.keys().map(|id| self.member(raft, *id)).collect();
+        let choice =
+            Choice { config: self.config, counts: fewest..=most, leader: raft.id(), members: &members };
+        choice.request(raft.membership_index())
+    }
+
+    fn count_absences(&mut self, raft: &Raft) {
+        let members = &raft.membership().contacts;
+        self.absences.retain(|member, _| members.contains_key(member));
+        for &member in members.keys().filter(|member| **member != raft.id()) {
+            // A process that is frozen keeps its connections for a while. Only the leader notices that.
+            let is_present = self.peers.contains_key(&member)
+                && (raft.role() != Role::Leader || raft.is_answered_by(member));
+            let Absence { ticks, was_seen } = self.absences.get(&member).copied().unwrap_or_default();
+            let reports = self.peers.values().flatten().filter(|_| !was_seen);
+            let reported = reports.filter_map(|report| report.absent.get(&member));
+            let ticks =
+                if is_present { 0 } else { reported.copied().fold(ticks.saturating_add(1), u64::max) };
+            self.absences.insert(member, Absence { ticks, was_seen: was_seen || is_present });
+        }
+    }
+
+    fn member(&self, raft: &Raft, id: MemberId) -> Member {
+        let is_voter = raft.membership().voters.contains(&id);
+        let intent = match self.peers.get(&id) {
+            _ if id == raft.id() => self.intent,
+            Some(Some(Report { count: Some(_), intent, .. })) => *intent,
+            _ if is_voter => Intent::Vote,
+            _ => Intent::Abstain,
+        };
+        Member {
+            id,
+            is_voter,
+            intent,
+            is_connected: self.peers.contains_key(&id),
+            absent_ticks: self.absences.get(&id).map_or(0, |absence| absence.ticks),
+            is_ready: raft.has_caught_up(id) && raft.space_of(id) != LogSpace::Full,
+        }
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (MemberId, &Report)> {
+        self.peers.iter().filter_map(|(peer, report)| Some((*peer, report.as_ref()?)))
+    }
+
+    /// Whether the leader is known to lack the setting, so that it assigns no votes.
+    #[must_use]
+    pub fn has_manual_leader(&self, raft: &Raft) -> bool {
+        self.reports().any(|(peer, report)| report.count.is_none() && raft.leader() == Some(peer))
+    }
+
+    /// Whether this member stands by, although too few of the voters are there to stay. A rolling replacement must not
+    /// stop the next member before this one has its vote.
+    #[must_use]
+    pub fn awaits_vote(&self, raft: &Raft) -> bool {
+        let voters = &raft.membership().voters;
+        if voters.contains(&raft.id()) {
+            return is_changing(raft) && !raft.membership().outgoing.contains(&raft.id());
+        }
+        let staying =
+            self.reports().filter(|(peer, report)| voters.contains(peer) && report.intent == Intent::Vote);
+        self.intent == Intent::Vote && (staying.count() < self.config.count || is_changing(raft))
+    }
+
+    /// Whether this member wants to give up its vote, still has it, and can hope that the leader takes it.
+    #[must_use]
+    pub fn is_handing_over(&self, raft: &Raft) -> bool {
+        let (local, membership) = (raft.id(), raft.membership());
+        let has_vote = membership.is_voter(local) || raft.applied_membership().is_voter(local);
+        let is_reached = |member: MemberId| member == local || self.peers.contains_key(&member);
+        let takes_vote = |(peer, report): (MemberId, &Report)| {
+            report.count.is_some() && report.intent == Intent::Vote && !membership.is_voter(peer)
+        };
+        let has_successor = self.reports().any(takes_vote)
+            || self.intent == Intent::Leave && self.peers.keys().any(|peer| membership.is_voter(*peer));
+        self.intent != Intent::Vote
+            && has_vote
+            && (has_successor || is_changing(raft))
+            && crate::raft::is_quorum(membership, is_reached)
+            && !raft.is_stopped()
+            && !self.has_manual_leader(raft)
+    }
+}
+
+/// Whether a change of the membership is in progress, as far as this member knows.
+fn is_changing(raft: &Raft) -> bool {
+    raft.membership().is_joint() || raft.applied().index < raft.membership_index()
+}
