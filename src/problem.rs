@@ -39,11 +39,17 @@ pub(crate) enum ProblemKind {
     MembershipChange,
     ClockDiffers,
     LaterBoot,
+    /// The member was removed, and joins anew.
+    Rejoining,
+    /// Absent voters leave no further failure to tolerate.
+    NoSpareVoter,
 
     // The subject is a peer.
     PeerUnreachable,
     PeerRefused,
     PeerLags,
+    /// It has another setting `voters`.
+    VotersDiffer,
     SnapshotUndeliverable,
 
     // The subject is a file.

@@ -394,7 +394,7 @@ impl Engine {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        let identity = self.shared.identity;
+        let identity = self.shared.identity();
         dispatch!(self, _engine => identity, mirror => Identity { cluster: mirror.cluster(), ..identity })
     }
 

@@ -5,6 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
@@ -30,7 +32,8 @@ pub(super) enum Help {
 
 /// Identity, config and state of a store.
 pub(super) struct Shared {
-    pub(super) identity: Identity,
+    /// A member that was removed gets a new one when it joins anew.
+    identity: Mutex<Identity>,
     pub(super) config: StoreConfig,
     pub(super) clock: Clock,
     pub(super) state: Arc<StateMachine>,
@@ -48,13 +51,22 @@ impl Shared {
     ) -> Arc<Self> {
         let admission = Admission::new(state, &config);
         Arc::new(Self {
-            identity,
+            identity: Mutex::new(identity),
             config,
             clock,
             state: Arc::clone(state),
             admission,
             callbacks: Arc::default(),
         })
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        *self.identity.lock()
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(super) fn set_identity(&self, identity: Identity) {
+        *self.identity.lock() = identity;
     }
 
     /// Time until `deadline`; zero if it has passed.

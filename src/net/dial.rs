@@ -86,7 +86,7 @@ fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKi
     let salt = peer.member.get() << 2 | kind as u64;
     let mut backoff = Backoff::new(&shared.config, salt);
     // The member with the smaller id dials first, so that usually only one of the two dials.
-    let is_first = kind == ConnectionKind::BulkOut || shared.local.member < peer.member;
+    let is_first = kind == ConnectionKind::BulkOut || shared.local().member < peer.member;
     while wait_until_needed(shared, peer, kind, &mut backoff) {
         if !wait_for_delay(shared, peer, kind, backoff.delay(is_first)) {
             continue;
@@ -209,7 +209,7 @@ fn dial_address(
     let connection = Arc::new(Connection::dialled(socket, address, config.tls.as_ref())?);
     let registered = shared.sockets.register(&connection).ok_or(HandshakeError::TimedOut)?;
     let mut stream = DeadlineStream::new(&connection, config.handshake_timeout, config.clock)?;
-    let target = DialTarget::Member(shared.local, peer.member, kind.purpose());
+    let target = DialTarget::Member(shared.local(), peer.member, kind.purpose());
     let handshake = handshake_io::dial(&mut stream, secret, target, shared.next_number())?;
     Ok((handshake, connection, registered))
 }

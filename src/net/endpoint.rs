@@ -113,7 +113,7 @@ impl Endpoint {
     pub fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
         let shared = &self.shared;
         let mut known = shared.peers.lock();
-        for (&member, addresses) in peers.iter().filter(|(member, _)| **member != shared.local.member) {
+        for (&member, addresses) in peers.iter().filter(|(member, _)| **member != shared.local().member) {
             let peer = known.entry(member).or_insert_with(|| Arc::new(Peer::new(member, &shared.config)));
             peer.is_listed.store(true, Ordering::Relaxed);
             let mut state = peer.connection(ConnectionKind::Messages).state.lock();
@@ -124,13 +124,22 @@ impl Endpoint {
             self.set_addresses(peer, addresses);
         }
         for (member, peer) in known.iter().filter(|(member, _)| !peers.contains_key(member)) {
-            debug_assert_ne!(*member, shared.local.member);
+            debug_assert_ne!(*member, shared.local().member);
             if peer.is_listed.swap(false, Ordering::Relaxed) {
+                shared
+                    .config
+                    .resolver
+                    .forget(&peer.connection(ConnectionKind::Messages).state.lock().addresses);
                 self.set_addresses(peer, &[]);
                 peer.disconnect();
             }
         }
         forget_unlisted(&mut known);
+    }
+
+    /// Goes on as another member. All connections end, and the peers are dialled again.
+    pub fn set_identity(&self, local: LocalIdentity) {
+        self.shared.set_local(local);
     }
 
     /// Dials the next learner whose dialler has given up, once. The owner calls this regularly.
@@ -298,7 +307,7 @@ impl Drop for Endpoint {
 
 impl std::fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Endpoint({} at {})", self.shared.local.member, self.address)
+        write!(f, "Endpoint({} at {})", self.shared.local().member, self.address)
     }
 }
 
@@ -381,7 +390,7 @@ fn handle_connection(
     let handshake = DeadlineStream::new(&connection, shared.config.handshake_timeout, shared.config.clock)
         .and_then(|mut stream| {
             let (secret, number) = (shared.secret.as_ref(), shared.next_number());
-            handshake_io::accept(&mut stream, secret, shared.local, number, |handshake| {
+            handshake_io::accept(&mut stream, secret, shared.local(), number, |handshake| {
                 peer = admit(shared, handshake)?;
                 Ok(())
             })

@@ -22,7 +22,7 @@ use crate::os::threads::spawn;
 
 /// Shared state of an endpoint.
 pub(super) struct EndpointState {
-    pub(super) local: LocalIdentity,
+    local: Mutex<LocalIdentity>,
     pub(super) secret: Option<Secret>,
     pub(super) config: NetConfig,
     /// Listed peers, and other members that have connected. The lock is never held while a thread waits.
@@ -54,7 +54,7 @@ impl EndpointState {
         on_events: impl Fn() + Send + Sync + 'static,
     ) -> Self {
         Self {
-            local,
+            local: Mutex::new(local),
             secret,
             peers: Mutex::default(),
             redialled: AtomicU64::new(0),
@@ -71,6 +71,17 @@ impl EndpointState {
             last_number: AtomicU64::new(0),
             config,
         }
+    }
+
+    /// Returns the identity for a handshake, whose socket must be registered before.
+    pub(super) fn local(&self) -> LocalIdentity {
+        *self.local.lock()
+    }
+
+    /// Changes the identity, and ends all connections that may have shown the old one.
+    pub(super) fn set_local(&self, local: LocalIdentity) {
+        *self.local.lock() = local;
+        self.sockets.state.lock().open.values().for_each(|connection| connection.close());
     }
 
     /// Returns a number for a new session, greater than all before.

@@ -3,7 +3,7 @@
 //! The endpoint does not know their content. The owner of the endpoint decides what it responds.
 
 use std::io;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 
 use crossbeam_channel::select;
 
@@ -60,14 +60,7 @@ pub fn ask<'a>(
     config.check()?;
     let mut failed = None;
     for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
-        let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
-        let response = Secret::dial_with_each(secret, is_refused, |secret| {
-            let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
-                .and_then(|socket| Connection::dialled(socket, address, config.tls.as_ref()))
-                .map_err(|source| NetError::Io { action: "connect to the member", source })?;
-            ask_on(&socket, request_for, secret, config)
-        });
-        let error = match response {
+        let error = match ask_at(address, candidate, request_for, secret, config) {
             // The member may have received the request.
             Err(error @ (NetError::TimedOut | NetError::Unanswered)) => return Err(error),
             Err(error) => error,
@@ -78,6 +71,23 @@ pub fn ask<'a>(
         }
     }
     Err(failed.unwrap_or(NetError::Broken { problem: "the host name has no address" }))
+}
+
+/// Does the same as [`ask`] at `candidate`, one of the addresses that `address` resolves to.
+pub(crate) fn ask_at<'a>(
+    address: &str,
+    candidate: SocketAddr,
+    request_for: &dyn Fn(ClusterId) -> &'a [u8],
+    secret: Option<&Secret>,
+    config: &NetConfig,
+) -> Result<(ClusterId, Vec<u8>), NetError> {
+    let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
+    Secret::dial_with_each(secret, is_refused, |secret| {
+        let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
+            .and_then(|socket| Connection::dialled(socket, address, config.tls.as_ref()))
+            .map_err(|source| NetError::Io { action: "connect to the member", source })?;
+        ask_on(&socket, request_for, secret, config)
+    })
 }
 
 /// Importance of an error, if several addresses of a host name have failed. The greatest one is returned: a

@@ -29,7 +29,11 @@ struct Names {
     lookups: Mutex<BTreeMap<String, Lookup>>,
     /// Notified when a lookup has ended.
     ended: Condvar,
+    /// Replacement of the system's resolver in a test.
+    fixed: Option<Box<LookUp>>,
 }
+
+type LookUp = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
 
 #[derive(Default)]
 struct Lookup {
@@ -49,23 +53,17 @@ enum Failure {
 }
 
 impl Resolver {
-    /// Resolver that looks these names up from `end` on, and has their addresses until then.
+    /// Resolver that calls `look_up`, and never asks the system.
     #[cfg(feature = "testing")]
-    pub(crate) fn fixed(names: &BTreeMap<String, SocketAddr>, end: Instant) -> Self {
-        let lookup = |address: &SocketAddr| Lookup {
-            addresses: vec![*address],
-            ended_at: Some(end),
-            ..Lookup::default()
-        };
-        let lookups = names.iter().map(|(name, address)| (name.clone(), lookup(address))).collect();
-        Self(Arc::new(Names { lookups: Mutex::new(lookups), ended: Condvar::new() }))
+    pub(crate) fn fixed(look_up: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Names { fixed: Some(Box::new(look_up)), ..Names::default() }))
     }
 
     /// Resolves `address`, such as `127.0.0.1:7001`, `[::1]:7001` or `host:7001`. Waits up to `timeout` for
     /// the first lookup of a name.
     ///
     /// Returns [`NetError::Broken`] when the name has no address, [`NetError::Io`] when that is unknown.
-    pub(super) fn resolve(
+    pub(crate) fn resolve(
         &self,
         address: &str,
         timeout: Duration,
@@ -73,6 +71,9 @@ impl Resolver {
     ) -> Result<Vec<SocketAddr>, NetError> {
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
+        }
+        if let Some(look_up) = &self.0.fixed {
+            return Ok(look_up(address));
         }
         let unknown = |source| NetError::Io { action: "resolve the host name", source };
         let end = clock() + timeout;
@@ -99,6 +100,12 @@ impl Resolver {
                 return Err(unknown(io::Error::other("no name server has responded yet")));
             }
         }
+    }
+
+    /// Drops the results for these addresses. Members with ever new host names would fill the cache otherwise.
+    pub(super) fn forget(&self, addresses: &[String]) {
+        let mut lookups = self.0.lookups.lock();
+        lookups.retain(|name, lookup| lookup.is_under_way || !addresses.contains(name));
     }
 
     /// Whether the first lookup of `address` is in progress.

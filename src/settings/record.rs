@@ -101,36 +101,41 @@ impl Record {
         let value = codec::encode(self);
         if value.len() > store.engine().config().value_bytes {
             // The previous record is not true any more.
-            return store.remove(&own.key).submit();
+            return store.remove(own.key(store)).submit();
         }
-        store.put(&own.key).value(value).submit()
+        store.put(own.key(store)).value(value).submit()
     }
 }
 
 /// Key of the record that one [`Live`](super::Live) writes.
 pub(super) struct OwnKey {
-    key: String,
-    /// Keys that all settings of the store use.
+    directory: String,
+    /// End of the key, after the id of the member. That id changes if the member joins its cluster anew.
+    suffix: String,
+    /// Keys that all settings of the store use, without that id.
     in_use: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl OwnKey {
     /// Reserves the first key that no other settings of this store use.
     pub(super) fn reserve(store: &Store, dir: &Key) -> Self {
-        let in_use = Arc::clone(store.engine().settings_records());
-        let first = format!("{}/{}", directory_of(dir), store.engine().identity().member);
-        let (mut key, mut number) = (first.clone(), 0);
-        while !in_use.lock().insert(key.clone()) {
+        let (in_use, directory) = (Arc::clone(store.engine().settings_records()), directory_of(dir));
+        let (mut suffix, mut number) = (String::new(), 0);
+        while !in_use.lock().insert(format!("{directory}/{suffix}")) {
             number += 1;
-            key = format!("{first}-{number}");
+            suffix = format!("-{number}");
         }
-        Self { key, in_use }
+        Self { directory, suffix, in_use }
+    }
+
+    fn key(&self, store: &Store) -> String {
+        format!("{}/{}{}", self.directory, store.engine().identity().member, self.suffix)
     }
 }
 
 impl Drop for OwnKey {
     fn drop(&mut self) {
-        self.in_use.lock().remove(&self.key);
+        self.in_use.lock().remove(&format!("{}/{}", self.directory, self.suffix));
     }
 }
 
@@ -157,7 +162,9 @@ impl StoredRecord {
     /// Whether an earlier process of this member has written the record.
     fn is_old(&self, store: &Store) -> bool {
         let is_local = self.member == store.engine().identity().member;
-        is_local && !store.engine().settings_records().lock().contains(&**self.node.key())
+        let (directory, name) = self.node.key().rsplit_once('/').unwrap_or_default();
+        let suffix = name.find('-').map_or("", |at| &name[at..]);
+        is_local && !store.engine().settings_records().lock().contains(&format!("{directory}/{suffix}"))
     }
 
     /// Tells the other members that an earlier process has ended, if it has not done so itself.
@@ -190,7 +197,7 @@ pub(super) fn read_all(store: &Store, dir: &Key, own: Option<&OwnKey>) -> Vec<St
     let nodes = store.list(directory_of(dir)).unwrap_or_default();
     let mut records: Vec<_> = nodes.iter().filter_map(StoredRecord::decode).collect();
     records.sort_by_key(|StoredRecord { node, member, record }| {
-        let is_own = own.is_some_and(|own| own.key == **node.key());
+        let is_own = own.is_some_and(|own| own.key(store) == **node.key());
         (!is_own, *member != local, std::cmp::Reverse(record.index))
     });
     records

@@ -2,8 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-#[cfg(feature = "testing")]
-use std::{collections::BTreeMap, net::SocketAddr};
 
 use super::Store;
 #[cfg(feature = "testing")]
@@ -216,14 +214,14 @@ fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
 }
 
 /// Opens a cluster's member in a test, but does not wait until it has caught up. It reaches the members, by name,
-/// at `proxies`.
+/// through `resolver`.
 #[cfg(feature = "testing")]
 pub(crate) fn start_in_test(
     disk: Arc<dyn Disk>,
     mut builder: Builder,
     clock_faults: ClockFaults,
-    proxies: BTreeMap<String, SocketAddr>,
+    resolver: crate::net::Resolver,
 ) -> Result<Store, Error> {
-    (builder.cluster.clock_faults, builder.cluster.proxies) = (clock_faults, proxies);
+    (builder.cluster.clock_faults, builder.cluster.resolver) = (clock_faults, Some(resolver));
     start_on(disk, builder)
 }

@@ -136,7 +136,7 @@ impl Builder {
 
     /// Joins the cluster of the member at `address`. Any member of the cluster will do. The new member is a
     /// learner at first, and a voter when it has caught up. Can be called several times; the addresses are
-    /// tried in order.
+    /// tried in order. So is each address of a host name, such as that of a headless service in Kubernetes.
     ///
     /// If the cluster has a member with the same name, the new one replaces it. So a member that has lost its
     /// disk can return. While that member is running, the new one is refused. A cluster has at most 128 members,
@@ -156,6 +156,45 @@ impl Builder {
     /// Keeps a joining member a learner: it gets all data, but has no vote. Default: it becomes a voter.
     pub fn learner(mut self) -> Self {
         self.cluster.stays_learner = true;
+        self
+    }
+
+    /// Lets the cluster keep `count` voters among its live members. The others stand by as learners. `count` is odd, and
+    /// the same on all members. Default: each member that joins becomes a voter, and stays one until it is removed.
+    ///
+    /// So replicas with ever new names, addresses and directories can replace each other, one at a time:
+    ///
+    /// - A member that closes hands its leadership to another voter, and its vote to a standby. Without a standby, it
+    ///   keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it for good.
+    /// - A voter that is absent for five times the longest [`election_timeout`](Self::election_timeout), 3 s by default,
+    ///   loses its vote to a standby that has caught up. It stands by when it returns.
+    /// - A member that is absent for longer than [`forget_after`](Self::forget_after) is removed.
+    /// - A new member replaces one that is not running and has its name or its address.
+    /// - While the cluster lacks a voter, [`open`](Self::open) returns when the new member has that vote. Stop the next
+    ///   replica only after that: a cluster that loses most of its voters at once has no majority.
+    ///
+    /// The first member begins the cluster, so it has no [`join`](Self::join). Members with different counts keep
+    /// working, and [`Status::problems`](super::Status::problems) names them.
+    ///
+    /// ```no_run
+    /// # let (name, ip, secret) = ("web-x7k2p", "10.0.0.7", "at least 16 bytes");
+    /// let builder = spinney::Store::builder().dir("data").member(name).listen(format!("{ip}:2380")).secret(secret);
+    /// let store = builder.join("web-members:2380").voters(3).open()?;
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn voters(mut self, count: usize) -> Self {
+        self.cluster.voters = Some(count);
+        self
+    }
+
+    /// Time of absence after which a cluster with [`voters`](Self::voters) removes a member. Default: a day. Only time
+    /// with a leader counts. If more than 16 standbys are absent, those that have been so longest are removed earlier.
+    ///
+    /// A removed member joins anew by itself when it returns or is opened again, with a new id. Its store and its watches
+    /// go on. It finds the cluster at the addresses of [`join`](Self::join), [`peers`](Self::peers) and the voters that it
+    /// knew.
+    pub fn forget_after(mut self, absence: Duration) -> Self {
+        self.cluster.forget_after = Some(absence);
         self
     }
 

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::model::entry::{MemberAddresses, Membership};
 use crate::model::ids::MemberId;
 use crate::raft::{Change, LeaderError, LeaderResponse, Request, StopReason};
+use crate::voters::Intent;
 
 /// Maximum time that a fail-fast request waits for a condition that may change.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -74,6 +75,41 @@ impl Cluster {
     ///   for the result.
     pub fn remove(&self, member: MemberId) -> Result<(), Error> {
         self.change(Change::Remove(member)).map(drop)
+    }
+
+    /// Removes this member for good, after it has handed over its leadership and, with
+    /// [`Builder::voters`](super::Builder::voters), its vote. Without a standby, the cluster has one voter less until
+    /// another member joins. Call this before the store is closed, if its directory does not outlive the process.
+    ///
+    /// Afterwards the store can be read, but it gets no more changes. Locks and registrations should be released before.
+    ///
+    /// ```
+    /// # use spinney::Store;
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// let member = |name| Store::builder().dir(directory.path().join(name)).member(name).listen("127.0.0.1:0").voters(1);
+    /// let old = member("old").open()?;
+    /// let cluster = old.cluster().expect("a member of a cluster");
+    /// let new = member("new").join(cluster.address().to_string()).open()?;
+    /// cluster.leave()?;
+    /// new.set("/a", "1")?;
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Denied`] if this is the last voter, and those of [`Cluster::remove`]. The member then takes part as before.
+    pub fn leave(&self) -> Result<(), Error> {
+        self.engine.hand_over(Intent::Leave);
+        if self.is_leader() && self.head().membership.voters.len() > 1 {
+            // A leader can also remove itself, but then writes wait for an election.
+            let _ = self.transfer(None);
+        }
+        let removed = self.remove(self.member_id());
+        if removed.is_ok() || self.is_removed() {
+            return Ok(());
+        }
+        self.engine.set_intent(Intent::Vote);
+        removed
     }
 
     /// Changes the peer addresses of a member.

@@ -7,7 +7,7 @@
 //! A cut link closes no connection and loses no byte, like a network that drops all packets: TCP sends them
 //! again when the link is back. The members notice the cut by their own timeouts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Weak};
@@ -30,9 +30,6 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Links between all members, which are numbered from 0. Dropping them closes all connections.
 pub(super) struct Links {
     shared: Arc<Shared>,
-    /// Addresses of the proxies, by the member that dials and the one that it reaches.
-    proxies: Vec<Vec<SocketAddr>>,
-    acceptors: Vec<JoinHandle<()>>,
 }
 
 struct Shared {
@@ -41,12 +38,15 @@ struct Shared {
     changed: Condvar,
 }
 
+#[derive(Default)]
 struct State {
     members: Vec<Process>,
+    /// Addresses of the proxies, by the member that dials and the one that it reaches.
+    proxies: BTreeMap<[usize; 2], SocketAddr>,
     /// Groups of members that are cut off from all others.
     groups: Vec<BTreeSet<usize>>,
     connections: Vec<Weak<Connection>>,
-    /// Threads that serve connections.
+    /// Threads that accept and serve connections.
     threads: Vec<JoinHandle<()>>,
     is_over: bool,
 }
@@ -70,29 +70,37 @@ struct Connection {
 impl Links {
     /// Starts the links between `count` members.
     pub(super) fn start(count: usize) -> io::Result<Self> {
-        let state = State {
-            members: vec![Process::default(); count],
-            groups: Vec::new(),
-            connections: Vec::new(),
-            threads: Vec::new(),
-            is_over: false,
-        };
-        let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
-        let mut links = Self { shared, proxies: vec![Vec::new(); count], acceptors: Vec::new() };
+        let state = State { members: vec![Process::default(); count], ..State::default() };
+        let links = Self { shared: Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() }) };
         for from in 0..count {
             for to in 0..count {
-                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-                links.proxies[from].push(listener.local_addr()?);
-                let shared = Arc::clone(&links.shared);
-                links.acceptors.push(spawn(THREAD_NAME, move || shared.accept(&listener, [from, to]))?);
+                links.shared.start_proxy(&mut links.shared.state.lock(), [from, to])?;
             }
         }
         Ok(links)
     }
 
-    /// Addresses at which `member` reaches all members.
-    pub(super) fn proxies(&self, member: usize) -> &[SocketAddr] {
-        &self.proxies[member]
+    /// Adds a member with the next number. Its proxies start when they are needed.
+    pub(super) fn add_member(&self) {
+        self.change(|state| state.members.push(Process::default()));
+    }
+
+    /// Returns a function that finds the addresses at which `from` reaches one member, or all that listen.
+    pub(super) fn proxies(&self, from: usize) -> impl Fn(Option<usize>) -> Vec<SocketAddr> + use<> {
+        let shared = Arc::clone(&self.shared);
+        move |wanted| {
+            let mut state = shared.state.lock();
+            let count = state.members.len();
+            let proxy = |to: usize| {
+                let listens = state.members[to].address.is_some() && !state.is_over;
+                match state.proxies.get(&[from, to]) {
+                    _ if wanted.map_or(!listens, |wanted| wanted != to) => None,
+                    Some(proxy) => Some(*proxy),
+                    None => listens.then(|| shared.start_proxy(&mut state, [from, to]).ok())?,
+                }
+            };
+            (0..count).filter_map(proxy).collect()
+        }
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
@@ -146,11 +154,9 @@ impl Drop for Links {
             state.connections.iter().filter_map(Weak::upgrade).for_each(|connection| connection.close());
         });
         // Each acceptor waits for a connection.
-        for proxy in self.proxies.iter().flatten() {
+        let proxies = std::mem::take(&mut self.shared.state.lock().proxies);
+        for proxy in proxies.values() {
             let _ = TcpStream::connect_timeout(proxy, CONNECT_TIMEOUT);
-        }
-        for acceptor in self.acceptors.drain(..) {
-            let _ = acceptor.join();
         }
         let threads = std::mem::take(&mut self.shared.state.lock().threads);
         for thread in threads {
@@ -174,6 +180,15 @@ impl State {
 }
 
 impl Shared {
+    /// Starts the proxy from one member to another, and returns its address.
+    fn start_proxy(self: &Arc<Self>, state: &mut State, members: [usize; 2]) -> io::Result<SocketAddr> {
+        let (listener, shared) = (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, Arc::clone(self));
+        let address = listener.local_addr()?;
+        state.threads.push(spawn(THREAD_NAME, move || shared.accept(&listener, members))?);
+        state.proxies.insert(members, address);
+        Ok(address)
+    }
+
     /// Waits until the link between two members passes data on. Returns `None` when all links end.
     fn wait_until_open(&self, members: [usize; 2]) -> Option<MutexGuard<'_, State>> {
         let mut state = self.state.lock();

@@ -31,7 +31,7 @@ use tempfile::TempDir;
 
 use crate::engine::{Clock, ClockControl, ClusterStatus};
 use crate::error::Error;
-use crate::net::NetError;
+use crate::net::{NetError, Resolver};
 use crate::store::{Builder, Store, start_in_test};
 use crate::wal::WalError;
 use disk::MemberDisk;
@@ -40,11 +40,16 @@ use links::Links;
 /// Maximum time until new members take part in the cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Name that resolves to all members that are running, as a headless service of Kubernetes does.
+const ALL_MEMBERS: &str = "members.test:2380";
+
 /// Members of a cluster in this process, numbered from 0. Dropping it kills them, and deletes their directories.
 ///
 /// Each call names a member by its number, and panics if there is none.
 pub struct Cluster {
-    members: Vec<Member>,
+    members: Mutex<Vec<Arc<Member>>>,
+    /// Number of members that have formed the cluster.
+    initial_members: usize,
     links: Links,
     configure: Box<dyn Fn(Builder) -> Builder + Send + Sync>,
     directory: TempDir,
@@ -52,8 +57,15 @@ pub struct Cluster {
 
 struct Member {
     clock: ClockControl,
-    /// `None` until the cluster has started.
+    stays_learner: bool,
+    /// `None` until the member has started.
     process: Mutex<Option<Process>>,
+}
+
+impl Member {
+    fn new(stays_learner: bool) -> Arc<Self> {
+        Arc::new(Self { clock: ClockControl::new(), stays_learner, process: Mutex::new(None) })
+    }
 }
 
 /// Member from its start until it is killed, and afterwards until it starts again.
@@ -61,7 +73,7 @@ struct Member {
 struct Process {
     store: Store,
     disk: MemberDisk,
-    /// Whether the member has joined the cluster, because its first directory was lost.
+    /// Whether the member has joined the cluster: it was added, or its first directory was lost.
     has_joined: bool,
 }
 
@@ -96,11 +108,11 @@ impl Cluster {
         let directory = directory.map_err(|source| WalError::io("create", std::env::temp_dir(), source))?;
         let links = Links::start(members)
             .map_err(|source| NetError::Io { action: "listen on the loopback address", source })?;
-        let member = || Member { clock: ClockControl::new(), process: Mutex::new(None) };
-        let members: Vec<_> = std::iter::repeat_with(member).take(members).collect();
-        let cluster = Self { members, links, configure: Box::new(configure), directory };
+        let all = Mutex::new((0..members).map(|_| Member::new(false)).collect());
+        let cluster =
+            Self { members: all, initial_members: members, links, configure: Box::new(configure), directory };
         let stores: Result<Vec<Store>, Error> =
-            (0..cluster.members.len()).map(|member| cluster.open(member, false)).collect();
+            (0..members).map(|member| cluster.open(member, false)).collect();
         for store in stores? {
             wait_for(&store, |status| {
                 status.is_caught_up
@@ -111,11 +123,53 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts a further member, which joins the cluster, and returns its number. It has a new name and an empty directory.
+    ///
+    /// This returns when the member has caught up and has its vote. With [`Builder::voters`], it stands by if the cluster
+    /// has enough voters.
+    ///
+    /// ```
+    /// # use spinney::testing::Cluster;
+    /// let cluster = Cluster::start_with(3, |builder| builder.voters(3))?;
+    /// let new = cluster.add()?;
+    /// cluster.stop(0); // It hands its vote to the new member.
+    /// cluster.kill(1);
+    /// cluster.store(new).set("/a", "1")?;
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Builder::open`]. A new member needs a majority of the voters.
+    pub fn add(&self) -> Result<usize, Error> {
+        self.add_member(false)
+    }
+
+    /// Like [`Cluster::add`], for a member that never gets a vote: see [`Builder::learner`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Cluster::add`].
+    pub fn add_learner(&self) -> Result<usize, Error> {
+        self.add_member(true)
+    }
+
+    fn add_member(&self, stays_learner: bool) -> Result<usize, Error> {
+        let mut members = self.members.lock();
+        let member = members.len();
+        members.push(Member::new(stays_learner));
+        self.links.add_member();
+        drop(members);
+        let store = self.open(member, true)?;
+        store.engine().catch_up()?;
+        wait_for_role(&store).map(|()| member)
+    }
+
     /// The store of a member. Its calls fail after [`Cluster::kill`] and [`Cluster::stop`], until a restart gives
     /// the member a new store.
     #[must_use]
     pub fn store(&self, member: usize) -> Store {
-        self.process(member).expect("all members have started").store
+        self.process(member).expect("the member has started").store
     }
 
     /// The member that leads, if any does.
@@ -126,7 +180,7 @@ impl Cluster {
             process.store.cluster().filter(crate::store::Cluster::is_leader).map(|cluster| cluster.term())
         };
         // A leader that is cut off learns late that there is another one, with a greater term.
-        (0..self.members.len()).filter(|member| term(member).is_some()).max_by_key(term)
+        (0..self.count()).filter(|member| term(member).is_some()).max_by_key(term)
     }
 
     /// Kills a member, as `kill -9` does: nothing more is written, sent or released. Its locks are held until
@@ -137,13 +191,13 @@ impl Cluster {
         if let Some(process) = &process {
             process.disk.detach();
         }
-        self.members[member].clock.resume();
+        self.member(member).clock.resume();
         if let Some(process) = process {
             process.store.engine().close();
         }
     }
 
-    /// Closes the store of a member, as a program does that ends in order: a leader hands over first.
+    /// Closes the store of a member, as a program does that ends in order: it hands over leadership and vote first.
     pub fn stop(&self, member: usize) {
         if let Some(process) = self.process(member) {
             process.store.engine().close();
@@ -166,14 +220,10 @@ impl Cluster {
             let path = self.path(member);
             std::fs::remove_dir_all(&path).map_err(|source| WalError::io("remove", path, source))?;
         }
-        let store = self.open(member, wiped && self.members.len() > 1)?;
+        let store = self.open(member, wiped && self.count() > 1)?;
         store.engine().catch_up()?;
         if wiped {
-            let id = store.engine().identity().member;
-            wait_for(&store, |status| {
-                let members = &status.membership;
-                status.is_membership_committed && !members.is_joint() && members.voters.contains(&id)
-            })?;
+            wait_for_role(&store)?;
         }
         Ok(store)
     }
@@ -204,7 +254,7 @@ impl Cluster {
     pub fn freeze(&self, member: usize, pause: Duration, clocks_stop: bool) {
         let end = Clock::deadline(pause);
         self.links.freeze(member, end);
-        self.members[member].clock.freeze(end, clocks_stop);
+        self.member(member).clock.freeze(end, clocks_stop);
     }
 
     /// Sets the wall clock of a member ahead of the machine's by `ahead`.
@@ -227,11 +277,19 @@ impl Cluster {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn set_clock_ahead(&self, member: usize, ahead: Duration) {
-        self.members[member].clock.set_ahead(ahead);
+        self.member(member).clock.set_ahead(ahead);
+    }
+
+    fn count(&self) -> usize {
+        self.members.lock().len()
+    }
+
+    fn member(&self, member: usize) -> Arc<Member> {
+        Arc::clone(&self.members.lock()[member])
     }
 
     fn process(&self, member: usize) -> Option<Process> {
-        self.members[member].process.lock().clone()
+        self.member(member).process.lock().clone()
     }
 
     fn path(&self, member: usize) -> PathBuf {
@@ -240,22 +298,26 @@ impl Cluster {
 
     /// Opens a member. If it `joins`, it is a new member of the running cluster.
     fn open(&self, member: usize, joins: bool) -> Result<Store, Error> {
-        let Member { clock, process } = &self.members[member];
+        let Member { clock, stays_learner, process } = &*self.member(member);
         let before = self.process(member);
         let has_joined = joins || before.as_ref().is_some_and(|before| before.has_joined);
         let delay = before.map_or(Duration::ZERO, |before| before.disk.delay());
         let disk = MemberDisk::open(self.path(member), delay)?;
-        let all = 0..self.members.len();
         let builder = (self.configure)(Store::builder()).member(name(member)).listen("127.0.0.1:0");
         let builder = builder.advertise(address(member));
+        let builder = if *stays_learner { builder.learner() } else { builder };
         let builder = if has_joined {
-            all.clone().filter(|other| *other != member).map(address).fold(builder, Builder::join)
+            builder.join(ALL_MEMBERS)
         } else {
-            builder.peers(all.clone().map(|member| (name(member), address(member))))
+            builder.peers((0..self.initial_members).map(|member| (name(member), address(member))))
         };
-        let proxies = all.map(address).zip(self.links.proxies(member).iter().copied());
+        let proxies = self.links.proxies(member);
+        let resolver = Resolver::fixed(move |name| match name {
+            ALL_MEMBERS => proxies(None),
+            _ => member_at(name).map_or_else(Vec::new, |member| proxies(Some(member))),
+        });
         self.links.member_starts(member);
-        let store = start_in_test(Arc::new(disk.clone()), builder, clock.faults(), proxies.collect())?;
+        let store = start_in_test(Arc::new(disk.clone()), builder, clock.faults(), resolver)?;
         if let Some(cluster) = store.cluster() {
             self.links.member_listens(member, cluster.address());
         }
@@ -269,6 +331,18 @@ fn wait_for(store: &Store, condition: impl Fn(&ClusterStatus) -> bool) -> Result
     store.engine().cluster().map_or(Ok(()), |engine| engine.wait_for(START_TIMEOUT, condition))
 }
 
+/// Waits until a member that has joined has the vote that it is due.
+fn wait_for_role(store: &Store) -> Result<(), Error> {
+    let id = store.engine().identity().member;
+    wait_for(store, |status| {
+        let members = &status.membership;
+        status.is_membership_committed
+            && !members.is_joint()
+            && members.contains(id)
+            && !status.awaits_vote(id)
+    })
+}
+
 /// Name of a member.
 fn name(member: usize) -> String {
     format!("n{}", member + 1)
@@ -279,16 +353,21 @@ fn address(member: usize) -> String {
     format!("{}.test:2380", name(member))
 }
 
+/// Number of the member with this [`address`].
+fn member_at(address: &str) -> Option<usize> {
+    address.strip_prefix('n')?.strip_suffix(".test:2380")?.parse::<usize>().ok()?.checked_sub(1)
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         // All links first, so that no other member becomes the leader meanwhile.
-        (0..self.members.len()).for_each(|member| self.links.member_ends(member));
-        (0..self.members.len()).for_each(|member| self.kill(member));
+        (0..self.count()).for_each(|member| self.links.member_ends(member));
+        (0..self.count()).for_each(|member| self.kill(member));
     }
 }
 
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("members", &self.members.len()).finish_non_exhaustive()
+        f.debug_struct("Cluster").field("members", &self.count()).finish_non_exhaustive()
     }
 }

@@ -30,6 +30,7 @@ mod support;
 mod suspended;
 #[cfg(feature = "tls")]
 mod tls;
+mod voters;
 mod whole_system;
 mod wrong_address;
 

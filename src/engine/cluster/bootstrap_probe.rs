@@ -175,7 +175,12 @@ impl BootstrapProbe {
                 // Another member uses this address now.
                 Ok(JoinResponse::WrongMember) if theirs == cluster => {}
                 // A peer in another cluster may have the data. Without it, a second cluster would begin.
-                Ok(JoinResponse::WrongMember | JoinResponse::Refused(_) | JoinResponse::Welcome { .. })
+                Ok(
+                    JoinResponse::WrongMember
+                    | JoinResponse::Refused(_)
+                    | JoinResponse::Welcome { .. }
+                    | JoinResponse::Members(_),
+                )
                 | Err(_) => {
                     (result.reply, result.is_running) = (InitialMemberReply::NoPosition, true);
                 }

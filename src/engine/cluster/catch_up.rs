@@ -25,11 +25,19 @@ impl ClusterEngine {
         // Each question to a peer has a timeout of its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
         self.wait_for_data()?;
+        // A rolling replacement stops the next member when this one is open.
+        let _ =
+            self.wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote);
         let ClusterStatus { other_cluster, peers_setting, .. } = self.status.get();
         match other_cluster {
             Some(reason) => Err(Error::InvalidSetting { setting: peers_setting, reason }),
             None => Ok(()),
         }
+    }
+
+    /// Maximum time for which a standby that starts waits for a vote that its cluster lacks.
+    pub(crate) fn vote_timeout(&self) -> Duration {
+        self.replace_after.unwrap_or_default().saturating_add(self.request_timeout)
     }
 
     fn wait_for_data(&self) -> Result<(), Error> {
@@ -48,7 +56,7 @@ impl ClusterEngine {
     }
 
     fn check_has_data(&self) -> Result<(), Error> {
-        if is_initial_member(self.shared.identity.member) || self.status.applied() != EntryId::default() {
+        if is_initial_member(self.shared.identity().member) || self.status.applied() != EntryId::default() {
             return Ok(());
         }
         Err(Error::NoDataYet { peer_addresses: self.peer_addresses.clone() })

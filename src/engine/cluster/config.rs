@@ -1,20 +1,28 @@
 //! Config of a cluster's member, besides that of every store.
 
 use std::time::Duration;
-#[cfg(feature = "testing")]
-use std::{collections::BTreeMap, net::SocketAddr};
 
 use super::super::clock::ClockFaults;
 use crate::error::Error;
 use crate::model::redact::Redacted;
-use crate::net::{NetError, PeerTls, Secret};
+use crate::net::{NetError, PeerTls, Resolver, Secret};
 use crate::raft;
+use crate::voters::VotersConfig;
 
 /// Resolution of all timeouts of the Raft core.
 pub(super) const TICK: Duration = Duration::from_millis(10);
 
 /// Clock assumptions of leases: two ticks are never closer than `TICK`.
 const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift_percent: 10 };
+
+/// Number of longest election timeouts after which an absent voter is replaced. A restart takes less time.
+const TIMEOUTS_UNTIL_REPLACED: u32 = 5;
+
+/// Default of the setting `forget_after`.
+const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+/// Maximum of the setting `voters`. Each further voter slows writes down, and hardly makes them safer.
+const VOTERS_MAX: usize = 9;
 
 /// Identity, addresses and timeouts of a member.
 #[derive(Clone, Debug)]
@@ -47,6 +55,10 @@ pub(crate) struct ClusterConfig {
     pub(crate) allow_insecure: bool,
     /// Whether a new member stays a learner.
     pub(crate) stays_learner: bool,
+    /// Number of voters that the cluster keeps by itself.
+    pub(crate) voters: Option<usize>,
+    /// Time of absence after which such a cluster removes a member. Default: [`FORGET_AFTER`].
+    pub(crate) forget_after: Option<Duration>,
     pub(crate) heartbeat: Duration,
     /// Minimum and maximum election timeout.
     pub(crate) election: (Duration, Duration),
@@ -55,9 +67,8 @@ pub(crate) struct ClusterConfig {
     /// Timeout of a write, a linearizable read and a membership change.
     pub(crate) request_timeout: Duration,
     pub(crate) clock_faults: ClockFaults,
-    /// Names that are resolved to proxies in a test.
-    #[cfg(feature = "testing")]
-    pub(crate) proxies: BTreeMap<String, SocketAddr>,
+    /// Resolver of a test, in place of the system's.
+    pub(crate) resolver: Option<Resolver>,
 }
 
 impl Default for ClusterConfig {
@@ -78,13 +89,14 @@ impl Default for ClusterConfig {
             tls: None,
             allow_insecure: false,
             stays_learner: false,
+            voters: None,
+            forget_after: None,
             heartbeat: Duration::from_millis(50),
             election: (Duration::from_millis(300), Duration::from_millis(600)),
             leases: false,
             request_timeout: Duration::from_secs(5),
             clock_faults: ClockFaults::NONE,
-            #[cfg(feature = "testing")]
-            proxies: BTreeMap::new(),
+            resolver: None,
         }
     }
 }
@@ -92,7 +104,11 @@ impl Default for ClusterConfig {
 impl ClusterConfig {
     /// Whether any setting asks for a cluster.
     pub(crate) fn is_wanted(&self) -> bool {
-        self.listen.is_some() || !self.peers.is_empty() || !self.join.is_empty()
+        self.listen.is_some()
+            || !self.peers.is_empty()
+            || !self.join.is_empty()
+            || self.voters.is_some()
+            || self.forget_after.is_some()
     }
 
     /// Timeout of the setting `wait_for_peers`, if there are peers to wait for.
@@ -128,7 +144,37 @@ impl ClusterConfig {
         self.raft().check().map_err(|bad| Error::InvalidSetting {
             setting: "election_timeout",
             reason: format!("or setting `heartbeat` is out of range: {bad}"),
-        })
+        })?;
+        match (self.voters, self.forget_after) {
+            (Some(count), _) if count.is_multiple_of(2) || count > VOTERS_MAX => refuse(
+                "voters",
+                &format!(
+                    "is {count}, but must be an odd number from 1 to {VOTERS_MAX}: 3 voters tolerate one failure, and 5 two"
+                ),
+            ),
+            (None, Some(_)) => {
+                refuse("forget_after", "needs setting `voters`: without it, no member is removed by itself")
+            }
+            (_, Some(absence)) if absence < self.replace_after() => refuse(
+                "forget_after",
+                &format!(
+                    "is {absence:?}, but must be at least {:?}, after which a voter counts as absent",
+                    self.replace_after()
+                ),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Time of absence after which a voter loses its vote to a standby.
+    pub(super) fn replace_after(&self) -> Duration {
+        self.election.1.saturating_mul(TIMEOUTS_UNTIL_REPLACED)
+    }
+
+    /// Settings of automatic voters, with times in ticks.
+    pub(super) fn voters(&self) -> Option<VotersConfig> {
+        let forget_ticks = ticks(self.forget_after.unwrap_or(FORGET_AFTER));
+        Some(VotersConfig { count: self.voters?, replace_ticks: ticks(self.replace_after()), forget_ticks })
     }
 
     /// Checks the addresses for the first start. Later ones do not use them, so a member with an invalid one still
@@ -158,12 +204,12 @@ impl ClusterConfig {
 
     /// Config of the Raft core, with times in ticks.
     pub(super) fn raft(&self) -> raft::RaftConfig {
-        let ticks =
-            |time: Duration| u32::try_from(time.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u32::MAX);
+        let ticks = |time| u32::try_from(ticks(time)).unwrap_or(u32::MAX);
         raft::RaftConfig {
             heartbeat_ticks: ticks(self.heartbeat),
             election_ticks_min: ticks(self.election.0),
             election_ticks_max: ticks(self.election.1),
+            retention_ticks: self.voters.map_or(u32::MAX, |_| ticks(self.replace_after())),
             lease: self.leases.then_some(LEASE),
             ..raft::RaftConfig::default()
         }
@@ -174,6 +220,10 @@ impl ClusterConfig {
 pub(super) fn without_scheme(address: &str) -> &str {
     let after = address.split_once("://").map_or(address, |(_, after)| after);
     after.trim_end_matches('/')
+}
+
+fn ticks(time: Duration) -> u64 {
+    u64::try_from(time.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u64::MAX)
 }
 
 /// Whether `address` is complete, such as `host:2380` or `http://[::1]:2380`.

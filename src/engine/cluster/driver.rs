@@ -13,26 +13,29 @@ use crossbeam_channel::{Receiver, Sender};
 use super::config::TICK;
 use super::events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use super::forwarded::ForwardedWrites;
-use super::join::JoinState;
+use super::join::{JoinState, Rejoin};
 use super::local::{Local, NO_TOKEN};
 use super::message_codec;
 use super::pending_requests::{Kind, PendingRequest, RequestError, Stage, read_confirmed};
 use super::publish::Publisher;
 use crate::engine::clock::Clock;
+use crate::engine::ids::random;
 use crate::engine::result::latch::{NextLatch, Opener};
 use crate::engine::result::pending::WriteResult;
 use crate::engine::result::responder::Responder;
+use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
 use crate::model::codec;
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, MemberId};
-use crate::net;
+use crate::net::{self, LocalIdentity};
 use crate::raft::{
-    InitialMemberReply, LeaderError, Message, ProposalError, Request, Role, is_initial_member,
+    InitialMemberReply, LeaderError, Message, ProposalError, Request, Role, StopReason, is_initial_member,
 };
 use crate::replica::wire::{Extras, SpaceReport};
 use crate::replica::{Answer, Input, Output};
 use crate::tree::Command;
+use crate::voters::Intent;
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
@@ -60,6 +63,9 @@ pub(super) struct Driver {
     pub(super) tick_thread: WakeSignal,
     pub(super) forwarded: ForwardedWrites,
     pub(super) join: JoinState,
+    /// `None` without the setting `voters`.
+    pub(super) rejoin: Option<Rejoin>,
+    pub(super) shared: Arc<Shared>,
     /// Dropping this ends the thread of the bootstrap probe.
     pub(super) probe: Option<Sender<()>>,
     pub(super) publisher: Publisher,
@@ -162,9 +168,34 @@ impl Driver {
         }
         self.note_progress();
         self.join.tick(&mut self.local);
+        if let Some(member) = self.rejoin.as_mut().and_then(|rejoin| rejoin.tick(&mut self.local)) {
+            self.go_on_as(member);
+        }
         if self.local.close_deadline.is_some() {
             self.transfer_leadership();
+        } else if let Some(request) = self.local.votes.tick(&self.local.endpoint, self.local.replica.raft()) {
+            self.local.step(Input::Ask { token: NO_TOKEN, request });
         }
+    }
+
+    /// Starts again as `member`, which the cluster has added in place of this one.
+    fn go_on_as(&mut self, member: MemberId) {
+        let Local { replica, outputs, endpoint, votes, status, .. } = &mut self.local;
+        replica.rejoin(member, random(), outputs);
+        if replica.failure().is_some() {
+            return;
+        }
+        self.shared.set_identity(replica.identity());
+        votes.set_intent(endpoint, Intent::Vote);
+        endpoint.set_identity(LocalIdentity {
+            cluster: replica.identity().cluster,
+            member,
+            boot: replica.raft().boot(),
+        });
+        status.update(|status| (status.rejoining, status.is_caught_up) = (None, false));
+        self.join.publish_again();
+        self.publisher.publish_all_again();
+        self.start();
     }
 
     /// Notes whether this member has received entries or a snapshot since the last tick.
@@ -199,6 +230,9 @@ impl Driver {
             DriverEvent::Request(HandleRequest::Close) => {
                 self.local.close_deadline.get_or_insert_with(|| Clock::deadline(CLOSE_TIMEOUT));
                 self.transfer_leadership();
+            }
+            DriverEvent::Request(HandleRequest::SetIntent(intent)) => {
+                self.local.votes.set_intent(&self.local.endpoint, intent);
             }
             DriverEvent::Request(HandleRequest::Submit { request, deadline }) => {
                 self.local.begin(request, deadline)
@@ -272,11 +306,13 @@ impl Driver {
                 if self.local.sessions.insert(member, session).is_some() {
                     self.local.step(Input::Disconnected(member));
                 }
+                self.local.votes.connected(&self.local.endpoint, member, version);
                 self.local.step(Input::Connected(member));
             }
             net::Event::Disconnected { member, session } => {
                 if self.local.sessions.get(&member) == Some(&session) {
                     self.local.sessions.remove(&member);
+                    self.local.votes.disconnected(member);
                 }
                 self.local.stats.disconnected(member);
                 self.local.step(Input::Disconnected(member));
@@ -284,6 +320,10 @@ impl Driver {
             net::Event::Messages { from, frames, .. } => {
                 let id = self.local.replica.identity().member;
                 for (_, bytes) in frames.iter() {
+                    if let Some(report) = message_codec::decode_report(bytes) {
+                        self.local.votes.receive(&self.local.endpoint, from, report);
+                        continue;
+                    }
                     let Some((mut envelope, extras)) = message_codec::decode(bytes, from, id) else {
                         let problem = "a message that this version does not understand";
                         self.local.endpoint.count_bad_message(from, problem);
@@ -355,6 +395,8 @@ impl Driver {
                         responder.send(result.clone());
                     }
                 }
+                Output::Stopped(StopReason::Removed)
+                    if self.rejoin.as_mut().is_some_and(|rejoin| rejoin.handle_removal(&self.local)) => {}
                 Output::Stopped(reason) => self.local.status.update(|status| status.stopped = Some(reason)),
                 Output::Failed(error) => {
                     self.local.status.update(|status| status.failure = Some(explain(&error)));

@@ -10,6 +10,7 @@ use crate::engine::result::responder::Responder;
 use crate::model::ids::MemberId;
 use crate::raft::InitialMemberReply;
 use crate::replica::{BackgroundJob, Captured, JobResult, SyncJob};
+use crate::voters::Intent;
 use crate::wal::WalError;
 
 /// Event from a thread of this process. Events of peers have a channel of their own.
@@ -25,6 +26,7 @@ pub(super) enum HandleRequest {
     Submit { request: PendingRequest, deadline: Instant },
     Capture { responder: Responder<Option<Captured>> },
     TakeSnapshot { responder: Responder<Result<(), String>> },
+    SetIntent(Intent),
     Close,
 }
 

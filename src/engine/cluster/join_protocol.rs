@@ -57,6 +57,11 @@ pub enum JoinQuestion {
         /// The member that is asked.
         to: MemberId,
     },
+    /// Which members of this cluster are running? Versions before 0.3 refuse the question.
+    FindMembers {
+        /// Cluster of the member that asks, which reaches no leader.
+        cluster: ClusterId,
+    },
 }
 
 /// Response to a [`JoinMessage`].
@@ -83,6 +88,8 @@ pub enum JoinResponse {
     },
     /// The request was for another member, or for another cluster.
     WrongMember,
+    /// Addresses of the member that answers, and of those that it is connected to.
+    Members(Addresses),
 }
 
 impl JoinResponse {
@@ -131,5 +138,10 @@ mod tests {
         let addresses = [(member, vec!["h:7".to_owned()])].into();
         assert_eq!(response(JoinResponse::NotSeen { position, addresses }), "0304030901020103683a37");
         assert_eq!(response(JoinResponse::WrongMember), "04");
+        assert_eq!(message(JoinQuestion::FindMembers { cluster }), "040207");
+        assert_eq!(
+            response(JoinResponse::Members([(member, vec!["h:7".to_owned()])].into())),
+            "0501020103683a37"
+        );
     }
 }

@@ -1,15 +1,17 @@
 //! Sends the request to join a cluster. See [`join`](super::join) for the members' side.
 
 use std::error::Error as _;
+use std::net::SocketAddr;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::super::clock::Clock;
 use super::config::without_scheme;
-use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse};
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
+use crate::model::ids::ClusterId;
 use crate::net::{self, NetError, Refusal, Secret};
 use crate::wal::Identity;
 
@@ -18,6 +20,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Minimum timeout for one response.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// Timeout of a handshake in the first round. Servers that are joining, too, accept connections but do not respond, and
+/// must not use up the time for the members.
+const FIRST_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reason why this server was not added.
 pub(super) struct JoinFailure {
@@ -32,81 +38,139 @@ impl From<JoinFailure> for Error {
     }
 }
 
-/// Asks the members at the addresses `asked`, one after the other. If one of them is unreachable or has no
-/// leader, all are asked again until `timeout` is over, because the cluster may be starting. The
-/// timeout begins when the members' host names have been resolved.
-pub(super) fn join(
-    asked: &[String],
-    timeout: Duration,
-    addresses: &MemberAddresses,
-    secret: Option<&Secret>,
-    config: &net::NetConfig,
-) -> Result<Identity, JoinFailure> {
-    let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(addresses.clone())));
-    let mut deadline = Clock::deadline(timeout);
-    // A refusal is more useful than a connection error, also if the member does not respond later.
-    let mut refusal = None;
-    loop {
-        let mut failures = Vec::new();
-        for address in asked {
-            let join_timeout = Clock::until(deadline).clamp(RESPONSE_TIMEOUT_MIN, config.join_timeout);
-            let config = net::NetConfig { join_timeout, ..config.clone() };
-            match send_to(address, &request, secret, &config) {
-                Ok(identity) => return Ok(identity),
-                Err(failure) => {
-                    if failure.is_final {
-                        refusal = Some(failure.why.clone());
+/// A server that asks the members of a cluster, without being connected as one of them.
+#[derive(Clone)]
+pub(super) struct Applicant {
+    pub(super) addresses: MemberAddresses,
+    pub(super) secret: Option<Secret>,
+    pub(super) config: net::NetConfig,
+    /// Time for which it tries to join.
+    pub(super) timeout: Duration,
+}
+
+impl Applicant {
+    /// Asks the members at the addresses `asked`, one after the other, and at each address of a host name. If one of them
+    /// is unreachable or has no leader, all are asked again until the timeout is over, because the cluster may be
+    /// starting. The timeout begins when the members' host names have been resolved.
+    pub(super) fn join(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
+        let mut deadline = Clock::deadline(self.timeout);
+        // A refusal is more useful than a connection error, also if the member does not respond later.
+        let mut refusal = None;
+        let mut handshake_timeout = FIRST_HANDSHAKE_TIMEOUT;
+        loop {
+            let mut failures = Vec::new();
+            for address in asked {
+                match self.join_at(address, asked.len() == 1, deadline, handshake_timeout) {
+                    Ok(identity) => return Ok(identity),
+                    Err(failure) => {
+                        if failure.is_final {
+                            refusal = Some(failure.why.clone());
+                        }
+                        failures.push(failure);
                     }
-                    failures.push(failure);
+                }
+            }
+            if asked.iter().any(|address| self.config.resolver.is_pending(without_scheme(address))) {
+                deadline = Clock::deadline(self.timeout);
+            }
+            if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_PAUSE {
+                let all = || failures.into_iter().map(|failure| failure.why).collect::<Vec<_>>().join("; ");
+                return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
+            }
+            handshake_timeout = self.config.handshake_timeout;
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Asks at each address that `address` resolves to, until a member responds.
+    fn join_at(
+        &self,
+        address: &str,
+        is_only: bool,
+        deadline: Instant,
+        handshake_timeout: Duration,
+    ) -> Result<Identity, JoinFailure> {
+        let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(self.addresses.clone())));
+        let mut failure =
+            JoinFailure { why: format!("{address}: no other server has this address"), is_final: false };
+        let candidates = self.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
+        // A member without a leader does not respond, and must leave time for the others.
+        let share = if is_only && candidates.len() == 1 { 1 } else { 2 };
+        for (tried, candidate) in candidates.into_iter().enumerate() {
+            let join_timeout =
+                (Clock::until(deadline) / share).clamp(RESPONSE_TIMEOUT_MIN, self.config.join_timeout);
+            let config = net::NetConfig { join_timeout, handshake_timeout, ..self.config.clone() };
+            match net::ask_at(
+                without_scheme(address),
+                candidate,
+                &|_| &request,
+                self.secret.as_ref(),
+                &config,
+            ) {
+                Ok((_, response)) => return identity_in(&response, address),
+                Err(error) => {
+                    let next = JoinFailure::of(address, &error);
+                    if tried == 0 || next.is_final {
+                        failure = next;
+                    }
                 }
             }
         }
-        if asked.iter().any(|address| config.resolver.is_pending(without_scheme(address))) {
-            deadline = Clock::deadline(timeout);
+        Err(failure)
+    }
+
+    /// Asks at each address that `address` resolves to for the running members of `cluster`.
+    pub(super) fn find_members(&self, address: &str, cluster: ClusterId) -> impl Iterator<Item = Addresses> {
+        let request = codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster }));
+        let config = net::NetConfig { join_timeout: self.config.handshake_timeout, ..self.config.clone() };
+        self.resolve(address).into_iter().flatten().filter_map(move |candidate| {
+            let asked =
+                net::ask_at(without_scheme(address), candidate, &|_| &request, self.secret.as_ref(), &config);
+            match codec::decode(&asked.ok()?.1) {
+                Ok(JoinResponse::Members(addresses)) => Some(addresses),
+                _ => None,
+            }
+        })
+    }
+
+    /// Resolves `address`. A name for all replicas may include this server, which is left out.
+    fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, NetError> {
+        let net::NetConfig { resolver, connect_timeout, clock, .. } = &self.config;
+        let mut candidates = resolver.resolve(without_scheme(address), *connect_timeout, *clock)?;
+        if candidates.len() > 1 {
+            candidates.retain(|candidate| !self.addresses.peer_addresses.contains(&candidate.to_string()));
         }
-        if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_PAUSE {
-            let all = || failures.into_iter().map(|failure| failure.why).collect::<Vec<_>>().join("; ");
-            return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
-        }
-        thread::sleep(RETRY_PAUSE);
+        Ok(candidates)
     }
 }
 
-fn send_to(
-    address: &str,
-    request: &[u8],
-    secret: Option<&Secret>,
-    config: &net::NetConfig,
-) -> Result<Identity, JoinFailure> {
-    read_response(address, net::join(without_scheme(address), request, secret, config))
-}
-
 /// Whether a member was reached and has given a reason, by the text of [`Error::NotJoined`]. That variant cannot gain
-/// a field, so this function reads what [`read_response`] writes.
+/// a field, so this function reads what this file writes.
 #[cfg(any(feature = "cli", test))]
 pub(crate) fn has_refusal(why: &str) -> bool {
     why.contains(" refuses: ") || why.contains(": refused: ")
 }
 
-fn read_response(address: &str, response: Result<Vec<u8>, NetError>) -> Result<Identity, JoinFailure> {
-    let response = response.map_err(|error| {
+impl JoinFailure {
+    fn of(address: &str, error: &NetError) -> Self {
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
         let is_final = match error {
-            NetError::Refused(refusal) => refusal != Refusal::Busy,
+            NetError::Refused(refusal) => *refusal != Refusal::Busy,
             NetError::Io { .. } | NetError::TimedOut | NetError::Unanswered | NetError::Broken { .. } => {
                 false
             }
             _ => true,
         };
-        JoinFailure { why: format!("{address}: {error}{cause}"), is_final }
-    })?;
-    let why = match codec::decode(&response) {
+        Self { why: format!("{address}: {error}{cause}"), is_final }
+    }
+}
+
+/// Returns the identity that the member at `address` has given to this server.
+fn identity_in(response: &[u8], address: &str) -> Result<Identity, JoinFailure> {
+    let why = match codec::decode(response) {
         Ok(JoinResponse::Welcome { cluster, member }) => return Ok(Identity { cluster, member }),
         Ok(JoinResponse::Refused(why)) => format!("{address} refuses: {why}"),
-        Ok(JoinResponse::AlreadyMember | JoinResponse::NotSeen { .. } | JoinResponse::WrongMember)
-        | Err(_) => {
-            format!("{address} sent a response that this version does not understand")
-        }
+        _ => format!("{address} sent a response that this version does not understand"),
     };
     Err(JoinFailure { why, is_final: true })
 }
@@ -119,11 +183,13 @@ mod tests {
 
     #[test]
     fn only_a_member_that_was_reached_refuses() {
-        let refuses = |response| has_refusal(&read_response("h:1", response).err().unwrap().why);
-        assert!(refuses(Ok(codec::encode(&JoinResponse::stopped()))));
-        assert!(refuses(Err(NetError::Refused(Refusal::SecretDiffers))));
-        assert!(!refuses(Err(NetError::TimedOut)));
+        assert!(has_refusal(
+            &identity_in(&codec::encode(&JoinResponse::stopped()), "h:1").err().unwrap().why
+        ));
+        let refuses = |error| has_refusal(&JoinFailure::of("h:1", &error).why);
+        assert!(refuses(NetError::Refused(Refusal::SecretDiffers)));
+        assert!(!refuses(NetError::TimedOut));
         let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);
-        assert!(!refuses(Err(NetError::Io { action: "connect", source })));
+        assert!(!refuses(NetError::Io { action: "connect", source }));
     }
 }

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 
 use super::config::{ClusterConfig, without_scheme};
 use super::health::Health;
+use super::join_protocol::Addresses;
 use super::message_codec;
 use super::pending_requests::{PendingRequest, PendingRequests};
 use super::replication_stats::StatsRecorder;
 use super::status::SharedStatus;
+use super::votes::Votes;
 use crate::engine::clock::Clock;
 use crate::error::Error;
 use crate::model::entry::MemberAddresses;
@@ -42,6 +44,9 @@ pub(super) struct Local {
     pub(super) space_reporters: BTreeSet<MemberId>,
     /// Names and addresses of members, as the config has them.
     known_peers: Vec<(String, String)>,
+    /// Running members that a search has found, until this member knows its leader from the log.
+    pub(super) found_members: Addresses,
+    pub(super) votes: Votes,
     /// While the member is closing: the latest moment at which it ends.
     pub(super) close_deadline: Option<Instant>,
 }
@@ -68,6 +73,8 @@ impl Local {
             versions: BTreeMap::new(),
             space_reporters: BTreeSet::new(),
             known_peers: cluster.peers.iter().chain(&cluster.known_peers).cloned().collect(),
+            found_members: Addresses::new(),
+            votes: Votes::new(cluster),
             close_deadline: None,
         }
     }
@@ -97,6 +104,10 @@ impl Local {
     }
 
     pub(super) fn send(&mut self, envelope: &Envelope) {
+        // Members that were replaced stay in the membership for long, and must not slow down each heartbeat round.
+        if self.votes.is_automatic() && !self.sessions.contains_key(&envelope.to) {
+            return;
+        }
         let clock = self.clock;
         let version = self.versions.get(&envelope.to).copied().unwrap_or_default();
         let extras = (version >= VERSION_WITH_EXTRAS).then(|| {
@@ -117,12 +128,22 @@ impl Local {
         let all = raft.applied_membership().contacts.iter().chain(&raft.membership().contacts);
         let mut members: BTreeMap<_, _> = all.map(|(member, addresses)| (*member, addresses)).collect();
         members.remove(&raft.id());
-        let peers =
-            members.iter().map(|(member, known)| (*member, addresses_to_dial(known, &self.known_peers)));
+        let mut peers: Addresses = members
+            .iter()
+            .map(|(member, known)| (*member, addresses_to_dial(known, &self.known_peers)))
+            .collect();
         // An entry without a name waits for a server, which knows no member to dial.
         let mut learners = raft.membership().learners.clone();
         learners.retain(|learner| members.get(learner).is_some_and(|known| !known.name.is_empty()));
-        self.endpoint.set_members(&peers.collect(), &learners);
+        for (member, found) in self.found_members.iter().filter(|(member, _)| **member != raft.id()) {
+            let addresses = peers.entry(*member).or_insert_with(|| {
+                learners.insert(*member);
+                Vec::new()
+            });
+            addresses.retain(|address| !found.contains(address));
+            addresses.splice(0..0, found.iter().cloned());
+        }
+        self.endpoint.set_members(&peers, &learners);
 
         // A connected member may be one that this member has yet to learn of.
         let is_peer = |member: &_| members.contains_key(member) || self.sessions.contains_key(member);

@@ -1,9 +1,16 @@
 //! Encodes the messages of the Raft core, and gives each its priority.
+//!
+//! A [`Report`] about voters is a message of its own. It begins with a zero byte, where the others have their sender.
 
+use crate::model::codec;
 use crate::model::ids::MemberId;
 use crate::net::{Endpoint, Priority};
 use crate::raft::{Envelope, Message};
 use crate::replica::wire::{self, Extras};
+use crate::voters::Report;
+
+/// First version of the protocol with a [`Report`].
+pub(super) const VERSION_WITH_VOTERS_REPORT: u16 = 4;
 
 /// Sends a message, with `extras` if the peer understands them. Returns its size in bytes. The network may
 /// lose a message, so an error is ignored.
@@ -23,4 +30,34 @@ pub(super) fn send(endpoint: &Endpoint, envelope: &Envelope, extras: Option<Extr
 /// Decodes a message that `from` has sent to `to`. Returns `None` if this version does not understand it.
 pub(super) fn decode(bytes: &[u8], from: MemberId, to: MemberId) -> Option<(Envelope, Option<Extras>)> {
     wire::decode(bytes).ok().filter(|(envelope, _)| envelope.from == from && envelope.to == to)
+}
+
+/// Sends a report. If the connection breaks, the next one gets a new report.
+pub(super) fn send_report(endpoint: &Endpoint, to: MemberId, report: &Report) {
+    let _ = endpoint.send(to, Priority::Urgent, encode_report(report));
+}
+
+fn encode_report(report: &Report) -> Vec<u8> {
+    let mut bytes = vec![0];
+    codec::encode_into(report, &mut bytes);
+    bytes
+}
+
+/// Decodes a report. Returns `None` for any other message.
+pub(super) fn decode_report(bytes: &[u8]) -> Option<Report> {
+    codec::decode(bytes.strip_prefix(&[0])?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::voters::Intent;
+
+    #[test]
+    fn golden_bytes_of_a_report() {
+        let report =
+            Report { count: Some(3), intent: Intent::Leave, absent: [(MemberId::new(7), 200)].into() };
+        let bytes = [0, 1, 3, 2, 1, 7, 200];
+        assert_eq!((encode_report(&report), decode_report(&bytes)), (bytes.to_vec(), Some(report)));
+    }
 }

@@ -22,6 +22,7 @@
 //! | `spinney-disk` | one sync of the log after the other |
 //! | `spinney-jobs` | two threads for new segments and snapshots |
 //! | `spinney-probe` | questions to other initial members, until this one takes part ([`bootstrap_probe`]) |
+//! | `spinney-search` | with the setting `voters` and no leader: one search for the other members ([`join`]) |
 //! | `spinney-watch` | slow watchers |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
@@ -63,6 +64,7 @@ mod replication_stats;
 mod status;
 mod sync_primitives;
 mod threads;
+mod votes;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -92,6 +94,7 @@ use crate::net::{Endpoint, RejectedConnections, wire};
 use crate::problem::Problem;
 use crate::raft::{LeaderError, LeaderResponse, Request};
 use crate::tree::Command;
+use crate::voters::Intent;
 use crate::wal::Identity;
 use crate::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
@@ -113,6 +116,8 @@ pub(crate) struct ClusterEngine {
     status: Arc<SharedStatus>,
     endpoint: Arc<Endpoint>,
     request_timeout: Duration,
+    /// Time after which an absent voter is replaced. `None` without the setting `voters`.
+    replace_after: Option<Duration>,
     /// Addresses at which the other members reach this one.
     peer_addresses: Vec<String>,
     /// Whether the cluster existed already when this member was opened, as far as this member knows.
@@ -160,7 +165,8 @@ impl ClusterEngine {
             return Ok(());
         }
         let status = self.status.get();
-        match status.peers.iter().find(|peer| peer.version < version) {
+        let older = status.peers_with_versions().find(|peer| peer.version < version);
+        match older {
             Some(peer) => Err(Error::NotUpgraded { member: status.name_of(peer.member) }),
             None => Ok(()),
         }
@@ -207,7 +213,7 @@ impl ClusterEngine {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        self.shared.identity
+        self.shared.identity()
     }
 
     /// Number of requests that wait for their result.
@@ -237,7 +243,7 @@ impl ClusterEngine {
             syncs: cluster.syncs,
             commits: cluster.commits,
         };
-        let mut problems = cluster.problems(self.shared.identity.member);
+        let mut problems = cluster.problems(self.shared.identity().member);
         problems.extend(self.shared.tree_problem());
         #[cfg(feature = "tls")]
         problems.extend(self.peer_tls().and_then(PeerTls::certificate_problem));
@@ -348,9 +354,26 @@ impl ClusterEngine {
         super::offline::backup::write(header, content, self.now(), writer)
     }
 
-    /// Closes the store: transfers the leadership if this member has it, answers all requests, ends all
+    /// Tells the cluster whether this member wants a vote. Returns false if the store is closed.
+    pub(crate) fn set_intent(&self, intent: Intent) -> bool {
+        self.send(HandleRequest::SetIntent(intent)).is_ok()
+    }
+
+    /// With the setting `voters`, gives up leadership and vote. Waits for that while there is hope, but no longer than
+    /// the cluster would take to replace an absent member.
+    pub(crate) fn hand_over(&self, intent: Intent) {
+        if let Some(timeout) = self.replace_after
+            && self.set_intent(intent)
+        {
+            let _ = self
+                .wait_for(timeout, |status| status.votes.intent >= intent && !status.votes.is_handing_over);
+        }
+    }
+
+    /// Closes the store: hands over vote and leadership if this member has them, answers all requests, ends all
     /// watches and connections, and joins the threads. Further calls do nothing.
     pub(crate) fn close(&self) {
+        self.hand_over(Intent::Abstain);
         let _ = self.send(HandleRequest::Close);
         let mut threads = std::mem::take(&mut *self.threads.lock()).into_iter();
         // The tick thread closes the driver. After it has ended, watchers have received all events.

@@ -54,22 +54,27 @@ impl Place {
         self.member().filter(|_| matches!(self, Self::Replaces(_)))
     }
 
-    /// Returns the changes that put the server in this place. The last one has its addresses.
+    /// Returns the changes that put the server in this place. The last one has its addresses. Members that
+    /// have one of these are removed, if `is_gone` says so.
     pub(super) fn changes(
         self,
         membership: &Membership,
         server: MemberAddresses,
+        is_gone: impl Fn(MemberId) -> bool,
     ) -> Result<Vec<Change>, Refused> {
-        let mut others = membership.contacts.iter().filter(|(member, _)| Some(**member) != self.member());
-        if let Some((member, _)) = others.find(|(_, known)| shares_address(known, &server)) {
-            return Err(Refused::AddressInUse(*member));
-        }
+        let others = membership.contacts.iter().filter(|(member, _)| Some(**member) != self.member());
+        let holders = others.filter(|(_, known)| shares_address(known, &server));
+        let remove = |member| {
+            if is_gone(member) { Ok(Change::Remove(member)) } else { Err(Refused::AddressInUse(member)) }
+        };
+        let mut changes = holders.map(|(member, _)| remove(*member)).collect::<Result<Vec<_>, _>>()?;
         match self {
-            Self::New if is_full(membership) => Err(Refused::Full),
-            Self::New => Ok(vec![Change::Add(server)]),
-            Self::Reserved(member) => Ok(vec![Change::Update(member, server)]),
-            Self::Replaces(member) => Ok(vec![Change::Remove(member), Change::Add(server)]),
+            Self::New if changes.is_empty() && is_full(membership) => return Err(Refused::Full),
+            Self::New => changes.push(Change::Add(server)),
+            Self::Reserved(member) => changes.push(Change::Update(member, server)),
+            Self::Replaces(member) => changes.extend([Change::Remove(member), Change::Add(server)]),
         }
+        Ok(changes)
     }
 }
 
@@ -131,7 +136,7 @@ mod tests {
             let mut membership = Membership::initial((1..).map(MemberId::new).zip(all));
             for (id, (name, address)) in (1000..).map(MemberId::new).zip(joins) {
                 let server = server(&name.to_string(), address);
-                let Ok(changes) = Place::find(&membership, &server).changes(&membership, server.clone()) else {
+                let Ok(changes) = Place::find(&membership, &server).changes(&membership, server.clone(), |_| false) else {
                     let is_taken = membership.contacts.values().any(|known| shares_address(known, &server));
                     prop_assert!(is_taken || is_full(&membership));
                     continue;

@@ -35,6 +35,11 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
+    /// Lets the next call publish everything, as for a new member.
+    pub(super) fn publish_all_again(&mut self) {
+        self.published = None;
+    }
+
     /// Publishes the status: counters always, the rest at each tick and when [`PublishedState`] has changed.
     pub(super) fn publish(&mut self, local: &mut Local, is_tick: bool) {
         let raft = local.replica.raft();
@@ -80,6 +85,7 @@ impl Publisher {
             }
             (status.peers, status.problems) = (peers, problems);
             status.bootstrap_waiting_for = raft.bootstrap_waiting_for();
+            status.votes = local.votes.status(raft);
             status.traffic = Arc::new(traffic);
             (status.syncs, status.commits) = (local.health.syncs, local.health.commits);
             (status.why_full, status.refusal) = (why_full, refusal);

@@ -10,6 +10,7 @@ use super::super::SyncTimes;
 use super::super::clock::Clock;
 use super::place::{Refused, is_full};
 use super::replication_stats::Traffic;
+use super::votes::VoteStatus;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::net::{Refusal, RefusedConnection};
@@ -50,6 +51,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
     pub(crate) has_published_addresses: bool,
+    pub(crate) votes: VoteStatus,
+    /// Progress of this member, while it has been removed and joins anew.
+    pub(crate) rejoining: Option<String>,
     /// Reason why this member does not take part any more.
     pub(crate) stopped: Option<StopReason>,
     /// Reason why this member's log cannot be written any more.
@@ -120,7 +124,8 @@ impl ClusterStatus {
 
     /// Whether the member `local` is a learner, and becomes a voter when it has caught up.
     pub(crate) fn awaits_vote(&self, local: MemberId) -> bool {
-        !self.stays_learner && self.membership.learners.contains(&local)
+        let is_due = if self.votes.count.is_some() { self.votes.awaits_vote } else { !self.stays_learner };
+        is_due && self.membership.learners.contains(&local)
     }
 
     /// Returns all problems of the member `local` and its cluster.
@@ -154,13 +159,20 @@ impl ClusterStatus {
         }
         if self.leader.is_none() && self.stopped.is_none() && self.failure.is_none() {
             let reachable = self.peers.iter().filter(|peer| peer.is_connected).count() + 1;
-            let members = self.membership.contacts.len();
+            let members = self.membership.contacts.len() - self.absent_standbys().count();
             add(
                 ProblemKind::NoLeader,
                 format!("no leader is known; {reachable} of {members} members are reachable"),
             );
         }
+        if let Some(why) = &self.rejoining {
+            add(
+                ProblemKind::Rejoining,
+                format!("this member was removed from the cluster, and joins it anew: {why}"),
+            );
+        }
         self.add_peer_problems(&mut problems);
+        problems.extend(self.voter_problems());
         if self.membership.is_joint() {
             problems.push(Problem::new(ProblemKind::MembershipChange, "a membership change is in progress"));
         }
@@ -173,7 +185,8 @@ impl ClusterStatus {
     fn add_peer_problems(&self, problems: &mut Vec<Problem>) {
         let mut add =
             |kind, peer: &PeerStatus, text| problems.push(Problem::new(kind, text).about(peer.member));
-        for peer in self.peers.iter().filter(|peer| !peer.is_connected) {
+        let is_missed = |peer: &&PeerStatus| self.absent_standbys().all(|standby| standby != peer.member);
+        for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
             let name = self.name_of(peer.member);
             let Some(RefusedConnection { refusal, message }) = &peer.refused else {
                 add(ProblemKind::PeerUnreachable, peer, format!("member {name} is unreachable"));
@@ -210,7 +223,58 @@ impl ClusterStatus {
     #[cfg(feature = "http")]
     pub(crate) fn common_version(&self) -> u16 {
         use crate::net::wire::{VERSION_MAX, VERSION_MIN};
-        self.peers.iter().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
+        self.peers_with_versions().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
+    }
+
+    /// The peers whose versions limit the commands. With the setting `voters`, that leaves out those that have ended before
+    /// this member began: they have the setting too, and so all commands of its time.
+    pub(super) fn peers_with_versions(&self) -> impl Iterator<Item = &PeerStatus> {
+        self.peers.iter().filter(|peer| peer.version > 0 || self.votes.count.is_none())
+    }
+
+    /// Problems with the number of voters.
+    pub(crate) fn voter_problems(&self) -> impl Iterator<Item = Problem> {
+        let shown = |count: Option<usize>| count.map_or("none".to_owned(), |count| count.to_string());
+        let differing = self.votes.disagreeing.iter().map(move |(&member, &count)| {
+            let (name, theirs, own) = (self.name_of(member), shown(count), shown(self.votes.count));
+            let text = format!(
+                "members differ in setting `voters`: {name} has {theirs}, and this member {own}; restart them with the \
+                 same number"
+            );
+            Problem::new(ProblemKind::VotersDiffer, text).about(member)
+        });
+        self.no_spare_voter().into_iter().chain(differing)
+    }
+
+    /// Warning if voters are absent, and the others are just a majority.
+    fn no_spare_voter(&self) -> Option<Problem> {
+        let voters = &self.membership.voters;
+        let absent = || self.peers.iter().filter(|peer| !peer.is_connected && voters.contains(&peer.member));
+        let (first, reachable) = (absent().next()?.member, voters.len() - absent().count());
+        let name = self.name_of(first);
+        let way_out = match self.votes.count {
+            Some(_) => "another member, which takes its vote".to_owned(),
+            None => format!(
+                "another member after `spinney member remove {first}`; if members come and go, use setting `voters`"
+            ),
+        };
+        let text = format!(
+            "only {reachable} of {} voters are reachable, so one more failure stops the cluster: start {name} again, or \
+             {way_out}",
+            voters.len()
+        );
+        (reachable == voters.len() / 2 + 1 && self.stopped.is_none())
+            .then(|| Problem::new(ProblemKind::NoSpareVoter, text))
+    }
+
+    /// Standbys that have run, and are not connected. With the setting `voters`, most of them have been replaced for good.
+    pub(crate) fn absent_standbys(&self) -> impl Iterator<Item = MemberId> {
+        let has_run =
+            |member| self.membership.contacts.get(member).is_some_and(|known| !known.name.is_empty());
+        let absent = self.peers.iter().filter(|peer| self.votes.count.is_some() && !peer.is_connected);
+        absent
+            .filter(move |peer| !self.membership.is_voter(peer.member) && has_run(&peer.member))
+            .map(|peer| peer.member)
     }
 
     /// Name of a member; its id if it has no name.

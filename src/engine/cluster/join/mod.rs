@@ -17,6 +17,7 @@
 //! | Which entry does a server get? | [`place`](super::place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
+//! | How does a member find its cluster again, and join it anew? | [`rejoin`] |
 //! | Does a peer run in another cluster? | [`peer_check`] |
 //! | Which of the two stops then? | [`outsider`] |
 
@@ -24,6 +25,7 @@ mod newcomers;
 mod outsider;
 mod own_entry;
 mod peer_check;
+mod rejoin;
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +36,7 @@ use super::pending_requests::PendingRequest;
 use super::place::{Place, Refused, shares_address};
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
-use crate::model::ids::{LogIndex, MemberId};
+use crate::model::ids::{ClusterId, LogIndex, MemberId};
 use crate::model::key::{AUTH_ENABLED, Key};
 use crate::net::JoinRequest;
 use crate::raft::{Change, InitialMemberReply, LeaderError, LeaderResponse, Request};
@@ -44,6 +46,7 @@ use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
 pub(super) use peer_check::{Expected, PeerCheck};
 use peer_check::{OtherClusters, RunningCheck};
+pub(super) use rejoin::Rejoin;
 
 /// Number of ticks between two attempts to dial one of the learners that are away.
 const REDIAL_TICKS: u64 = 25;
@@ -79,7 +82,7 @@ impl JoinState {
         peer_check: Option<RunningCheck>,
     ) -> Self {
         Self {
-            own: OwnEntry::new(addresses, cluster.stays_learner),
+            own: OwnEntry::new(addresses),
             other_clusters: OtherClusters { unused_identity, peer_check },
             request_timeout: cluster.request_timeout,
             ticks: 0,
@@ -89,6 +92,11 @@ impl JoinState {
             added: Vec::new(),
             newcomers: Newcomers::default(),
         }
+    }
+
+    /// Lets this member check its entry again, because it has a new one.
+    pub(super) fn publish_again(&mut self) {
+        self.own.has_published_addresses = false;
     }
 
     /// Whether the server whose request has waited this long may wait longer for the end of the member that it replaces.
@@ -125,7 +133,22 @@ impl JoinState {
                 };
                 request.respond(codec::encode(&response));
             }
+            JoinQuestion::FindMembers { cluster } => {
+                request.respond(codec::encode(&self.running_members(local, cluster)));
+            }
         }
+    }
+
+    /// Responds to a member of `cluster` that looks for the others. The membership may have old addresses of this one.
+    fn running_members(&self, local: &Local, cluster: ClusterId) -> JoinResponse {
+        let own = local.replica.identity();
+        if cluster != own.cluster || local.replica.raft().is_stopped() {
+            return JoinResponse::WrongMember;
+        }
+        let mut members = peer_addresses(local);
+        members.retain(|member, _| local.sessions.contains_key(member));
+        members.insert(own.member, self.own.addresses.peer_addresses.clone());
+        JoinResponse::Members(members)
     }
 
     /// Responds to the bootstrap probe of the member `from`, which is meant for the member `asked`.
@@ -175,7 +198,11 @@ impl JoinState {
                 return self.wait_to_replace(local, (addresses, joiner, deadline));
             }
         }
-        let changes = match place.changes(raft.membership(), addresses.clone()) {
+        // With the setting `voters`, replicas come and go, and their addresses are used again.
+        let may_evict =
+            local.votes.is_automatic() && (joiner.is_authenticated() || !authenticates_clients(local));
+        let is_gone = |member| may_evict && member != raft.id() && !local.sessions.contains_key(&member);
+        let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
             Ok(changes) => changes,
             Err(refused) => return refuse(joiner, refused.to_string()),
         };

@@ -1,8 +1,10 @@
 //! This member's own entry in the membership: it publishes its addresses, and asks for a vote.
 
 use crate::engine::cluster::local::{Local, NO_TOKEN};
+use crate::engine::cluster::place::shares_address;
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
+use crate::model::ids::MemberId;
 use crate::raft::{Change, Request};
 use crate::replica::Input;
 use crate::tree::Command;
@@ -15,13 +17,12 @@ pub(super) const REQUEST_TICKS_MAX: u64 = 10;
 /// The entry that this member should have, and its requests for it.
 pub(super) struct OwnEntry {
     /// This member's name and addresses.
-    addresses: MemberAddresses,
-    stays_learner: bool,
+    pub(super) addresses: MemberAddresses,
     /// Whether the config has no client URLs, so that those of a server are published.
     takes_offered_urls: bool,
     /// Whether the cluster has committed `addresses`. Later changes by other members hold until this one
     /// restarts.
-    has_published_addresses: bool,
+    pub(super) has_published_addresses: bool,
     /// Tick from which on this member may request the next change of its own entry.
     next_request: u64,
     /// Number of ticks between that request and the one after it.
@@ -29,11 +30,10 @@ pub(super) struct OwnEntry {
 }
 
 impl OwnEntry {
-    pub(super) fn new(addresses: MemberAddresses, stays_learner: bool) -> Self {
+    pub(super) fn new(addresses: MemberAddresses) -> Self {
         let takes_offered_urls = addresses.client_addresses.is_empty();
         Self {
             addresses,
-            stays_learner,
             takes_offered_urls,
             has_published_addresses: false,
             next_request: 0,
@@ -66,10 +66,10 @@ impl OwnEntry {
             self.has_published_addresses = true;
             local.status.update(|status| status.has_published_addresses = true);
         }
-        let change = if !self.has_published_addresses {
-            Change::Update(id, self.addresses.clone())
-        } else if membership.learners.contains(&id) && !self.stays_learner {
-            Change::Promote(id)
+        let changes = if !self.has_published_addresses {
+            self.updates(local)
+        } else if membership.learners.contains(&id) && local.votes.asks_for_vote(raft) {
+            vec![Change::Promote(id)]
         } else {
             return;
         };
@@ -78,8 +78,24 @@ impl OwnEntry {
         }
         self.next_request = ticks + self.request_ticks;
         self.request_ticks = (2 * self.request_ticks).min(REQUEST_TICKS_MAX);
-        let request = Request::Change { changes: vec![change], expected: None };
+        let expected = (changes.len() > 1).then(|| raft.membership_index());
+        let request = Request::Change { changes, expected };
         local.step(Input::Ask { token: NO_TOKEN, request });
+    }
+
+    /// Returns the changes that publish this member's addresses. With the setting `voters`, they take them from members
+    /// that had them before. Those publish their new ones when they start.
+    fn updates(&self, local: &Local) -> Vec<Change> {
+        let raft = local.replica.raft();
+        let others = raft.membership().contacts.iter().filter(|(member, _)| **member != raft.id());
+        let holders =
+            others.filter(|(_, known)| local.votes.is_automatic() && shares_address(known, &self.addresses));
+        let release = |(member, known): (&MemberId, &MemberAddresses)| {
+            let mut known = known.clone();
+            known.peer_addresses.retain(|address| !self.addresses.peer_addresses.contains(address));
+            Change::Update(*member, known)
+        };
+        holders.map(release).chain([Change::Update(raft.id(), self.addresses.clone())]).collect()
     }
 }
 
@@ -103,10 +119,8 @@ mod tests {
         let offered = ["http://0.0.0.0:1", "https://[::]:2", "http://10.0.0.0:3"].map(str::to_owned);
         let published = |client_addresses| {
             let peer_addresses = vec!["web-1:2380".to_owned()];
-            let mut own = OwnEntry::new(
-                MemberAddresses { name: String::new(), peer_addresses, client_addresses },
-                false,
-            );
+            let mut own =
+                OwnEntry::new(MemberAddresses { name: String::new(), peer_addresses, client_addresses });
             own.offer_client_urls(&offered);
             own.addresses.client_addresses
         };

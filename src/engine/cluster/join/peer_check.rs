@@ -178,7 +178,7 @@ fn may_serve(response: &JoinResponse, is_strict: bool) -> bool {
         JoinResponse::NotSeen { position, .. } => *position != LogPosition::default(),
         // The peer has another config. Its address may have been reused for an unrelated cluster.
         JoinResponse::WrongMember => is_strict,
-        JoinResponse::Refused(_) | JoinResponse::Welcome { .. } => false,
+        JoinResponse::Refused(_) | JoinResponse::Welcome { .. } | JoinResponse::Members(_) => false,
     }
 }
 

@@ -19,8 +19,8 @@ use super::config::ClusterConfig;
 use super::driver::Driver;
 use super::events::{DriverEvent, WakeSignal};
 use super::forwarded::ForwardedWrites;
-use super::join::{Expected, JoinState, PeerCheck};
-use super::join_request::{self, JoinFailure};
+use super::join::{Expected, JoinState, PeerCheck, Rejoin};
+use super::join_request::{Applicant, JoinFailure};
 use super::local::Local;
 use super::place::MEMBERS_MAX;
 use super::publish::Publisher;
@@ -62,13 +62,12 @@ impl ListenConfig {
 
     /// Joins the cluster of the members at the addresses `asked`.
     fn join(&self, asked: &[String], cluster: &ClusterConfig) -> Result<Identity, JoinFailure> {
-        join_request::join(
-            asked,
-            cluster.request_timeout,
-            &self.addresses,
-            self.secret.as_ref(),
-            &self.config,
-        )
+        self.applicant(cluster).join(asked)
+    }
+
+    fn applicant(&self, cluster: &ClusterConfig) -> Applicant {
+        let (addresses, secret, config) = (self.addresses.clone(), self.secret.clone(), self.config.clone());
+        Applicant { addresses, secret, config, timeout: cluster.request_timeout }
     }
 }
 
@@ -184,8 +183,7 @@ fn net_config(cluster: &ClusterConfig) -> net::NetConfig {
         allow_insecure: cluster.allow_insecure,
         // All members dial a new one before it knows any of them.
         unlisted_members_max: MEMBERS_MAX,
-        #[cfg(feature = "testing")]
-        resolver: net::Resolver::fixed(&cluster.proxies, Clock::deadline(std::time::Duration::MAX)),
+        resolver: cluster.resolver.clone().unwrap_or_default(),
         ..net::NetConfig::new(Clock::instant)
     }
 }
@@ -212,9 +210,11 @@ fn start(
     mut replica: Replica,
     config: StoreConfig,
     cluster: &ClusterConfig,
-    ListenConfig { mut listeners, secret, config: net_config, addresses }: ListenConfig,
+    net: ListenConfig,
     probe: Option<BootstrapProbe>,
 ) -> Result<Arc<ClusterEngine>, Error> {
+    let applicant = cluster.voters.map(|_| net.applicant(cluster));
+    let ListenConfig { mut listeners, secret, config: net_config, addresses } = net;
     let identity = replica.identity();
     let probe = probe.filter(|_| replica.raft().is_bootstrapping());
     let cluster_existed =
@@ -273,8 +273,12 @@ fn start(
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
+    let local = Local::new(replica, outputs, clock, &endpoint, &status, cluster);
+    status.update(|status| status.votes = local.votes.status(local.replica.raft()));
     let mut driver = Box::new(Driver {
-        local: Local::new(replica, outputs, clock, &endpoint, &status, cluster),
+        rejoin: applicant.map(|applicant| Rejoin::new(applicant, cluster, &local)),
+        local,
+        shared: Arc::clone(&shared),
         events,
         peer_events,
         workers,
@@ -299,6 +303,7 @@ fn start(
         status,
         endpoint,
         request_timeout: cluster.request_timeout,
+        replace_after: cluster.voters.map(|_| cluster.replace_after()),
         peer_addresses,
         cluster_existed,
         threads: Mutex::new(threads),
@@ -366,6 +371,8 @@ fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
         offered_client_urls: Vec::new(),
         stays_learner,
         has_published_addresses: false,
+        votes: Default::default(),
+        rejoining: None,
         stopped: None,
         failure: None,
         bootstrap_waiting_for: raft.bootstrap_waiting_for(),

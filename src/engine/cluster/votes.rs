@@ -1,0 +1,121 @@
+//! Automatic voters in the engine: gives [`Voters`] its ticks and connections, and exchanges its reports.
+//!
+//! A member with the setting `voters` reports on each new connection, and when its intent changes. A member without the
+//! setting only replies, so that both can name the disagreement.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::config::ClusterConfig;
+use super::message_codec::{VERSION_WITH_VOTERS_REPORT, send_report};
+use crate::model::ids::MemberId;
+use crate::net::Endpoint;
+use crate::raft::{Raft, Request};
+use crate::voters::{Intent, Report, Voters};
+
+/// This member's part in the choice of voters.
+pub(super) struct Votes {
+    /// `None` without the setting.
+    voters: Option<Voters>,
+    /// Intent while the member neither closes nor leaves.
+    usual_intent: Intent,
+    /// Connected peers that understand reports.
+    listeners: BTreeSet<MemberId>,
+    status: VoteStatus,
+}
+
+/// State of [`Votes`] for other threads.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VoteStatus {
+    /// The setting `voters`.
+    pub(crate) count: Option<usize>,
+    pub(super) intent: Intent,
+    /// See [`Voters::awaits_vote`].
+    pub(crate) awaits_vote: bool,
+    /// See [`Voters::is_handing_over`].
+    pub(super) is_handing_over: bool,
+    /// Connected peers with another setting `voters`.
+    pub(super) disagreeing: BTreeMap<MemberId, Option<usize>>,
+}
+
+impl Votes {
+    pub(super) fn new(cluster: &ClusterConfig) -> Self {
+        let intent = if cluster.stays_learner { Intent::Abstain } else { Intent::Vote };
+        Self {
+            voters: cluster.voters().map(|config| Voters::new(config, intent)),
+            usual_intent: intent,
+            listeners: BTreeSet::new(),
+            status: VoteStatus { count: cluster.voters, intent, ..VoteStatus::default() },
+        }
+    }
+
+    /// Whether this member has the setting `voters`.
+    pub(super) fn is_automatic(&self) -> bool {
+        self.voters.is_some()
+    }
+
+    pub(super) fn intent(&self) -> Intent {
+        self.status.intent
+    }
+
+    pub(super) fn status(&self, raft: &Raft) -> VoteStatus {
+        VoteStatus {
+            awaits_vote: self.voters.as_ref().is_some_and(|voters| voters.awaits_vote(raft)),
+            is_handing_over: self.voters.as_ref().is_some_and(|voters| voters.is_handing_over(raft)),
+            ..self.status.clone()
+        }
+    }
+
+    /// Whether this member, as a learner, has to ask for its vote, because the leader assigns none.
+    pub(super) fn asks_for_vote(&self, raft: &Raft) -> bool {
+        let is_needed = |voters: &Voters| voters.has_manual_leader(raft) && voters.awaits_vote(raft);
+        self.usual_intent == Intent::Vote && self.voters.as_ref().is_none_or(is_needed)
+    }
+
+    pub(super) fn connected(&mut self, endpoint: &Endpoint, peer: MemberId, version: u16) {
+        self.disconnected(peer);
+        let Some(voters) = &mut self.voters else { return };
+        voters.connected(peer);
+        if version >= VERSION_WITH_VOTERS_REPORT {
+            self.listeners.insert(peer);
+            send_report(endpoint, peer, &voters.report());
+        } else {
+            self.receive(endpoint, peer, Report::default());
+        }
+    }
+
+    pub(super) fn disconnected(&mut self, peer: MemberId) {
+        self.listeners.remove(&peer);
+        self.status.disagreeing.remove(&peer);
+        self.voters.iter_mut().for_each(|voters| voters.disconnected(peer));
+    }
+
+    pub(super) fn receive(&mut self, endpoint: &Endpoint, peer: MemberId, report: Report) {
+        if report.count != self.status.count {
+            self.status.disagreeing.insert(peer, report.count);
+        }
+        match &mut self.voters {
+            Some(voters) => voters.receive(peer, report),
+            None if report.count.is_some() => send_report(endpoint, peer, &Report::default()),
+            None => {}
+        }
+    }
+
+    /// Changes the intent, and tells the peers. [`Intent::Vote`] stands for the usual one.
+    pub(super) fn set_intent(&mut self, endpoint: &Endpoint, intent: Intent) {
+        self.status.intent =
+            if intent == Intent::Vote { self.usual_intent } else { intent.max(self.intent()) };
+        let Some(voters) = &mut self.voters else { return };
+        voters.set_intent(self.status.intent);
+        let report = voters.report();
+        self.listeners.iter().for_each(|peer| send_report(endpoint, *peer, &report));
+    }
+
+    /// Handles a tick. Returns a request for this member's core, if it leads.
+    pub(super) fn tick(&mut self, endpoint: &Endpoint, raft: &Raft) -> Option<Request> {
+        if raft.is_stopped() && self.intent() == Intent::Vote {
+            // Its connections stay open, and peers must not count on it as a standby.
+            self.set_intent(endpoint, Intent::Abstain);
+        }
+        self.voters.as_mut()?.tick(raft)
+    }
+}

@@ -1,0 +1,119 @@
+//! Members with settings of their own: addresses that change hands, several to join at, and numbers that differ.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::time::Duration;
+
+use spinney::{Builder, Error, Store};
+
+use super::{has_problem, id, names, wait_for_roles, write};
+use crate::support::addresses::free_addresses;
+use crate::support::{directory, patiently, small, wait_until};
+
+fn member(root: &Path, name: &str, address: SocketAddr) -> Builder {
+    small()
+        .dir(root.join(name))
+        .member(name)
+        .listen(address.to_string())
+        .request_timeout(Duration::from_secs(20))
+}
+
+fn joining(builder: Builder, addresses: &[SocketAddr]) -> Builder {
+    addresses.iter().map(SocketAddr::to_string).fold(builder, Builder::join)
+}
+
+/// Starts the members `a`, `b` and `c`, which keep three voters.
+fn start_three(root: &Path, addresses: &[SocketAddr]) -> Vec<Store> {
+    let start =
+        |(at, name)| joining(member(root, name, addresses[at]), &addresses[..at]).voters(3).open().unwrap();
+    ["a", "b", "c"].into_iter().enumerate().map(start).collect()
+}
+
+#[test]
+fn a_new_member_takes_the_address_or_the_name_of_one_that_has_ended() {
+    let (root, other_root, addresses) = (directory(), directory(), free_addresses(4));
+    let stores = start_three(root.path(), &addresses);
+    let open = |name, at: usize| {
+        joining(member(other_root.path(), name, addresses[at]), &addresses).voters(3).open()
+    };
+    stores[0].close();
+    let d = open("d", 0).unwrap();
+    wait_for_roles(&d, &["b", "c", "d"], &[]);
+    stores[1].close();
+    let b = open("b", 3).unwrap();
+    wait_for_roles(&b, &["c", "d", "b"], &[]);
+    assert_ne!(id(&b), id(&stores[1]));
+    let thief = member(other_root.path(), "e", addresses[1]).advertise(addresses[2].to_string());
+    let refused = thief.join(addresses[0].to_string()).voters(3).open();
+    assert!(
+        matches!(refused, Err(Error::NotJoined { why }) if why.contains("another member has this address"))
+    );
+}
+
+#[test]
+fn a_whole_cluster_comes_back_at_other_addresses() {
+    let (root, addresses) = (directory(), free_addresses(4));
+    let stores = start_three(root.path(), &addresses);
+    write(&stores[0], "/a");
+    stores.iter().for_each(Store::close);
+    drop(stores);
+    // Two get the address of another one, and the third a new one.
+    let stores = std::thread::scope(|scope| {
+        let start = |(name, at): (&'static str, usize)| {
+            let builder = joining(member(root.path(), name, addresses[at]), &addresses).voters(3);
+            scope.spawn(move || patiently(|| builder.clone().open()).unwrap())
+        };
+        [("a", 1), ("b", 0), ("c", 3)].map(start).map(|thread| thread.join().unwrap())
+    });
+    write(&stores[2], "/b");
+    assert!(stores[2].get("/a").is_ok());
+    let expected = [1, 0, 3].map(|at| vec![addresses[at].to_string()]);
+    wait_until("the new addresses", || {
+        stores[0]
+            .cluster()
+            .unwrap()
+            .members()
+            .into_iter()
+            .map(|member| member.peer_addresses)
+            .eq(expected.clone())
+    });
+}
+
+#[test]
+fn a_server_joins_past_its_own_address_and_those_that_are_silent_or_closed() {
+    let (root, addresses) = (directory(), free_addresses(5));
+    let _silent = [addresses[1], addresses[2]].map(|address| TcpListener::bind(address).unwrap());
+    let first = member(root.path(), "a", addresses[4]).open().unwrap();
+    let _second = joining(member(root.path(), "b", addresses[0]), &addresses).open().unwrap();
+    wait_for_roles(&first, &["a", "b"], &[]);
+}
+
+#[test]
+fn members_that_disagree_about_the_number_say_so_and_go_on() {
+    let (root, addresses) = (directory(), free_addresses(3));
+    let join = |name, at: usize| joining(member(root.path(), name, addresses[at]), &addresses[..1]);
+    let a = member(root.path(), "a", addresses[0]).voters(1).open().unwrap();
+    let b = join("b", 1).voters(3).request_timeout(Duration::from_secs(3)).open().unwrap();
+    wait_until("a names b", || has_problem(&a, "setting `voters`: b has 3, and this member 1; restart them"));
+    wait_until("b names a", || has_problem(&b, "setting `voters`: a has 1, and this member 3"));
+    assert_eq!(names(&a, true), ["a"]);
+    b.close();
+    wait_until("no problem", || a.status().problems.is_empty());
+    // A member without the setting asks for its vote, and keeps it.
+    let c = join("c", 2).open().unwrap();
+    wait_until("c names a", || has_problem(&c, "a has 1, and this member none"));
+    wait_until("a names c", || has_problem(&a, "c has none, and this member 1"));
+    wait_for_roles(&a, &["a", "c"], &["b"]);
+    write(&c, "/a");
+}
+
+#[test]
+fn a_leader_without_the_setting_gives_votes_as_long_as_they_are_lacking() {
+    let (root, addresses) = (directory(), free_addresses(4));
+    let first = member(root.path(), "a", addresses[0]).open().unwrap();
+    let join = |(name, at): (&str, usize)| {
+        joining(member(root.path(), name, addresses[at]), &addresses[..1]).voters(3).open()
+    };
+    let _others = [("b", 1), ("c", 2)].map(join).map(Result::unwrap);
+    wait_for_roles(&first, &["a", "b", "c"], &[]);
+}

@@ -1,0 +1,272 @@
+//! Clusters that choose their voters by themselves, and the warning of those that do not.
+
+mod addresses;
+mod processes;
+
+use std::time::Duration;
+
+use spinney::testing::Cluster;
+use spinney::{Error, Event, LeaderError, MemberId, Store};
+
+use crate::start_cluster;
+use crate::support::{directory, small, transfer_to, wait_until, with_small_sizes};
+
+/// Shortest `forget_after` with the default election timeout.
+const FORGET_AFTER: Duration = Duration::from_secs(3);
+
+fn start(members: usize, voters: usize) -> Cluster {
+    start_cluster(members, move |builder| builder.voters(voters))
+}
+
+fn names(store: &Store, is_voter: bool) -> Vec<String> {
+    let members = store.cluster().unwrap().members().into_iter();
+    members.filter(|member| member.is_voter == is_voter).map(|member| member.name).collect()
+}
+
+/// Waits until `store` has these voters and standbys, by age, and no change is in progress.
+#[track_caller]
+fn wait_for_roles(store: &Store, voters: &[&str], standbys: &[&str]) {
+    let has_roles = || {
+        names(store, true) == voters && names(store, false) == standbys && !has_problem(store, "in progress")
+    };
+    assert!(
+        crate::support::comes(has_roles),
+        "{:#?} {:?}",
+        store.cluster().unwrap().members(),
+        store.status().problems
+    );
+}
+
+fn has_problem(store: &Store, words: &str) -> bool {
+    store.status().problems.iter().any(|problem| problem.contains(words))
+}
+
+fn id(store: &Store) -> MemberId {
+    store.cluster().unwrap().member_id()
+}
+
+fn write(store: &Store, key: &str) {
+    wait_until("a write", || store.set(key, "1").is_ok());
+}
+
+#[test]
+fn further_members_stand_by_and_a_learner_never_votes() {
+    let cluster = start(1, 3);
+    cluster.add_learner().unwrap();
+    for _ in 0..3 {
+        cluster.add().unwrap();
+    }
+    let standby = cluster.store(4);
+    wait_for_roles(&standby, &["n1", "n3", "n4"], &["n2", "n5"]);
+    write(&standby, "/a");
+    wait_until("no problem", || standby.status().problems.is_empty());
+}
+
+#[test]
+fn a_cluster_with_too_many_voters_lets_some_stand_by() {
+    let cluster = start(4, 3);
+    wait_until("three voters", || names(&cluster.store(0), true).len() == 3);
+    assert_eq!(names(&cluster.store(0), false).len(), 1);
+}
+
+#[test]
+fn a_leader_that_closes_hands_over_leadership_and_vote_and_stands_by_when_it_returns() {
+    let cluster = start(3, 3);
+    let (leader, standby) = (cluster.store(0), cluster.store(cluster.add().unwrap()));
+    transfer_to(&leader);
+    cluster.stop(0);
+    // Its own last status shows that this has happened before it ended.
+    assert_eq!(names(&leader, true), ["n2", "n3", "n4"]);
+    assert!(!leader.cluster().unwrap().is_leader());
+    wait_until("an absent standby is no problem", || standby.status().problems.is_empty());
+    let returned = cluster.restart(0, false).unwrap();
+    wait_for_roles(&returned, &["n2", "n3", "n4"], &["n1"]);
+    assert_eq!(id(&returned), id(&leader));
+}
+
+#[test]
+fn a_sole_voter_hands_over_to_its_standby() {
+    let cluster = start(1, 1);
+    write(&cluster.store(0), "/a");
+    let standby = cluster.store(cluster.add().unwrap());
+    cluster.stop(0);
+    write(&standby, "/b");
+    assert!(standby.get("/a").is_ok());
+}
+
+#[test]
+fn a_cluster_that_stops_member_by_member_comes_back_with_any_majority() {
+    let cluster = start(3, 3);
+    cluster.add().unwrap();
+    write(&cluster.store(0), "/a");
+    // The first hands over. The others have no standby, and the last two no leader.
+    (0..4).for_each(|member| cluster.stop(member));
+    std::thread::scope(|scope| {
+        for member in [1, 2] {
+            let cluster = &cluster;
+            scope.spawn(move || cluster.restart(member, false).unwrap());
+        }
+    });
+    write(&cluster.store(1), "/b");
+    assert!(cluster.store(1).get("/a").is_ok());
+}
+
+#[test]
+fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened() {
+    let cluster = start(3, 3);
+    let last = cluster.store(cluster.add().unwrap());
+    let leave = |member| cluster.store(member).cluster().unwrap().leave();
+    transfer_to(&cluster.store(0));
+    leave(0).unwrap();
+    wait_for_roles(&last, &["n2", "n3", "n4"], &[]);
+    wait_until("it stays out", || cluster.store(0).cluster().unwrap().is_removed());
+    // The voter that is killed does not keep the other two from becoming one.
+    cluster.kill(1);
+    wait_until("the member has left", || leave(2).is_ok());
+    wait_for_roles(&last, &["n4"], &["n2"]);
+    assert!(matches!(leave(3), Err(Error::Denied { reason: LeaderError::Pointless })));
+    write(&last, "/a");
+    let returned = cluster.restart(2, false).unwrap();
+    cluster.restart(1, false).unwrap();
+    wait_for_roles(&last, &["n2", "n4", "n3"], &[]);
+    wait_until("the data", || returned.get("/a").is_ok());
+}
+
+#[test]
+fn a_member_leaves_without_the_setting_too() {
+    let cluster = start_cluster(3, |builder| builder);
+    transfer_to(&cluster.store(0));
+    cluster.store(0).cluster().unwrap().leave().unwrap();
+    wait_for_roles(&cluster.store(1), &["n2", "n3"], &[]);
+}
+
+#[test]
+fn a_running_member_that_an_operator_removes_stays_out() {
+    let cluster = start(3, 3);
+    let standby = cluster.store(cluster.add().unwrap());
+    cluster.store(0).cluster().unwrap().remove(id(&standby)).unwrap();
+    wait_until("it has stopped", || standby.cluster().unwrap().is_removed());
+}
+
+#[test]
+#[ignore = "long"]
+fn an_absent_voter_loses_its_vote_and_stands_by_when_it_returns() {
+    let cluster = start(3, 3);
+    cluster.kill(0);
+    let new = cluster.store(cluster.add().unwrap());
+    assert_eq!(names(&new, true), ["n2", "n3", "n4"], "the new member is open only when it has the vote");
+    let returned = cluster.restart(0, false).unwrap();
+    wait_for_roles(&returned, &["n2", "n3", "n4"], &["n1"]);
+    cluster.isolate(&[1]);
+    wait_for_roles(&new, &["n1", "n3", "n4"], &["n2"]);
+    cluster.heal();
+    wait_for_roles(&cluster.store(1), &["n1", "n3", "n4"], &["n2"]);
+    write(&cluster.store(1), "/a");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_forgotten_member_joins_anew_while_it_runs_and_its_watches_go_on() {
+    let cluster = start_cluster(3, |builder| builder.voters(3).forget_after(FORGET_AFTER));
+    let (away, other) = (cluster.store(0), cluster.store(1));
+    write(&away, "/before");
+    let (old_id, watch) = (id(&away), away.watch("/meanwhile").start().unwrap());
+    cluster.isolate(&[0]);
+    wait_for_roles(&other, &["n2", "n3"], &[]);
+    write(&other, "/meanwhile");
+    cluster.heal();
+    wait_for_roles(&away, &["n2", "n3", "n1"], &[]);
+    assert!(id(&away) > old_id && !away.cluster().unwrap().is_removed());
+    assert!(matches!(watch.recv_timeout(Duration::from_secs(60)), Ok(Event::Change(_))));
+    write(&away, "/after");
+    wait_until("no problem", || away.status().problems.is_empty());
+    let restarted = cluster.restart(0, false).unwrap();
+    assert_eq!(id(&restarted), id(&away));
+    wait_until("all data", || {
+        ["/before", "/meanwhile", "/after"].iter().all(|key| restarted.get(key).is_ok())
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_forgotten_member_finds_a_cluster_of_strangers_by_its_name() {
+    let cluster = start_cluster(1, |builder| with_small_sizes(builder).voters(1).forget_after(FORGET_AFTER));
+    let away = cluster.add().unwrap();
+    cluster.kill(away);
+    let stranger = cluster.store(cluster.add().unwrap());
+    cluster.stop(0);
+    wait_for_roles(&stranger, &["n3"], &[]);
+    for n in 0..40 {
+        wait_until("a write", || stranger.set(format!("/big/{n}"), "x".repeat(10_000)).is_ok());
+    }
+    let returned = cluster.restart(away, false).unwrap();
+    wait_for_roles(&returned, &["n3"], &["n2"]);
+    wait_until("a snapshot", || returned.get("/big/39").is_ok());
+}
+
+#[test]
+#[ignore = "long"]
+fn absence_outlasts_the_members_that_have_seen_it_begin() {
+    let cluster = start_cluster(1, |builder| builder.voters(1).forget_after(3 * FORGET_AFTER));
+    let mut current = 0;
+    // Each member lives for less than the time to forget.
+    wait_until("the first member is forgotten", || {
+        let old = std::mem::replace(&mut current, cluster.add().unwrap());
+        cluster.stop(old);
+        std::thread::sleep(Duration::from_secs(1));
+        !names(&cluster.store(current), false).contains(&"n1".to_owned())
+    });
+    assert!(current <= 16, "it was forgotten for lack of space");
+}
+
+#[test]
+#[ignore = "long"]
+fn absent_members_hold_back_neither_the_log_nor_new_commands() {
+    let cluster = start_cluster(1, |builder| with_small_sizes(builder).log_bytes(1 << 20).voters(1));
+    cluster.kill(cluster.add().unwrap());
+    let new = cluster.store(cluster.add().unwrap());
+    cluster.stop(0);
+    // This member has never seen the version of n2.
+    write(&new, "/app/a");
+    new.txn().check_unchanged("/app", &new.view()).set("/app/a", "2").commit().unwrap();
+    wait_until("a snapshot", || {
+        new.set("/big", "x".repeat(30_000)).is_ok() && new.status().log.unwrap().saved.get() > 0
+    });
+    wait_until("a short log", || new.status().log.unwrap().bytes < 1 << 20);
+}
+
+#[test]
+fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out() {
+    let cluster = start_cluster(3, |builder| builder);
+    let (store, gone) = (cluster.store(0), id(&cluster.store(2)));
+    cluster.kill(2);
+    let warning = format!(
+        "only 2 of 3 voters are reachable, so one more failure stops the cluster: start n3 again, or another member \
+         after `spinney member remove {gone}`; if members come and go, use setting `voters`"
+    );
+    wait_until("the warning", || store.status().problems.contains(&warning));
+    // Without the setting, a new member is one more voter, and that does not help.
+    wait_until("a write", || store.set("/a", "1").is_ok());
+    cluster.add().unwrap();
+    wait_until("the warning", || has_problem(&store, "only 3 of 4 voters are reachable"));
+    store.cluster().unwrap().remove(gone).unwrap();
+    wait_until("no problem", || store.status().problems.is_empty());
+}
+
+#[test]
+fn invalid_settings_are_refused_with_a_way_out() {
+    let root = directory();
+    let member = || small().dir(root.path()).listen("127.0.0.1:0");
+    for (builder, expected) in [
+        (member().voters(0), "setting `voters` is 0, but must be an odd number from 1 to 9"),
+        (member().voters(2), "setting `voters` is 2, but must be an odd number"),
+        (member().voters(11), "setting `voters` is 11"),
+        (member().forget_after(FORGET_AFTER), "setting `forget_after` needs setting `voters`"),
+        (member().voters(3).forget_after(Duration::ZERO), "must be at least 3s"),
+        (small().dir(root.path()).voters(3), "setting `listen` is missing"),
+    ] {
+        let error = builder.open().unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    member().voters(1).forget_after(Duration::MAX).open().unwrap();
+}
