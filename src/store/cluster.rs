@@ -304,6 +304,26 @@ impl Cluster {
         head.is_caught_up && !head.is_checking_peers && !self.has_found_other_cluster()
     }
 
+    /// Whether this member stands by, although its cluster lacks a voter: see [`Builder::voters`](super::Builder::voters).
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_due_a_vote(&self) -> bool {
+        self.head().votes.awaits_vote
+    }
+
+    /// Maximum time for which a member that starts waits for that vote.
+    #[cfg(feature = "cli")]
+    pub(crate) fn vote_timeout(&self) -> Duration {
+        self.engine.vote_timeout()
+    }
+
+    /// Returns the members for clients: without absent standbys, which clients would dial in vain until they are forgotten.
+    #[cfg(feature = "http")]
+    pub(crate) fn members_for_clients(&self) -> Vec<MemberInfo> {
+        let (head, mut members) = (self.head(), self.members());
+        members.retain(|member| head.absent_standbys().all(|standby| standby != member.id));
+        members
+    }
+
     /// The other cluster that has stopped this member, as the reason why the setting `peers` is invalid.
     #[cfg(feature = "cli")]
     pub(crate) fn other_cluster(&self) -> Option<String> {

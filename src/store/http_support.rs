@@ -136,6 +136,15 @@ impl Store {
         None
     }
 
+    /// Texts of the problems with the number of voters.
+    pub(crate) fn voter_problems(&self) -> Vec<String> {
+        #[cfg(feature = "cluster")]
+        if let Some(engine) = self.engine().cluster() {
+            return engine.status().get().voter_problems().map(|problem| problem.text).collect();
+        }
+        Vec::new()
+    }
+
     /// Whether this member is a learner, and becomes a voter when it has caught up.
     pub(crate) fn awaits_vote(&self) -> bool {
         #[cfg(feature = "cluster")]

@@ -1,6 +1,7 @@
 //! Arguments of `serve`. Flags and environment variables have the names that etcd gives them.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
@@ -165,6 +166,17 @@ pub(crate) struct Serve {
     /// Refused while other members answer. Remove the flag after the first start
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
+    /// Keep this many voters among the live members, an odd number and the same on all. The others stand by, and take
+    /// the vote of one that stops or fails. So members with new names and addresses can replace each other
+    #[arg(long, env = "ETCD_VOTERS", value_name = "N", value_parser = values::number::<usize>, help_heading = "Cluster")]
+    pub(crate) voters: Option<usize>,
+    /// With --voters, remove a member that has been absent for this long. It joins anew if it returns [default: 24h]
+    #[arg(long, env = "ETCD_FORGET_AFTER", value_name = "DURATION", value_parser = values::duration, help_heading = "Cluster")]
+    pub(crate) forget_after: Option<Duration>,
+    /// At SIGTERM or SIGINT, remove this member from the cluster, unless it is the last voter. For a data directory
+    /// that does not outlive the server
+    #[arg(long, env = "ETCD_LEAVE_ON_STOP", value_parser = values::switch, help_heading = "Cluster")]
+    pub(crate) leave_on_stop: bool,
     /// File with a secret of at least 16 bytes, the same on all members. Members without it are rejected
     #[arg(
         long,

@@ -22,6 +22,8 @@ pub(super) struct ServerStatus {
     /// Whether the member is new, and gets a vote when it has caught up.
     #[serde(default)]
     awaits_vote: bool,
+    #[serde(default)]
+    voter_problems: Vec<String>,
 }
 
 /// Lists the clusters that the servers belong to, if there are several.
@@ -51,6 +53,14 @@ pub(super) fn new_members(servers: &[ServerStatus]) -> Vec<String> {
     let new = servers.iter().filter(|server| server.awaits_vote);
     new.map(|server| format!("member {} is new: it gets a vote when it has caught up", server.member))
         .collect()
+}
+
+/// Lists the problems with the number of voters, as the first member that has any reports them.
+pub(super) fn voter_problems(servers: &[ServerStatus]) -> Vec<String> {
+    let reporter = servers.iter().filter(|server| !server.voter_problems.is_empty()).take(1);
+    let lines = reporter
+        .flat_map(|server| server.voter_problems.iter().map(move |problem| (&server.member, problem)));
+    lines.map(|(member, problem)| format!("member {member} warns: {problem}")).collect()
 }
 
 /// Lists the members of one cluster that disagree about the leader, or are behind. `before` has the statuses

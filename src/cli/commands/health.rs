@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::compare::{ServerStatus, differences, different_clusters, full_logs, new_members};
+use super::compare::{ServerStatus, differences, different_clusters, full_logs, new_members, voter_problems};
 use crate::cli::args::ClusterHealth;
 use crate::cli::client::{ClientError, Deadline, Endpoint, Member, Request, Transport};
 use crate::cli::context::CommandContext;
@@ -122,6 +122,7 @@ fn compare(transport: &Transport, urls: &[String]) -> Result<bool, Failure> {
     }
     lines.extend(full_logs(&servers));
     lines.extend(new_members(&servers));
+    lines.extend(voter_problems(&servers));
     let mut out = io::stdout().lock();
     lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
     Ok(lines.is_empty())

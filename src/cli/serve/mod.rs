@@ -146,6 +146,14 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| ExitReason::of(&cluster)));
     let (_, problems) = store.engine().log_status();
     let other_cluster = store.cluster().and_then(|cluster| cluster.other_cluster());
+    if let Some(cluster) = store.cluster().filter(|_| serve.leave_on_stop && exit_reason.is_none()) {
+        match cluster.leave() {
+            Ok(()) => log(&format!("member {} has left the cluster", config.name)),
+            Err(error) => {
+                log(&format!("warning: member {} stays in the cluster: {}", config.name, explain(&error)))
+            }
+        }
+    }
     drop(store);
     if let Some(reason) = other_cluster {
         // The directory may have the only copy of the data, so the advice to delete it would be wrong.

@@ -38,6 +38,8 @@ pub(super) struct Membership {
     /// Whether an initial member waits for all others, and joins their cluster if they have one.
     waits_for_peers: bool,
     token: String,
+    voters: Option<usize>,
+    forget_after: Option<Duration>,
     secret_file: Option<PathBuf>,
     previous_secret_file: Option<PathBuf>,
     encryption: Encryption,
@@ -199,6 +201,8 @@ impl Peers {
             first_start,
             waits_for_peers: serve.initial_cluster_state == ClusterState::Auto,
             token: serve.initial_cluster_token.clone(),
+            voters: serve.voters,
+            forget_after: serve.forget_after,
             secret_file: serve.peer_secret_file.clone(),
             previous_secret_file: serve.previous_peer_secret_file.clone(),
             encryption,
@@ -249,6 +253,8 @@ impl Membership {
         if let Some(tls) = self.encryption.read()? {
             builder = builder.peer_tls(tls);
         }
+        builder = self.voters.into_iter().fold(builder, Builder::voters);
+        builder = self.forget_after.into_iter().fold(builder, Builder::forget_after);
         if self.allow_insecure {
             builder = builder.allow_insecure_peers();
         }
@@ -392,6 +398,9 @@ fn reject_cluster_flags(serve: &Serve) -> Result<(), String> {
         ("peer-cert-file", non_empty(&serve.peer_tls.peer_cert_file).is_some()),
         ("peer-auto-tls", serve.peer_tls.peer_auto_tls),
         ("allow-insecure-peers", serve.allow_insecure_peers),
+        ("voters", serve.voters.is_some()),
+        ("forget-after", serve.forget_after.is_some()),
+        ("leave-on-stop", serve.leave_on_stop),
     ];
     match given.into_iter().find(|(_, is_given)| *is_given) {
         Some((flag, _)) => Err(format!(

@@ -27,6 +27,8 @@ pub(super) async fn until_ready(cluster: Option<Cluster>) {
         until(Duration::MAX, || cluster.is_caught_up()).await;
         log("a majority of the members has answered");
     }
+    // A rolling replacement stops the next member when this one is ready.
+    until(cluster.vote_timeout(), || !cluster.is_due_a_vote()).await;
     until(URLS_TIMEOUT, || cluster.knows_client_urls()).await;
 }
 

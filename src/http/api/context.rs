@@ -55,7 +55,6 @@ pub(crate) struct ServerInfo {
 pub(crate) struct ApiContext {
     store: Store,
     cluster_id: HeaderValue,
-    member_id: MemberId,
     started: Timestamp,
     info: ServerInfo,
     limits: Limits,
@@ -75,12 +74,11 @@ pub(crate) struct ApiContext {
 
 impl ApiContext {
     pub(crate) fn new(store: Store, info: ServerInfo, limits: Limits) -> Self {
-        let Identity { cluster, member: member_id } = store.identity();
+        let Identity { cluster, .. } = store.identity();
         let cluster_id =
             HeaderValue::try_from(short_id(cluster)).expect("hexadecimal digits are valid in a header");
         Self {
             cluster_id,
-            member_id,
             started: store.now(),
             store,
             info,
@@ -140,7 +138,7 @@ impl ApiContext {
     }
 
     pub(crate) fn member_id(&self) -> MemberId {
-        self.member_id
+        self.store.identity().member
     }
 
     /// Log time at which the server was created.

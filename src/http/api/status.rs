@@ -92,6 +92,9 @@ struct MemberStatus<'a> {
     /// Whether the member is new, and gets a vote when it has caught up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     awaits_vote: bool,
+    /// Those of `problems` that concern the number of voters.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    voter_problems: Vec<String>,
     /// Number of connected mirrors.
     mirrors: usize,
     problems: Vec<String>,
@@ -111,6 +114,7 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         applied: store.position().0.get(),
         full: store.why_full().map(|why| context.name_settings(&why)),
         awaits_vote: store.awaits_vote(),
+        voter_problems: store.voter_problems().iter().map(|problem| context.name_settings(problem)).collect(),
         mirrors: context.mirrors().connected(),
         problems: status.problems.iter().map(|problem| context.name_settings(problem)).collect(),
     };

@@ -10,7 +10,7 @@ use crate::support::run::Run as _;
 use crate::support::wait_until;
 
 /// Runs `spinney cluster-health` with these members as endpoints. Returns exit code and stdout.
-fn cluster_health(cluster: &Cluster, members: &[usize]) -> (Option<i32>, String) {
+pub(super) fn cluster_health(cluster: &Cluster, members: &[usize]) -> (Option<i32>, String) {
     let endpoints: Vec<_> = members.iter().map(|&member| url(cluster.members[member].clients)).collect();
     let output = spinney().args(["--endpoints", &endpoints.join(","), "cluster-health"]).run();
     (output.status.code(), String::from_utf8(output.stdout).unwrap())

@@ -24,6 +24,7 @@ mod starting;
 mod statistics;
 mod storm;
 mod strangers;
+mod voters;
 mod watchers;
 
 use std::io::{BufRead as _, BufReader};

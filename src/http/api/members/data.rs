@@ -56,7 +56,7 @@ impl Membership {
         if let Some(cluster) = context.store().cluster() {
             return Self {
                 members: cluster
-                    .members()
+                    .members_for_clients()
                     .into_iter()
                     .map(|member| cluster_member(context, cluster.peer_url_scheme(), member))
                     .collect(),
