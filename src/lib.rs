@@ -181,7 +181,6 @@ mod node;
 mod os;
 #[cfg(feature = "cli")]
 mod parsers;
-#[cfg(any(feature = "cli", feature = "tracing"))]
 mod problem;
 mod raft;
 mod replica;

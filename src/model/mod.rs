@@ -6,6 +6,6 @@ pub(crate) mod entry;
 pub(crate) mod event;
 pub(crate) mod ids;
 pub(crate) mod key;
-#[cfg(any(feature = "client", feature = "cluster"))]
+#[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
 mod rfc3339;
