@@ -32,7 +32,8 @@ use crate::tls::mirror::ClientTls;
 /// | `backup`, `snapshot` | refused |
 ///
 /// A mirror does not get renewals of TTLs. So the deadline and `modified` of a renewed key are old in
-/// [`Store::get`], and exact in [`Store::get_latest`]. A key expires only when the member says so.
+/// [`Store::get`], and exact in [`Store::get_latest`]. A key expires only when the member says so, even if
+/// that deadline has passed.
 ///
 /// If the connection breaks, writes without an answer fail with [`Error::Unavailable`] and `may_have_applied`. Such
 /// a write is never applied after a later one.

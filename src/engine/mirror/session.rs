@@ -36,6 +36,9 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// Time by which a fence outlasts the deadlines of its writes. The log times of members differ by less.
 const FENCE_MARGIN: Duration = Duration::from_secs(1);
 
+/// Maximum length of a problem in a report. A member ends a connection with a frame beyond its limit.
+const REASON_CHARS_MAX: usize = 1_000;
+
 /// State of a mirror, whose callers have the type `T`.
 pub struct Session<T> {
     name: String,
@@ -74,8 +77,8 @@ struct Link {
     quiet_since: Option<Duration>,
     is_silent: bool,
     has_leader: bool,
-    /// Last time at which the member had a leader, or another member was asked.
-    probed_at: Duration,
+    /// Time from which another member is asked, if this one has no leader.
+    probe_at: Duration,
 }
 
 /// Reason why a mirror connects no more.
@@ -170,17 +173,18 @@ impl<T> Session<T> {
     /// Returns an attempt that only asks another member whether it has a leader, if this one has long had none.
     pub fn probe(&mut self, now: Duration) -> Option<Attempt> {
         let link =
-            self.link.as_mut().filter(|link| !link.has_leader && now >= link.probed_at + LEADERLESS_MAX)?;
-        // The probe itself takes time, in which the member is not heard.
-        link.probed_at = now + self.members.timeout();
+            self.link.as_ref().filter(|link| link.is_ready && !link.has_leader && now >= link.probe_at)?;
         let address = self.members.other_than(&link.address)?;
         Some(self.empty_attempt(address))
     }
 
-    /// Takes the answer to a probe. Returns whether the mirror has left its member.
-    pub fn probed(&mut self, now: Duration, probe: &Attempt, welcome: &Welcome) -> bool {
-        let is_same = self.link.as_ref().is_some_and(|link| link.welcome.cluster == welcome.cluster);
-        let leaves = welcome.has_leader && (is_same || self.members.is_configured(&probe.address));
+    /// Takes the answer to a probe, if there is one. Returns whether the mirror has left its member.
+    pub fn probed(&mut self, now: Duration, probe: &Attempt, welcome: Option<Welcome>) -> bool {
+        let Some(link) = &mut self.link else { return true };
+        link.probe_at = now + LEADERLESS_MAX;
+        let is_wanted =
+            |cluster| cluster == link.welcome.cluster || self.members.is_configured(&probe.address);
+        let leaves = welcome.is_some_and(|welcome| welcome.has_leader && is_wanted(welcome.cluster));
         if leaves {
             self.disconnect(
                 now,
@@ -206,7 +210,7 @@ impl<T> Session<T> {
                     quiet_since: Some(now),
                     is_silent: false,
                     has_leader: welcome.has_leader,
-                    probed_at: now,
+                    probe_at: now,
                     welcome,
                 });
             }
@@ -225,7 +229,9 @@ impl<T> Session<T> {
         if is_other && !self.members.is_configured(address) {
             return passing("it belongs to another cluster");
         }
-        if !welcome.has_leader && (is_other || is_behind || !self.members.has_tried_all()) {
+        // Old content is better than none. A mirror that has some looks for a leader first.
+        let can_wait = self.position.is_some() && !self.members.has_tried_all();
+        if !welcome.has_leader && (is_other || is_behind || can_wait) {
             return passing("it has no leader");
         }
         if is_behind {
@@ -271,7 +277,7 @@ impl<T> Session<T> {
         let Some(link) = &mut self.link else { return };
         (self.log_time, self.version) = ((frame.time, now), Some(frame.version));
         if link.has_leader {
-            link.probed_at = now;
+            link.probe_at = now + LEADERLESS_MAX;
         }
         link.has_leader = frame.has_leader;
         if frame.position.is_some() {
@@ -398,10 +404,14 @@ impl<T> Session<T> {
     }
 
     fn send_report(&mut self, directory: Key) {
-        let state = self.followed().remove(&directory);
+        let mut state = self.followed().remove(&directory);
+        if let Some(problem) = state.as_mut().and_then(|state| state.problem.as_mut()) {
+            problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
+        }
         if let Some(link) = self.link.as_mut().filter(|link| link.is_ready) {
-            // Only a problem with a text of many megabytes does not fit.
-            let _ = mirror::encode(&ToMember::Report(Report { directory, state }), &mut link.outbox);
+            let report = ToMember::Report(Report { directory, state });
+            // Only a key of many megabytes does not fit.
+            let _ = mirror::encode(&report, &mut link.outbox);
         }
     }
 

@@ -72,7 +72,10 @@ impl MirrorEngine {
             inner.is_dialing = !inner.session.has_ended();
             inner.is_dialing.then_some(()).ok_or_else(|| Setback::from(None))
         })?;
-        let result = Connection::open(attempt, &self.config.credentials);
+        // A member without a leader must answer before `connect` gives up.
+        let (mut attempt, half) = (attempt.clone(), self.config.request_timeout.as_millis() / 2);
+        attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(half.try_into().unwrap_or(u64::MAX));
+        let result = Connection::open(&attempt, &self.config.credentials);
         self.inner.lock().is_dialing = false;
         result
     }
@@ -106,11 +109,11 @@ impl MirrorEngine {
                     }
                 }
             }
-            if let Some(probe) = self.step(|inner, now| inner.session.probe(now))
-                && let Ok((_, welcome)) = self.dial(&probe)
-                && self.step(|inner, now| inner.session.probed(now, &probe, &welcome))
-            {
-                return Ok(());
+            if let Some(probe) = self.step(|inner, now| inner.session.probe(now)) {
+                let welcome = self.dial(&probe).ok().map(|(_, welcome)| welcome);
+                if self.step(|inner, now| inner.session.probed(now, &probe, welcome)) {
+                    return Ok(());
+                }
             }
             self.step(|inner, now| inner.session.listen(Some(now)));
             incoming.bytes += connection.receive()?;

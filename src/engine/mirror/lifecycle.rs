@@ -1,0 +1,175 @@
+//! Opening and closing a mirror.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::net::Shutdown;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use crossbeam_channel::bounded;
+use parking_lot::{Condvar, Mutex};
+
+use super::{Cache, Inner, LONG_WAIT, MirrorConfig, MirrorEngine, Session};
+use crate::engine::admission::Ticket;
+use crate::engine::clock::TIMEOUT_MAX;
+use crate::engine::result::pending;
+use crate::engine::shared::Shared;
+use crate::engine::{Clock, StoreConfig};
+use crate::error::Error;
+use crate::mirror::Ask;
+use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
+use crate::os::calls::Process;
+use crate::os::threads::spawn;
+use crate::replica::StateMachine;
+use crate::tree::Tree;
+use crate::wal::Identity;
+use crate::watch::History;
+
+/// Maximum time that closing waits for a connection, if writes are left.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Name of the thread that connects and reads.
+const READER: &str = "spinney-mirror";
+
+impl MirrorEngine {
+    /// Starts a mirror, and waits for its content.
+    pub(crate) fn connect(store: StoreConfig, config: MirrorConfig) -> Result<Arc<Self>, Error> {
+        let engine = Arc::new(Self::new(store, config));
+        let started = engine.start_threads().and_then(|()| engine.wait_for_content());
+        started.inspect_err(|_| engine.close()).map(|()| engine)
+    }
+
+    fn new(store: StoreConfig, config: MirrorConfig) -> Self {
+        let bytes_max = store.tree_bytes.saturating_add(store.history.bytes);
+        let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
+            Cache::load(path, &config.cache_header(), bytes_max).map_err(|why| {
+                format!("the cache {} was ignored, and will be replaced: {why}", path.display())
+            })
+        });
+        let clock = Clock::start(Timestamp::default());
+        // The forks of a process share its `RandomState`.
+        let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
+        let name = store.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
+        let session =
+            Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
+        let state = Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default())));
+        let identity = Identity { cluster: ClusterId::default(), member: MemberId::default() };
+        Self {
+            shared: Shared::new(identity, store, clock, &state),
+            config,
+            started: clock.monotonic(),
+            inner: Mutex::new(Inner {
+                session,
+                socket: None,
+                wake_at: None,
+                is_dialing: false,
+                to_cache: None,
+                settings: BTreeMap::new(),
+                cache_failure: None,
+            }),
+            changed: Condvar::new(),
+            wake_writer: Condvar::new(),
+            content: Mutex::new(()),
+            cache_warning: loaded.as_ref().err().cloned(),
+            cached: loaded.unwrap_or_default(),
+            process: Process::current(),
+            #[cfg(feature = "tracing")]
+            reported: Mutex::default(),
+            threads: Mutex::default(),
+        }
+    }
+
+    fn start_threads(self: &Arc<Self>) -> Result<(), Error> {
+        if let Some(path) = self.config.cache.clone() {
+            let (to_cache, changes) = bounded(1);
+            self.inner.lock().to_cache = Some(to_cache);
+            self.start_thread("spinney-cache", move |engine| engine.run_cache(&path, &changes))?;
+        }
+        self.start_thread("spinney-send", |engine| engine.run_writer())?;
+        self.start_thread(READER, Self::run_reader)
+    }
+
+    /// Waits for current content. After `request_timeout`, takes a member's old content, or else the cache.
+    fn wait_for_content(self: &Arc<Self>) -> Result<(), Error> {
+        let mut inner = self.inner.lock();
+        let timeout = self.config.request_timeout.min(TIMEOUT_MAX);
+        while !inner.session.is_ready() {
+            let end = match inner.session.welcome() {
+                Some(_) => timeout + LONG_WAIT,
+                None if inner.session.members().is_hopeless() => break,
+                None => timeout,
+            };
+            let Some(left) = end.checked_sub(self.running()) else { break };
+            self.changed.wait_for(&mut inner, left);
+        }
+        if inner.session.is_ready() {
+            let is_confirmed = inner.session.welcome().is_some_and(|welcome| welcome.has_leader);
+            drop(inner);
+            if !is_confirmed
+                && let Ok(read) = self.queue(Ask::Latest, Ticket::default(), Some(self.started + timeout))
+            {
+                let _ = pending::wait(&read);
+            }
+            return Ok(());
+        }
+        drop(inner);
+        let _content = self.content.lock();
+        let inner = self.inner.lock();
+        let (has_content, problem) = (inner.session.position().is_some(), inner.session.problem());
+        drop(inner);
+        match (problem, &self.cached, &self.cache_warning) {
+            _ if has_content => Ok(()),
+            (Some(refusal @ Error::Unauthorized { .. }), ..) => Err(refusal),
+            (_, Some(cache), _) => {
+                self.install(cache.image.clone(), None);
+                Ok(())
+            }
+            (Some(Error::NotConnected { why }), _, Some(warning)) => {
+                Err(Error::NotConnected { why: format!("{why}; {warning}") })
+            }
+            (problem, ..) => Err(problem.unwrap_or(Error::TimedOut)),
+        }
+    }
+
+    pub(super) fn start_thread(
+        self: &Arc<Self>,
+        name: &str,
+        run: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> Result<(), Error> {
+        let engine = Arc::clone(self);
+        let thread = spawn(name, move || run(&engine)).map_err(|source| Error::NoThread { source })?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
+    /// Completes the writes while there is a connection, ends all watches, and stops the threads.
+    pub(in crate::engine) fn close(&self) {
+        let threads = std::mem::take(&mut *self.threads.lock());
+        // A waker may have had the last handle of the store. Its thread cannot wait for the mirror.
+        let is_own_thread = threads.iter().any(|thread| thread.thread().id() == thread::current().id());
+        let mut inner = self.inner.lock();
+        let give_up_at = self.running() + CLOSE_TIMEOUT;
+        while !is_own_thread
+            && inner.session.requests().has_writes()
+            && (inner.session.is_ready() || self.running() < give_up_at)
+        {
+            self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
+        }
+        drop(inner);
+        let is_dialing = self.step(|inner, _| {
+            inner.session.close();
+            inner.socket.take().inspect(|socket| socket.shut_down(Shutdown::Both));
+            inner.to_cache = None;
+            inner.is_dialing
+        });
+        self.shared.state.close();
+        for thread in threads.into_iter().filter(|_| !is_own_thread) {
+            // A reader that is connecting ends by itself when that attempt does.
+            if !(is_dialing && thread.thread().name() == Some(READER)) {
+                let _ = thread.join();
+            }
+        }
+        self.shared.callbacks.close();
+    }
+}
