@@ -1,0 +1,166 @@
+//! Wrong options, credentials and servers: each error names the cause and the way out.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use base64::Engine as _;
+use spinney::{Connector, Error, Store};
+
+use super::{Member, PATIENCE, url, wait_for_problem, wait_for_text};
+use crate::support::http_client::Client;
+
+const PASSWORD: &str = "open sesame";
+
+#[track_caller]
+fn assert_says(error: &Error, parts: &[&str]) {
+    let text = format!("{error} {error:?}");
+    assert!(parts.iter().all(|part| text.contains(part)) && !text.contains("sesame"), "{text}");
+}
+
+fn administer(member: &Member, path: &str, json: &str) {
+    let mut client = Client::new(member.server.addresses()[0]).unwrap();
+    let root = format!("Basic {}", base64::prelude::BASE64_STANDARD.encode("root:secret"));
+    client
+        .send("PUT", &format!("/v2/auth/{path}"), &[("Authorization", &root)], Some(json.as_bytes()))
+        .unwrap();
+    let reply = client.reply("PUT").unwrap();
+    assert!(reply.head.status < 300, "{}", reply.text());
+}
+
+fn set_password(member: &Member, password: &str) {
+    administer(member, "users/web", &format!(r#"{{"user": "web", "password": "{password}"}}"#));
+}
+
+/// Starts a member whose user `web` may read and write `/app`, and whose guests may read `/public`.
+fn member_with_users() -> Member {
+    let member = Member::start();
+    let rights = r#"{"role": "web", "permissions": {"kv": {"read": ["/app/*"], "write": ["/app/*"]}}}"#;
+    administer(&member, "roles/web", rights);
+    administer(
+        &member,
+        "roles/guest",
+        r#"{"role": "guest", "permissions": {"kv": {"read": ["/public/*"]}}}"#,
+    );
+    administer(&member, "users/root", r#"{"user": "root", "password": "secret"}"#);
+    administer(
+        &member,
+        "users/web",
+        &format!(r#"{{"user": "web", "password": "{PASSWORD}", "roles": ["web"]}}"#),
+    );
+    administer(&member, "enable", "");
+    member
+}
+
+/// Connects to a server that answers each request as `respond` says.
+fn connect_to(respond: impl Fn(&str) -> &'static [u8] + Sync) -> Error {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, is_over) = (listener.local_addr().unwrap(), AtomicBool::new(false));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for mut stream in listener.incoming().flatten().take_while(|_| !is_over.load(Ordering::SeqCst)) {
+                let mut request = [0; 4096];
+                let count = stream.read(&mut request).unwrap_or(0);
+                let _ = stream.write_all(respond(&String::from_utf8_lossy(&request[..count])));
+            }
+        });
+        // The error must come without this timeout.
+        let result = Store::connector([url(address)]).request_timeout(Duration::from_secs(600)).connect();
+        is_over.store(true, Ordering::SeqCst);
+        drop(std::net::TcpStream::connect(address));
+        result.unwrap_err()
+    })
+}
+
+#[test]
+fn invalid_options_are_refused_before_connecting() {
+    let to = |url: &str| Store::connector([url]);
+    let valid = || to("http://127.0.0.1:1");
+    let cases: [(Connector, &[&str]); 10] = [
+        (Store::connector([""; 0]), &["`urls`", "at least one"]),
+        (to("127.0.0.1:1,127.0.0.1:2"), &["`urls`", "http://HOST:PORT"]),
+        (to("http://web:open sesame@127.0.0.1:1"), &["Connector::user"]),
+        (to("https://127.0.0.1:1"), &["`tls`", "connect-tls"]),
+        (valid().mirror("/_spinney/auth"), &["`mirror`", "reserved"]),
+        ((0..65).fold(valid(), |all, n| all.mirror(format!("/{n}"))), &["65", "64"]),
+        (valid().user("a:b", PASSWORD), &["`user`"]),
+        (valid().name("x".repeat(257)), &["`name`", "256"]),
+        (valid().request_timeout(Duration::ZERO), &["`request_timeout`"]),
+        (valid().cache(std::env::temp_dir()), &["`cache`", "directory"]),
+    ];
+    for (connector, parts) in cases {
+        assert!(!format!("{connector:?}").contains("sesame"));
+        let error = connector.connect().unwrap_err();
+        assert!(matches!(error, Error::InvalidSetting { .. }), "{error}");
+        assert_says(&error, parts);
+    }
+}
+
+#[test]
+fn wrong_credentials_and_missing_rights_are_named() {
+    let member = member_with_users();
+    let web = || member.connector().user("web", PASSWORD);
+    for (connector, parts) in [
+        (
+            member.connector().user("web", "sesame").mirror("/app"),
+            &["\"web\"", "password", "Connector::user"][..],
+        ),
+        (web().mirror("/app").mirror("/jobs"), &["/jobs"]),
+        (member.connector().mirror("/app"), &["/app"]),
+    ] {
+        let error = connector.connect().unwrap_err();
+        assert!(matches!(error, Error::Unauthorized { .. }), "{error}");
+        assert_says(&error, parts);
+    }
+    let mirror = web().mirror("/app").connect().unwrap();
+    mirror.set("/app/a", 1).unwrap();
+    assert!(matches!(mirror.set("/jobs/a", 1), Err(Error::Unauthorized { .. })));
+}
+
+#[test]
+fn an_open_mirror_keeps_trying_after_its_password_was_refused() {
+    let member = member_with_users();
+    let mirror = member.connector().user("web", PASSWORD).mirror("/app").connect().unwrap();
+    set_password(&member, "other");
+    member.link.cut_once();
+    wait_for_problem(&mirror, "password");
+    set_password(&member, PASSWORD);
+    member.store.set("/app/a", 1).unwrap();
+    wait_for_text(&mirror, "/app/a", "1");
+}
+
+#[test]
+fn a_server_that_serves_no_mirrors_is_told_apart() {
+    const NOT_FOUND: &[u8] = b"HTTP/1.1 404 Not Found\r\n\r\n404 page not found\n";
+    let old = connect_to(|request| match request.starts_with("GET /spinney/v1/txn ") {
+        true => b"HTTP/1.1 405 Method Not Allowed\r\n\r\n",
+        false => NOT_FOUND,
+    });
+    assert!(matches!(old, Error::NotUpgraded { .. }), "{old}");
+    assert_says(&connect_to(|_| NOT_FOUND), &["127.0.0.1", "etcd", "spinney serve"]);
+    assert_says(&connect_to(|_| b"\x15\x03\x03\0\x02\x02\x32"), &["HTTP", "scheme"]);
+    assert_says(&connect_to(|_| b"HTTP/1.1 426 Upgrade Required\r\n\r\n"), &["upgrade"]);
+    assert_says(&connect_to(|_| b"HTTP/1.1 101 Switching Protocols\r\n\r\n\xff\xff\xff\xff"), &["limit"]);
+}
+
+#[test]
+fn an_unreachable_member_is_skipped_and_is_an_error_if_it_is_the_only_one() {
+    let (member, cut) = (Member::start(), Member::start());
+    cut.link.cut();
+    let connect = |urls: &[String]| Store::connector(urls).request_timeout(PATIENCE).connect();
+    (0..4).for_each(|_| drop(connect(&[cut.url(), member.url()]).unwrap()));
+    let error = cut.connector().request_timeout(Duration::from_millis(200)).connect().unwrap_err();
+    assert!(matches!(error, Error::NotConnected { .. }) && error.is_retryable(), "{error}");
+}
+
+#[test]
+fn the_limits_of_mirror_and_member_apply() {
+    let member = Member::of("n1", Store::builder().value_bytes(100_000).open().unwrap());
+    let error = member.mirror("/").set("/a", vec![0; 100_001]).unwrap_err();
+    assert!(matches!(error, Error::TooLarge { limit: 100_000, setting: "value_bytes", .. }), "{error}");
+    member.store.set("/a", vec![0; 100_000]).unwrap();
+    let error = member.connector().tree_bytes(1_000).history_bytes(0).connect().unwrap_err();
+    assert_says(&error, &["`tree_bytes`", "mirror less"]);
+}

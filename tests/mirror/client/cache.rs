@@ -1,0 +1,87 @@
+//! The cache file.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use spinney::internals::mirror::Cache;
+use spinney::{Connector, Error, Store};
+
+use super::{Member, text, wait_for_problem};
+use crate::support::{directory, wait_until};
+
+fn with_cache(member: &Member, path: &Path) -> Connector {
+    member.connector().mirror("/app").cache(path)
+}
+
+/// Connects to a member whose link is cut.
+fn offline(connector: Connector) -> Result<Store, Error> {
+    connector.request_timeout(Duration::from_millis(50)).connect()
+}
+
+fn cached_port(path: &Path) -> Option<String> {
+    let cache = Cache::decode(&fs::read(path).ok()?)?;
+    cache.image.root.descendants().find(|node| node.key() == "/app/port")?.text().map(str::to_owned)
+}
+
+#[test]
+fn a_mirror_starts_from_its_cache_only_while_no_member_answers() {
+    let (member, directory) = (Member::start(), directory());
+    let path = directory.path().join("new/cache");
+    with_cache(&member, &path).connect().unwrap().set("/app/port", 80).unwrap();
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+
+    let change = member.store.set("/app/port", 81).unwrap();
+    member.link.cut();
+    let mirror = offline(with_cache(&member, &path)).unwrap();
+    assert_eq!(text(&mirror, "/app/port").unwrap(), "80");
+    assert!(
+        mirror.status().problems[0].contains("may be old") && mirror.status().mirror.unwrap().age.is_none()
+    );
+    let error = mirror.set("/app/port", 1).unwrap_err();
+    assert!(error.is_retryable() && matches!(error.root_cause(), Error::NotConnected { .. }), "{error}");
+
+    let watch = mirror.watch("/app/port").start().unwrap();
+    member.link.mend();
+    assert_eq!(watch.recv_timeout(super::PATIENCE).unwrap().change(), Some(&*change));
+    drop(mirror);
+    member.store.set("/app/port", 82).unwrap();
+    assert_eq!(text(&with_cache(&member, &path).connect().unwrap(), "/app/port").unwrap(), "82");
+}
+
+#[test]
+fn a_damaged_or_foreign_cache_is_ignored_with_a_warning() {
+    let (member, directory) = (Member::start(), directory());
+    let path = directory.path().join("cache");
+    with_cache(&member, &path).connect().unwrap().set("/app/port", 80).unwrap();
+    let good = fs::read(&path).unwrap();
+    for at in 0..good.len() {
+        let mut changed = good.clone();
+        changed[at] ^= 1;
+        assert!(Cache::decode(&changed).is_none() && Cache::decode(&good[..at]).is_none(), "byte {at}");
+    }
+
+    member.link.cut();
+    let reason = |connector| offline(connector).unwrap_err().to_string();
+    assert!(reason(with_cache(&member, &path).mirror("/jobs")).contains("other prefixes"));
+    assert!(reason(with_cache(&member, &path).user("web", "word")).contains("another user"));
+    fs::write(&path, &good[..good.len() - 1]).unwrap();
+    assert!(reason(with_cache(&member, &path)).contains("damaged"));
+
+    member.link.mend();
+    let mirror = with_cache(&member, &path).connect().unwrap();
+    assert!(mirror.status().warnings[0].contains("damaged"));
+    wait_until("the file is replaced", || cached_port(&path).is_some());
+}
+
+#[test]
+fn a_cache_that_cannot_be_written_is_a_problem() {
+    let (member, directory) = (Member::start(), directory());
+    let obstacle = directory.path().join("file");
+    fs::write(&obstacle, "").unwrap();
+    let mirror = with_cache(&member, &obstacle.join("cache")).connect().unwrap();
+    wait_for_problem(&mirror, "cannot write the cache");
+    fs::remove_file(&obstacle).unwrap();
+    wait_until("the problem is over", || mirror.status().problems.is_empty());
+}

@@ -1,0 +1,160 @@
+//! The calls of a store, on a mirror.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use spinney::http::Server;
+use spinney::{Action, Error, Store};
+
+use super::{Member, PATIENCE, text, wait_for_text};
+use crate::support::{directory, is_alone, threads, wait_until};
+
+#[test]
+fn a_mirror_starts_with_content_and_history_and_follows_changes() {
+    let member = Member::start();
+    let first = member.store.set("/app/port", 80).unwrap();
+    member.store.txn().set("/other", 1).set("/app/port", 81).set("/app/_hidden", 2).commit().unwrap();
+    let mirror = member.mirror("/app");
+    assert_eq!(mirror.get("/app").unwrap(), member.store.get("/app").unwrap());
+    assert_eq!(mirror.history("/app").unwrap(), member.store.history("/app").unwrap());
+    assert_eq!(mirror.get_at("/app/port", first.index()).unwrap().as_ref(), Some(&first.node));
+
+    let watch = mirror.watch("/app/port").start().unwrap();
+    let change = member.store.set("/app/port", 82).unwrap();
+    assert_eq!(watch.recv_timeout(PATIENCE).unwrap().change(), Some(&*change));
+    assert_eq!(mirror.get("/app/port").unwrap(), change.node);
+
+    let status = mirror.status();
+    assert_eq!((status.cluster, &status.problems), (member.store.status().cluster, &Vec::new()));
+    let status = status.mirror.unwrap();
+    assert!(status.member.unwrap() == "n1" && status.prefixes == ["/app"] && status.age.is_some());
+    assert!(member.store.status().mirror.is_none() && mirror.cluster().is_none());
+}
+
+#[test]
+fn writes_keep_their_order_and_are_visible_when_they_return() {
+    let member = Member::start();
+    let mirror = member.mirror("/");
+    let writes: Vec<_> = (0..2_500).map(|n| mirror.put("/n").value(n).submit()).collect();
+    let indexes: Vec<_> = writes.into_iter().map(|write| write.wait().unwrap().index()).collect();
+    assert!(indexes.is_sorted());
+    assert_eq!(text(&mirror, "/n").unwrap(), "2499");
+
+    let large = "x".repeat(900_000);
+    assert_eq!(mirror.txn().set("/a", &large).set("/b", &large).commit().unwrap().len(), 2);
+    assert!(text(&mirror, "/b") == Some(large));
+    let Err(Error::CompareFailed { current, .. }) = mirror.put("/n").value(0).if_value("other").send() else {
+        panic!("the condition does not hold")
+    };
+    assert_eq!(current, member.store.get("/n").ok());
+}
+
+#[test]
+fn a_key_outside_the_prefixes_is_never_reported_as_missing() {
+    let member = Member::start();
+    member.store.txn().set("/services/web/7", "a").set("/services/web/8", "b").commit().unwrap();
+    let mirror = member.connector().mirror("/services/web/7").mirror("/jobs/a").connect().unwrap();
+    let view = mirror.view();
+    for key in ["/", "/services", "/services/web/8", "/services/web/70", "/_spinney"] {
+        for result in [
+            mirror.get(key).map(drop),
+            mirror.list(key).map(drop),
+            view.get(key).map(drop),
+            mirror.watch(key).start().map(drop),
+            mirror.history(key).map(drop),
+            mirror.get_at(key, view.index()).map(drop),
+            mirror.guard(key, |_| Ok(())).wait().map(drop),
+            mirror.txn().check_unchanged(key, &view).commit().map(drop),
+            mirror.txn().delete(key).dry_run().wait(),
+        ] {
+            assert!(
+                matches!(&result, Err(Error::NotMirrored { key: named }) if named == key),
+                "{key}: {result:?}"
+            );
+        }
+    }
+    assert!(matches!(mirror.get("/jobs/a/1"), Err(Error::KeyNotFound { .. })));
+    assert!(matches!(member.mirror("/").get("/_spinney"), Err(Error::NotMirrored { .. })));
+}
+
+#[test]
+fn a_mirror_of_nothing_writes_and_asks_the_member() {
+    let member = Member::start();
+    let mirror = member.connector().mirror_nothing().connect().unwrap();
+    mirror.txn().set("/reports/a/b", 1).set("/reports/_c", 2).commit().unwrap();
+    assert_eq!(mirror.get_latest("/reports").unwrap(), member.store.get("/reports").unwrap());
+    assert!(matches!(mirror.get_latest("/none"), Err(Error::KeyNotFound { .. })));
+    let index = member.store.set("/other", 1).unwrap().index();
+    assert_eq!((mirror.latest().wait().unwrap().index(), mirror.status().files), (index, 0));
+}
+
+#[test]
+fn only_the_member_lets_a_key_expire() {
+    let member = Member::start();
+    let mirror = member.mirror("/");
+    let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
+    let created =
+        member.store.txn().put("/a", |put| put.ttl(second)).put("/a", |put| put.ttl(hour).refresh());
+    let [created, renewed] = &created.commit().unwrap()[..] else { panic!("there are two operations") };
+    wait_until("the first TTL is over", || member.store.now() > created.time.after(second));
+    mirror.set("/b", 1).unwrap();
+    assert_eq!(mirror.get("/a").unwrap(), created.node);
+    assert_eq!(mirror.get_latest("/a").unwrap(), renewed.node);
+    assert_eq!(mirror.revert("/", renewed.index()).wait().unwrap().len(), 1, "only /b is deleted");
+
+    let watch = mirror.watch("/a").start().unwrap();
+    mirror.put("/a").ttl(Duration::from_millis(1)).refresh().send().unwrap();
+    assert_eq!(watch.recv_timeout(PATIENCE).unwrap().change().unwrap().action, Action::Expire);
+}
+
+#[test]
+fn a_guard_checks_the_writes_of_its_mirror() {
+    let member = Member::start();
+    let mirror = member.mirror("/app");
+    let is_small = |dir: Option<&spinney::Node>| dir.is_none_or(|dir| dir.children().count() < 2);
+    let _guard =
+        mirror.guard("/app", move |dir| is_small(dir).then_some(()).ok_or("too many".into())).wait().unwrap();
+    member.store.set("/app/a", 1).unwrap();
+    assert!(matches!(mirror.set("/app/b", 1), Err(Error::Refused { .. })));
+    mirror.set("/app/a", 2).unwrap();
+}
+
+#[test]
+fn a_mirror_refuses_what_only_a_member_can_do() {
+    let member = Member::start();
+    let mirror = member.mirror("/");
+    assert!(mirror.snapshot().unwrap_err().to_string().contains("on a member"));
+    assert!(mirror.backup(Vec::new()).unwrap_err().to_string().contains("on a member"));
+    let server = Server::new(mirror).listen(TcpListener::bind("127.0.0.1:0").unwrap()).start();
+    assert_eq!(server.map(drop).unwrap_err().kind(), ErrorKind::InvalidInput);
+}
+
+#[test]
+fn a_mirror_connects_to_a_unix_socket() {
+    let (store, directory) = (Store::in_memory(), directory());
+    let path = directory.path().join("socket");
+    let _server = Server::new(store.clone()).listen_unix(&path).unwrap().start().unwrap();
+    let mirror =
+        Store::connector([format!("unix:{}", path.display())]).request_timeout(PATIENCE).connect().unwrap();
+    store.set("/a", 1).unwrap();
+    wait_for_text(&mirror, "/a", "1");
+}
+
+#[test]
+fn closing_completes_writes_and_ends_watches_and_both_threads() {
+    if !is_alone() {
+        return;
+    }
+    let member = Member::start();
+    let own =
+        || threads().iter().filter(|(_, name)| name == "spinney-mirror" || name == "spinney-send").count();
+    let mirror = member.mirror("/");
+    wait_until("both threads have their names", || own() == 2);
+    let (watch, write) = (mirror.watch("/b").start().unwrap(), mirror.put("/a").value(1).submit());
+    mirror.close();
+    assert!(write.is_done() && write.wait().is_ok() && watch.recv().is_err());
+    assert!(matches!(mirror.set("/a", 2), Err(Error::Closed)));
+    assert_eq!(text(&mirror, "/a").unwrap(), "1");
+    wait_until("the threads have ended", || own() == 0);
+}

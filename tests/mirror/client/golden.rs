@@ -1,0 +1,128 @@
+//! The bytes of version 1 of the protocol, and of the cache. Members and mirrors of other versions rely on them.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use spinney::internals::mirror::{
+    self, Answer, Ask, Cache, CacheHeader, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed,
+    Hello, Image, MemberState, Position, Prefixes, Reply, Report, Request, SettingsProblem, Stamp, ToMember,
+    ToMirror, Welcome,
+};
+use spinney::internals::tree::{Command, Put, PutMode, Tree, Value};
+use spinney::{ClusterId, Error, Index, Key, Timestamp};
+
+/// Returns a line with `bytes` in hexadecimal.
+fn line(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect()
+}
+
+fn frame<T: Serialize + DeserializeOwned + PartialEq + Debug>(frame: T) -> String {
+    let mut bytes = Vec::new();
+    mirror::encode(&frame, &mut bytes).unwrap();
+    assert_eq!(mirror::decode::<T>(&bytes[..bytes.len() - 1], FRAME_BYTES_MAX), Ok(None));
+    assert_eq!(mirror::decode(&bytes, FRAME_BYTES_MAX), Ok(Some((frame, bytes.len()))));
+    line(&bytes)
+}
+
+/// Returns an error of each kind that keeps its variant on the way to a mirror.
+fn errors(key: &Key, current: spinney::Node) -> Vec<Error> {
+    let (key, index, text) = (|| key.clone(), Index::new(9), || "t".to_owned());
+    vec![
+        Error::Remote { code: Some(300), message: text() },
+        Error::KeyNotFound { key: key(), index },
+        Error::CompareFailed { key: key(), cause: text(), current: Some(current), index },
+        Error::NotAFile { key: key(), index },
+        Error::NotADirectory { key: key(), index },
+        Error::KeyExists { key: key(), index },
+        Error::RootReadOnly { index },
+        Error::DirectoryNotEmpty { key: key(), index },
+        Error::TooLarge { what: "value", actual: 2, limit: 1, setting: "value_bytes" },
+        Error::HistoryGone { oldest: index },
+        Error::Refused { key: key(), reason: text() },
+        Error::Unauthorized { reason: text() },
+        Error::NotUpgraded { member: text() },
+        Error::Busy,
+        Error::NoSpace { what: text() },
+        Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::NoLeader) },
+        Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::TimedOut) },
+    ]
+}
+
+#[test]
+fn frames_and_the_cache_keep_their_bytes() {
+    let (key, index, time) = (Key::parse("/a/b").unwrap(), Index::new(1), Timestamp::new(7));
+    let put = Put {
+        key: key.clone(),
+        mode: PutMode::Set,
+        value: Value::new(*b"v"),
+        ttl_ms: Some(2),
+        dir: false,
+        refresh: false,
+    };
+    let (mut tree, mut effects) = (Tree::new(), Vec::new());
+    tree.apply(time, Command::Put(put.clone()), &mut effects).unwrap();
+    let (changes, node) = (vec![Arc::clone(&effects[0].change)], effects[0].change.node.clone());
+    let (cluster, connection) = (ClusterId::new(5), ConnectionId(6));
+    let position = Position { cluster, index, newest: Some(Stamp { index, time }) };
+    let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
+    let problem = Some(SettingsProblem { key: key.clone(), index, reason: "r".to_owned() });
+    let state = Followed { index, problem, has_guard: true };
+    let image = Image::new(&prefixes, tree.root(), changes.clone(), index, position, time);
+
+    let mut lines = frame(ToMember::Hello(Hello {
+        connection,
+        name: "n".to_owned(),
+        prefixes: prefixes.clone(),
+        position: Some(position),
+        fence: Some(Fence { connection, until: time }),
+        timeout_ms: 8,
+    }));
+    for ask in [
+        Ask::Write(Command::Put(put)),
+        Ask::Latest,
+        Ask::Node(key.clone()),
+        Ask::Revert(key.clone(), index),
+        Ask::Members(key.clone()),
+        Ask::Applied(key.clone(), index),
+    ] {
+        lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
+    }
+    lines += &frame(ToMember::Report(Report { directory: key.clone(), state: Some(state.clone()) }));
+    lines += &frame(ToMirror::Welcome(Welcome {
+        cluster,
+        member: "m".to_owned(),
+        index,
+        has_leader: true,
+        is_fenced: false,
+        client_urls: vec!["u".to_owned()],
+        frame_bytes_max: 9,
+        election_timeout_ms: 10,
+    }));
+    lines.extend(image.parts().map(|part| frame(ToMirror::Image(part))));
+    let (position, has_leader) = (Some(position), true);
+    lines += &frame(ToMirror::Changes(Changes {
+        changes: changes.clone(),
+        position,
+        time,
+        has_leader,
+        version: 3,
+    }));
+    let members = vec![MemberState { member: "m".to_owned(), mirrors: 2, state, is_reachable: true }];
+    for reply in [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members)] {
+        lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(reply) }));
+    }
+    for error in errors(&key, node) {
+        assert_eq!(format!("{:?}", Error::from(Failure::from(&error))), format!("{error:?}"));
+        lines += &frame(ToMirror::Answer(Answer { number: 3, result: Err(error.into()) }));
+    }
+    lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
+
+    let (cache, mut bytes) =
+        (Cache { header: CacheHeader { user: None, prefixes, settings: vec![key] }, image }, Vec::new());
+    cache.encode(&mut bytes).unwrap();
+    assert_eq!(Cache::decode(&bytes), Some(cache));
+    lines += &line(&bytes);
+    assert!(lines == include_str!("golden.txt"), "the bytes are now:\n{lines}");
+}

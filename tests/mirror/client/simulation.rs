@@ -1,0 +1,360 @@
+//! The session of a mirror against a model of a cluster, whose connections break and freeze, and whose members lag,
+//! say goodbye, and cannot always create a fence. A seed replays a run.
+//!
+//! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spinney::internals::mirror::{
+    self, Address, Answer, Ask, Attempt, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Position, Prefixes,
+    Reply, Request, Session, Setback, ToMember, ToMirror, Welcome,
+};
+use spinney::internals::tree::{Command, Put, PutMode, Value};
+use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
+
+use crate::support::{Random, quick_and_long, seeds};
+
+/// All times are in milliseconds.
+const STEP: u64 = 50;
+const TIMEOUT: u64 = 5_000;
+const FAULTS_END: u64 = 60_000;
+
+/// Request of a caller. Its number is its position among all.
+struct Call {
+    deadline: u64,
+    is_write: bool,
+    /// Index that the mirror must have reached if the call succeeds.
+    needs: Option<u64>,
+    result: Option<Result<Reply, Error>>,
+}
+
+/// Connection, which lives on in its member after the mirror has left.
+struct Connection {
+    id: ConnectionId,
+    member: usize,
+    unread: VecDeque<Request>,
+    running: VecDeque<Request>,
+    to_mirror: VecDeque<ToMirror>,
+    frozen_until: u64,
+    is_leaving: bool,
+}
+
+struct World {
+    random: Random,
+    now: u64,
+    /// Log time less `now`. It shrinks while the whole cluster is down.
+    offset: u64,
+    index: u64,
+    /// For each member that is cut off from the others: until when, and its index.
+    cut_off: [Option<(u64, u64)>; 3],
+    fences: BTreeMap<u128, Timestamp>,
+    connections: Vec<Connection>,
+    /// Connection of the mirror.
+    current: Option<ConnectionId>,
+    /// Time of the first request after the last frame.
+    waiting_since: Option<u64>,
+    dialing: Option<(Attempt, u64)>,
+    session: Session<usize>,
+    calls: Vec<Call>,
+    last_applied: Option<usize>,
+    change: Arc<Change>,
+}
+
+const fn time(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+fn position(index: u64) -> Position {
+    Position { cluster: ClusterId::new(1), index: Index::new(index), newest: None }
+}
+
+impl World {
+    fn new(seed: u64, change: &Arc<Change>) -> Self {
+        let addresses = (1..=3).map(|port| format!("member:{port}").parse().unwrap()).collect();
+        Self {
+            random: Random(seed),
+            now: 0,
+            offset: 1_000_000,
+            index: 3,
+            cut_off: [None; 3],
+            fences: BTreeMap::new(),
+            connections: Vec::new(),
+            current: None,
+            waiting_since: None,
+            dialing: None,
+            // The mirror's own wall clock is far ahead.
+            session: Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(9_000_000), seed),
+            calls: Vec::new(),
+            last_applied: None,
+            change: Arc::clone(change),
+        }
+    }
+
+    fn fault(&mut self, one_in: u64) -> bool {
+        self.now < FAULTS_END && self.random.one_in(one_in)
+    }
+
+    fn log_time(&self) -> Timestamp {
+        Timestamp::new(self.now + self.offset)
+    }
+
+    /// Returns the index of a member, and whether it has a leader.
+    fn state_of(&self, member: usize) -> (u64, bool) {
+        let cut_off = self.cut_off[member].filter(|(until, _)| self.now < *until);
+        cut_off.map_or((self.index, true), |(_, index)| (index, false))
+    }
+
+    fn step(&mut self) {
+        self.now += STEP;
+        if self.fault(200) {
+            let member = self.random.below(3) as usize;
+            self.cut_off[member] = Some((self.now + self.random.below(15_000), self.state_of(member).0));
+        }
+        if self.fault(600) {
+            (self.offset, self.dialing) = (self.offset - 3_000, None);
+            self.connections.clear();
+            self.leave(|session, now| session.broke(now, Setback::Passing(String::new())));
+        }
+        self.index += u64::from(self.random.one_in(10));
+        let mut connections = std::mem::take(&mut self.connections);
+        connections.iter_mut().for_each(|connection| self.serve(connection));
+        connections.retain(|one| Some(one.id) == self.current || one.unread.len() + one.running.len() > 0);
+        self.connections = connections;
+        if self.current.is_some() {
+            self.read()
+        } else {
+            self.dial()
+        }
+        self.session.tick(time(self.now));
+        if self.session.is_silent() || self.fault(150) {
+            self.leave(|session, now| session.broke(now, Setback::Passing(String::new())));
+        }
+        assert!(self.waiting_since.is_none_or(|since| self.now <= since + 1_500), "the mirror bears silence");
+        self.write();
+        self.check_results();
+    }
+
+    fn submit(&mut self, is_write: bool) {
+        let (key, value) = (Key::parse("/a").unwrap(), Value::new(self.calls.len().to_le_bytes()));
+        let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+        let ask = if is_write { Ask::Write(Command::Put(put)) } else { Ask::Latest };
+        let deadline = self.now + TIMEOUT;
+        self.session.submit(time(self.now), ask, time(deadline), self.calls.len()).unwrap();
+        self.calls.push(Call { deadline, is_write, needs: (!is_write).then_some(self.index), result: None });
+    }
+
+    fn leave(&mut self, how: impl FnOnce(&mut Session<usize>, Duration)) {
+        self.waiting_since = None;
+        if self.current.take().is_some() {
+            how(&mut self.session, time(self.now));
+        }
+    }
+
+    fn welcome(&self, attempt: &Attempt) -> (usize, Welcome) {
+        let Address::Tcp { port, .. } = attempt.address else { panic!("{attempt:?}") };
+        let (index, has_leader) = self.state_of(usize::from(port - 1));
+        let welcome = Welcome {
+            cluster: ClusterId::new(1),
+            member: String::new(),
+            index: Index::new(index),
+            has_leader,
+            is_fenced: false,
+            client_urls: Vec::new(),
+            frame_bytes_max: 1_000,
+            election_timeout_ms: 600,
+        };
+        (usize::from(port - 1), welcome)
+    }
+
+    fn dial(&mut self) {
+        let Some((attempt, _)) = self.dialing.take_if(|(_, end)| *end <= self.now) else {
+            let end = self.now + self.random.below(200);
+            self.dialing =
+                self.dialing.take().or_else(|| Some((self.session.attempt(time(self.now)).ok()?, end)));
+            return;
+        };
+        let ((member, mut welcome), id) = (self.welcome(&attempt), attempt.hello.connection);
+        if let Some(fence) = attempt.hello.fence.filter(|_| welcome.has_leader && !self.random.one_in(3)) {
+            self.fences.insert(fence.connection.0, fence.until);
+            welcome.is_fenced = true;
+        }
+        let result = if self.fault(4) { Err(Setback::Passing(String::new())) } else { Ok(welcome) };
+        if self.session.attempted(time(self.now), attempt, result) {
+            let (unread, running, to_mirror) = Default::default();
+            let (frozen_until, is_leaving) = (0, false);
+            self.connections.push(Connection {
+                id,
+                member,
+                unread,
+                running,
+                to_mirror,
+                frozen_until,
+                is_leaving,
+            });
+            self.current = Some(id);
+        }
+    }
+
+    /// Lets the member read, run and answer requests.
+    fn serve(&mut self, connection: &mut Connection) {
+        if self.fault(80) {
+            connection.frozen_until = self.now + self.random.below(10_000);
+        }
+        connection.is_leaving |= self.fault(100);
+        if self.now < connection.frozen_until {
+            return;
+        }
+        match connection.is_leaving {
+            true => connection.unread.clear(),
+            false => connection.running.append(&mut connection.unread),
+        }
+        let (mut answers, has_leader) = (Vec::new(), self.state_of(connection.member).1);
+        while let Some(request) = connection.running.front()
+            && (has_leader || request.deadline <= self.log_time())
+            && !self.fault(2)
+        {
+            let result = self.run(connection.id, request).map_err(Failure::from);
+            answers.push(ToMirror::Answer(Answer { number: request.number, result }));
+            connection.running.pop_front();
+        }
+        let (position, time) = (Some(position(self.state_of(connection.member).0)), self.log_time());
+        let heartbeat = Changes { changes: Vec::new(), position, time, has_leader, version: 3 };
+        connection.to_mirror.push_back(ToMirror::Changes(heartbeat));
+        connection.to_mirror.extend(answers);
+        if connection.is_leaving && connection.running.is_empty() {
+            connection.to_mirror.push_back(ToMirror::Goodbye(None));
+        }
+    }
+
+    fn run(&mut self, connection: ConnectionId, request: &Request) -> Result<Reply, Error> {
+        let is_fenced = self.fences.get(&connection.0).is_some_and(|until| self.log_time() < *until);
+        if is_fenced || request.deadline <= self.log_time() {
+            return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
+        }
+        let Ask::Write(Command::Put(put)) = &request.ask else { return Ok(Reply::Done) };
+        let number = usize::from_le_bytes(put.value.0[..].try_into().unwrap());
+        assert!(
+            self.last_applied.replace(number) < Some(number),
+            "write {number} is applied twice or out of order"
+        );
+        assert!(self.now <= self.calls[number].deadline, "write {number} is applied late");
+        self.index += 1;
+        self.calls[number].needs = Some(self.index);
+        Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
+    }
+
+    /// Does what the thread does that reads.
+    fn read(&mut self) {
+        let now = time(self.now);
+        let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
+        for frame in std::mem::take(&mut connection.to_mirror) {
+            self.waiting_since = None;
+            self.session.listen(Some(now));
+            match frame {
+                ToMirror::Changes(changes) => {
+                    let (own, position) = (self.session.position(), changes.position.unwrap());
+                    assert!(own.is_none_or(|own| own.index <= position.index), "the mirror goes back");
+                    self.session.check_position(position, own.is_none()).unwrap();
+                    self.session.reached(position);
+                    self.session.heard(now, &changes);
+                }
+                ToMirror::Answer(answer) => self.session.answered(now, answer).unwrap(),
+                _ => return self.leave(|session, now| session.goodbye(now, None)),
+            }
+        }
+        if let Some(probe) = self.session.probe(now)
+            && self.session.probed(now, &probe, Some(self.welcome(&probe).1))
+        {
+            self.leave(|_, _| {});
+        }
+    }
+
+    fn write(&mut self) {
+        let bytes = self.session.take_outbox();
+        let mut rest = &bytes[..];
+        while let Some((ToMember::Request(request), length)) = mirror::decode(rest, FRAME_BYTES_MAX).unwrap()
+        {
+            let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
+            connection.unread.push_back(request);
+            self.waiting_since.get_or_insert(self.now);
+            rest = &rest[length..];
+        }
+    }
+
+    fn check_results(&mut self) {
+        for (number, result) in self.session.take_done() {
+            let (call, reached) =
+                (&mut self.calls[number], self.session.position().unwrap_or_default().index.get());
+            assert!(self.now <= call.deadline + 500, "the result of call {number} is overdue");
+            assert!(
+                result.is_err() || call.needs.is_some_and(|needs| needs <= reached),
+                "call {number} is not seen"
+            );
+            assert!(call.result.replace(result).is_none());
+        }
+    }
+}
+
+/// Returns the numbers of the writes that succeeded, of those with an unknown outcome, and of the other failures.
+fn run(seed: u64, change: &Arc<Change>) -> [usize; 3] {
+    let mut world = World::new(seed, change);
+    while world.now < FAULTS_END + 25_000 {
+        if world.random.one_in(4) {
+            let is_write = !world.random.one_in(4);
+            world.submit(is_write);
+        }
+        world.step();
+    }
+    world.submit(true);
+    (0..=TIMEOUT / STEP).for_each(|_| world.step());
+    assert!(matches!(world.calls.last().unwrap().result, Some(Ok(_))), "the mirror has not recovered");
+    let mut counts = [0; 3];
+    for call in world.calls.iter().filter(|call| call.is_write) {
+        match call.result.as_ref().expect("each call has a result") {
+            Ok(_) => counts[0] += 1,
+            Err(Error::Unavailable { may_have_applied: true, .. }) => counts[1] += 1,
+            Err(error) => {
+                assert!(call.needs.is_none(), "a write was applied in spite of: {error}");
+                counts[2] += 1;
+            }
+        }
+    }
+    counts
+}
+
+fn faults_break_no_promise(count: u64) {
+    let (change, mut seen) = (Store::in_memory().set("/a", "").unwrap(), [0; 3]);
+    for seed in seeds(0..count) {
+        println!("seed {seed}");
+        seen.iter_mut().zip(run(seed, &change)).for_each(|(sum, count)| *sum += count);
+    }
+    assert!(seen[0] > seen[1] + seen[2] && seen.iter().all(|&sum| sum > 0), "{seen:?}");
+}
+
+quick_and_long!(faults_break_no_promise, 30, 3_000);
+
+#[test]
+fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
+    let pauses = |seed, is_waiting| {
+        let addresses = vec!["member:1".parse().unwrap()];
+        let mut session = Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(0), seed);
+        if is_waiting {
+            session.submit(Duration::ZERO, Ask::Latest, Duration::MAX, ()).unwrap();
+        }
+        let mut now = Duration::ZERO;
+        [(); 10].map(|()| {
+            let pause = session.attempt(now).err().map_or(Duration::ZERO, |end| end - now);
+            now += pause;
+            let attempt = session.attempt(now).unwrap();
+            session.attempted(now, attempt, Err(Setback::Passing(String::new())));
+            pause.as_millis()
+        })
+    };
+    for (is_waiting, round, limit) in [(false, 1, 100), (false, 3, 400), (false, 9, 5_000), (true, 9, 500)] {
+        let mut quarters = [0; 5];
+        (0..200).for_each(|seed| quarters[(pauses(seed, is_waiting)[round] * 4 / limit) as usize] += 1);
+        assert!(quarters[..4].iter().all(|&count| count > 25) && quarters[4] == 0, "{limit}: {quarters:?}");
+    }
+}
