@@ -34,6 +34,9 @@ mod key;
 mod log_recovery;
 #[path = "../fuzz/bodies/message.rs"]
 mod message;
+#[cfg(feature = "connect")]
+#[path = "../fuzz/bodies/mirror.rs"]
+mod mirror;
 #[cfg(feature = "cli")]
 #[path = "../fuzz/bodies/pem.rs"]
 mod pem;
@@ -155,6 +158,12 @@ fn pem() {
 #[test]
 fn proxy_events() {
     replay("proxy_events", proxy_events::run);
+}
+
+#[cfg(feature = "connect")]
+#[test]
+fn mirror() {
+    replay("mirror", mirror::run);
 }
 
 fn replay(target: &str, run: impl Fn(&[u8])) {
