@@ -1,27 +1,25 @@
-//! A service with typed settings, one nightly job at a time, and replicas that know each other. It runs as one
-//! process, or as several replicas:
+//! A service with typed settings, one nightly job at a time, and replicas that know each other. Its argument chooses
+//! how it opens the store, as in `cargo run --release --features http --example service 1/3`:
 //!
-//! ```text
-//!   cargo run --features http --example service              one process
-//!   cargo run --features http --example service 1/3          the first of three replicas; 2/3 and 3/3 in other terminals
-//!   curl http://127.0.0.1:8001/v2/keys/app/job_seconds -XPUT -d value=2
-//! ```
-//! Each replica keeps its data in the directory `service-N` in the system's directory for temporary files. The
-//! replicas start in any order, and keep the data of the one process.
+//! - none: one process.
+//! - `1/3`, `2/3`, `3/3`: three replicas, in any order. They keep the data of the one process.
+//! - `4/3`, `5/3` and so on: a new replica. When it is up, an older one can go for good.
+//! - `http://127.0.0.1:2379`: one of any number of mirrors of `spinney serve`.
+//!
+//! Replica N serves the HTTP API at port 8000 + N. Its data is in `service-N` in the directory for temporary files.
 
 use std::error::Error;
 use std::net::TcpListener;
-use std::thread;
 use std::time::Duration;
+use std::{env, process};
 
-use serde::{Deserialize, Serialize};
-use spinney::Store;
-use spinney::http::Server;
+use serde::Deserialize;
+use spinney::{Store, error::ErrorKind, http::Server};
 
 /// Maximum time for which a replica waits for the others at its start.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(default)]
 struct App {
     greeting: String,
@@ -39,46 +37,48 @@ fn check(app: &App) -> Result<(), String> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    run(&std::env::args().nth(1).unwrap_or_else(|| "1/1".to_owned()), "127.0.0.1")
+    run(&env::args().nth(1).unwrap_or_else(|| "1/1".to_owned()), "127.0.0.1")
 }
 
-/// Runs the replica `N/REPLICAS`. All replicas listen on `host`.
-pub(crate) fn run(replica: &str, host: &str) -> Result<(), Box<dyn Error>> {
-    let (number, replicas) = replica.split_once('/').ok_or("the argument is N/REPLICAS, such as 1/3")?;
+/// Returns the store, the name of this process, and its port. A mirror has none: its members serve the HTTP API.
+fn open(argument: &str, host: &str) -> Result<(Store, String, Option<u16>), Box<dyn Error>> {
+    if argument.contains(':') {
+        let name = format!("web-{}", process::id());
+        return Ok((Store::connector(argument.split(',')).name(&name).connect()?, name, None));
+    }
+    let (number, replicas) = argument.split_once('/').ok_or("the argument is a URL, or such as 1/3")?;
     let (number, replicas): (u16, u16) = (number.parse()?, replicas.parse()?);
-    let name = format!("web-{number}");
-    let address = |number: u16| format!("{host}:{}", 7000 + number);
-    let mut builder =
-        Store::builder().dir(std::env::temp_dir().join(format!("service-{number}"))).member(&name);
-    if replicas > 1 {
-        println!("{name} waits for its peers");
-        let peers = (1..=replicas).map(|one| (format!("web-{one}"), address(one)));
-        builder = builder.listen(address(number)).peers(peers).wait_for_peers(PEERS_TIMEOUT);
-    }
-    let store = builder.open()?;
-    if let Some(cluster) = store.cluster() {
-        cluster.wait_for_leader(PEERS_TIMEOUT)?;
-    }
+    let (name, address) = (|n: u16| format!("web-{n}"), |n: u16| format!("{host}:{}", 7000 + n));
+    let alone = Store::builder().dir(env::temp_dir().join(format!("service-{number}"))).member(name(number));
+    let member = alone.clone().listen(address(number)).voters(3);
+    let peers = (1..=replicas).map(|n| (name(n), address(n)));
+    let store = match replicas {
+        1 => alone.open()?,
+        _ if number <= replicas => member.peers(peers).wait_for_peers(PEERS_TIMEOUT).open()?,
+        _ => (1..number).fold(member, |member, older| member.join(address(older))).open()?,
+    };
+    store.cluster().map(|cluster| cluster.wait_for_leader(PEERS_TIMEOUT)).transpose()?;
+    Ok((store, name(number), Some(8000 + number)))
+}
 
+/// Runs the service, with all its ports on `host`. After the first line, it is the same for each kind of store.
+pub(crate) fn run(argument: &str, host: &str) -> Result<(), Box<dyn Error>> {
+    let (store, name, port) = open(argument, host)?;
     let app = store.settings::<App>("/app").check(check).guard().start().wait()?;
-    let server = Server::new(store.clone()).listen(TcpListener::bind((host, 8000 + number))?).start()?;
-    let url = format!("http://{}", server.addresses()[0]);
-    let _here = store.register(format!("/services/{name}"), &url, Duration::from_secs(5)).wait()?;
-    println!("{name} serves {url}");
+    let serve = |port| Server::new(store.clone()).listen(TcpListener::bind((host, port))?).start();
+    let _server = port.map(serve).transpose()?;
+    let _here = store.register(format!("/services/{name}"), host, Duration::from_secs(5)).wait()?;
+    println!("{name} is up");
 
     let mut updates = app.updates();
-    thread::spawn(move || {
-        while let Some(app) = updates.recv() {
+    loop {
+        if let Ok(app) = updates.recv_timeout(Duration::from_secs(app.load().job_seconds)) {
             println!("settings: {:?}", *app);
         }
-    });
-    loop {
         match run_job(&store, &name) {
-            Ok(()) => {}
-            Err(error @ spinney::Error::Unavailable { .. }) => eprintln!("{name} skips the job: {error:#}"),
-            Err(error) => return Err(error.into()),
+            Err(error) if error.kind() == ErrorKind::Stopped => return Err(error.into()),
+            result => result.unwrap_or_else(|error| eprintln!("{name} skips the job: {error:#}")),
         }
-        thread::sleep(Duration::from_secs(app.load().job_seconds));
     }
 }
 

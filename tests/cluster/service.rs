@@ -1,4 +1,4 @@
-//! `examples/service.rs` runs as one process, and then as three replicas in each order of starts.
+//! `examples/service.rs` runs as one process, as three replicas that replace each other, and as mirrors.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -24,8 +24,8 @@ const CHILD_VARIABLE: &str = "SPINNEY_TEST_SERVICE";
 #[ignore = "runs in a child process"]
 fn replica() {
     if let Ok(settings) = std::env::var(CHILD_VARIABLE) {
-        let (host, replica) = settings.split_once(' ').unwrap();
-        example::run(replica, host).unwrap();
+        let (host, argument) = settings.split_once(' ').unwrap();
+        example::run(argument, host).unwrap();
     }
 }
 
@@ -37,14 +37,22 @@ struct Service {
 }
 
 impl Service {
-    fn start(&mut self, number: u16, replicas: u16) {
-        let log = File::options().create(true).append(true).open(self.log()).unwrap();
+    fn new() -> Self {
+        Self { host: own_host(), root: directory(), running: Vec::new() }
+    }
+
+    /// Starts the example, and returns the id of its process.
+    fn start(&mut self, argument: &str) -> u32 {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", "service::replica", "--ignored", "--nocapture"]);
-        command
-            .env(CHILD_VARIABLE, format!("{} {number}/{replicas}", self.host))
-            .env("TMPDIR", self.root.path());
+        command.env(CHILD_VARIABLE, format!("{} {argument}", self.host)).env("TMPDIR", self.root.path());
+        self.spawn(&mut command)
+    }
+
+    fn spawn(&mut self, command: &mut Command) -> u32 {
+        let log = File::options().create(true).append(true).open(self.log()).unwrap();
         self.running.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+        self.running.last().unwrap().id()
     }
 
     fn log(&self) -> PathBuf {
@@ -57,6 +65,33 @@ impl Service {
 
     fn wait_until(&self, what: &str, holds: impl FnMut() -> bool) {
         assert!(comes(holds), "this never came: {what}\n{}", self.said());
+    }
+
+    /// Waits until each of the processes with these numbers has run the job for exactly these processes.
+    fn wait_for_jobs(&self, numbers: &[u32]) {
+        let all = BTreeSet::from_iter(numbers.iter().map(|number| format!("/services/web-{number}")));
+        let all = format!(" for {}", Vec::from_iter(all).join(" "));
+        for number in numbers {
+            let runs = format!("web-{number} runs the job");
+            self.wait_until(&format!("{runs}{all}"), || {
+                self.said().lines().any(|line| line.contains(&runs) && line.ends_with(&all))
+            });
+        }
+    }
+
+    /// Lets the job run each second, by an edit at the port of replica 1.
+    fn edit(&self) {
+        let edit = "PUT /v2/keys/app/job_seconds?value=1";
+        self.wait_until("an edit", || self.ask(1, edit).starts_with("HTTP/1.0 20"));
+    }
+
+    /// Checks that no process has ended, and that each holder of the lock had a token of its own. A second cluster would
+    /// repeat the tokens of the first.
+    fn assert_is_one_service(&mut self) {
+        let said = self.said();
+        let tokens: Vec<_> = said.split("with token ").skip(1).map(|rest| rest.split(' ').next()).collect();
+        assert_eq!(BTreeSet::from_iter(&tokens).len(), tokens.len(), "{said}");
+        assert!(self.running.iter_mut().all(|child| child.try_wait().unwrap().is_none()), "{said}");
     }
 
     /// Returns the whole response of a replica to a request without a body. Empty if there is none.
@@ -83,18 +118,17 @@ impl Drop for Service {
 
 /// Starts the replicas in `order`. The one process runs until the first replica takes its directory.
 fn grow(order: [u16; 3], is_together: bool) {
-    let mut service = Service { host: own_host(), root: directory(), running: Vec::new() };
-    service.start(1, 1);
+    let mut service = Service::new();
+    service.start("1/1");
     service.wait_until("a job of the one process", || service.said().contains("web-1 runs the job"));
-    let edit = "PUT /v2/keys/app/job_seconds?value=1";
-    service.wait_until("an edit", || service.ask(1, edit).starts_with("HTTP/1.0 20"));
+    service.edit();
     let mut has_first = false;
     for number in order {
         if number == 1 {
             end(service.running.remove(0));
             has_first = true;
         }
-        service.start(number, 3);
+        service.start(&format!("{number}/3"));
         if !is_together && has_first {
             service.wait_until("the replica serves", || !service.ask(number, "GET /version").is_empty());
         } else if !is_together {
@@ -104,22 +138,15 @@ fn grow(order: [u16; 3], is_together: bool) {
             std::thread::sleep(std::time::Duration::from_secs(1));
         }
     }
+    service.wait_for_jobs(&[1, 2, 3]);
     for number in 1..=3 {
-        service.wait_until("each replica runs the job for all", || {
-            let (said, runs) = (service.said(), format!("web-{number} runs the job"));
-            said.lines().any(|line| line.contains(&runs) && line.matches("/services/").count() == 3)
-        });
         assert!(service.ask(number, "GET /v2/keys/app/job_seconds").contains(r#""value":"1""#), "{order:?}");
         service.wait_until("all replicas have published their URLs", || {
             let members = service.ask(number, "GET /v2/members");
             (8001..=8003).all(|port| members.contains(&format!("http://{}:{port}", service.host)))
         });
     }
-    // Each holder of the lock has a token of its own. A second cluster would repeat the tokens of the first.
-    let said = service.said();
-    let tokens: Vec<_> = said.split("with token ").skip(1).map(|rest| rest.split(' ').next()).collect();
-    assert_eq!(BTreeSet::from_iter(&tokens).len(), tokens.len(), "{said}");
-    assert!(service.running.iter_mut().all(|child| child.try_wait().unwrap().is_none()), "{said}");
+    service.assert_is_one_service();
 }
 
 #[test]
@@ -131,4 +158,21 @@ fn one_process_becomes_three_replicas_in_each_order() {
         });
     }
     grow([1, 2, 3], true);
+}
+
+#[test]
+#[ignore = "long"]
+fn three_replicas_are_replaced_by_three_with_new_names() {
+    let mut service = Service::new();
+    (1..=3).for_each(|number| _ = service.start(&format!("{number}/3")));
+    service.edit();
+    for new in 4..=6 {
+        service.start(&format!("{new}/3"));
+        service.wait_until("the new replica is up", || service.said().contains(&format!("web-{new} is up")));
+        end(service.running.remove(0));
+        // The registration of the old replica outlasts its vote.
+        service.wait_for_jobs(&[new - 2, new - 1, new]);
+    }
+    assert!(service.ask(6, "GET /v2/keys/app/job_seconds").contains(r#""value":"1""#));
+    service.assert_is_one_service();
 }
