@@ -377,4 +377,11 @@ mod manual {
     struct HttpApi;
     #[doc = include_str!("../docs/settings.md")]
     struct Settings;
+    #[cfg(all(feature = "connect-tls", feature = "http"))]
+    #[doc = include_str!("../docs/mirrors.md")]
+    struct Mirrors;
+    // The feature `cli` has the crate for signals.
+    #[cfg(all(feature = "cli", feature = "connect"))]
+    #[doc = include_str!("../docs/deployment.md")]
+    struct Deployment;
 }

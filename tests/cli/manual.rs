@@ -224,6 +224,25 @@ fn the_transcript_of_an_upgrade_is_correct() {
     steps(("docs/operations.md", "Upgrade"), here).iter().for_each(|step| reader.follow(step));
 }
 
+#[cfg(feature = "connect")]
+#[test]
+fn the_user_of_the_manual_has_the_rights_of_a_mirror() {
+    let server = Server::spinney(&[]);
+    for (command, printed) in transcript("docs/mirrors.md", "Users and rights") {
+        let words = command.split(' ').skip(1).map(|word| word.trim_matches('\''));
+        let output = spinney().args(["--endpoints", &server.url]).args(words).run();
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), printed, "{command}");
+    }
+    let connector = Store::connector([&server.url])
+        .user("web", "PASSWORD")
+        .request_timeout(crate::support::http_client::FOREVER);
+    let store = connector.clone().mirror("/app").mirror("/jobs").connect().unwrap();
+    assert!(store.lock("/jobs/nightly").try_acquire().wait().unwrap().is_some());
+    for refusal in [store.set("/app/port", 80).unwrap_err(), connector.connect().unwrap_err()] {
+        assert_eq!(refusal.kind(), spinney::error::ErrorKind::PermissionDenied, "{refusal}");
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn the_secret_changes_as_described_if_a_flag_names_it() {
