@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) kind: ProblemKind,
-    /// The peer or file that has the problem. Empty for this member.
+    /// The peer or file that has the problem, with the cause if another one has another remedy. Empty for this member.
     subject: String,
     /// Message for people. It may change while the problem lasts, as when it has a duration.
     pub(crate) text: String,

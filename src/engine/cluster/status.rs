@@ -183,8 +183,11 @@ impl ClusterStatus {
     }
 
     fn add_peer_problems(&self, problems: &mut Vec<Problem>) {
-        let mut add =
-            |kind, peer: &PeerStatus, text| problems.push(Problem::new(kind, text).about(peer.member));
+        let mut add = |kind, peer: &PeerStatus, text| {
+            let refusal = peer.refused.as_ref().filter(|_| kind == ProblemKind::PeerRefused);
+            let subject = format!("{} {:?}", peer.member, refusal.map(|refused| &refused.refusal));
+            problems.push(Problem::new(kind, text).about(subject));
+        };
         let is_missed = |peer: &&PeerStatus| self.absent_standbys().all(|standby| standby != peer.member);
         for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
             let name = self.name_of(peer.member);
