@@ -103,7 +103,7 @@ impl Replica {
             Availability::NotYet => {
                 watch.blocked = watch.blocked.saturating_add(1);
                 if watch.blocked > election {
-                    let why = format!("the log has {log_bytes} bytes and waits for the disk to make room");
+                    let why = format!("the log has {log_bytes} bytes and waits for the disk to free space");
                     (watch.free, watch.why_full) = (0, Some(why));
                 }
             }
@@ -252,7 +252,7 @@ impl Replica {
             Some(format!("that of member {} is full: {why}", self.name_of(member)))
         });
         let reasons = reasons.collect::<Vec<_>>().join("; ");
-        Some(format!("too few members have room in their logs; {reasons}"))
+        Some(format!("too few members have space in their logs; {reasons}"))
     }
 
     fn name_of(&self, member: MemberId) -> String {

@@ -105,7 +105,7 @@ impl Cluster {
         self.head().role == Role::Leader
     }
 
-    /// Present Raft term. There was at most one leader in each term.
+    /// Current Raft term. There was at most one leader in each term.
     #[must_use]
     pub fn term(&self) -> Term {
         self.head().term

@@ -260,7 +260,7 @@ impl Builder {
     /// ended.
     ///
     /// Members can have different settings, since only promises that were made count. A restarted member
-    /// assumes that it has made a promise with its present [`election_timeout`](Builder::election_timeout).
+    /// assumes that it has made a promise with its current [`election_timeout`](Builder::election_timeout).
     /// So before you reduce this timeout, restart all members without leases once.
     ///
     /// ```

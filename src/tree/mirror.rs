@@ -60,24 +60,24 @@ impl Tree {
             return false;
         }
         self.index = change.index();
-        let present = match find(self.root(), key) {
-            Ok(present) => Some(present.clone()),
+        let existing = match find(self.root(), key) {
+            Ok(existing) => Some(existing.clone()),
             Err(LookupError::Missing(_)) if is_removal && node.is_dir() => return true,
             Err(LookupError::Missing(_)) => None,
             Err(LookupError::File(_)) => return false,
         };
         // Only the kinds are compared: a renewal, which no mirror gets, changes the indexes of a file.
-        if present.as_ref().map(Node::is_dir) != change.prev_node.as_ref().map(Node::is_dir) {
+        if existing.as_ref().map(Node::is_dir) != change.prev_node.as_ref().map(Node::is_dir) {
             return false;
         }
-        match &present {
+        match &existing {
             Some(_) if is_removal => self.nodes.remove(key),
-            Some(present) if !present.is_dir() => self.nodes.replace(node.clone()),
+            Some(existing) if !existing.is_dir() => self.nodes.replace(node.clone()),
             Some(_) if node.is_dir() => self.nodes.set_deadline(key, node.deadline()),
             None if !is_removal => self.nodes.insert(node.clone(), change.index()),
             _ => return false,
         }
-        let removed = present.filter(|present| is_removal && present.is_dir());
+        let removed = existing.filter(|existing| is_removal && existing.is_dir());
         effects.push(Effect { change: Arc::clone(change), removed });
         true
     }

@@ -82,7 +82,7 @@ pub(crate) struct Global {
     /// Timeout for the whole command, except watches
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = values::duration)]
     pub(crate) total_timeout: Duration,
-    /// Authorities to trust instead of those of the system, in PEM
+    /// CAs to trust instead of those of the system, in PEM
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CA_FILE", value_parser = values::path())]
     pub(crate) ca_file: Option<PathBuf>,
     /// Client certificate, in PEM

@@ -34,10 +34,10 @@ pub(crate) struct ServerTls {
     /// Private key of that certificate, in PEM
     #[arg(long, env = "ETCD_KEY_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) key_file: Option<PathBuf>,
-    /// Require client certificates, signed by an authority in --trusted-ca-file. Their common names are users
+    /// Require client certificates, signed by a CA in --trusted-ca-file. Their common names are users
     #[arg(long, env = "ETCD_CLIENT_CERT_AUTH", value_parser = values::switch)]
     pub(crate) client_cert_auth: bool,
-    /// Authorities that sign client certificates, in PEM. Clients need a certificate, also without
+    /// CAs that sign client certificates, in PEM. Clients need a certificate, also without
     /// --client-cert-auth
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) trusted_ca_file: Option<PathBuf>,
@@ -53,10 +53,10 @@ pub(crate) struct MemberTls {
     /// Private key of that certificate, in PEM
     #[arg(long, env = "ETCD_PEER_KEY_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_key_file: Option<PathBuf>,
-    /// Require certificates of members that connect, signed by an authority in --peer-trusted-ca-file
+    /// Require certificates of members that connect, signed by a CA in --peer-trusted-ca-file
     #[arg(long, env = "ETCD_PEER_CLIENT_CERT_AUTH", value_parser = values::switch)]
     pub(crate) peer_client_cert_auth: bool,
-    /// Authorities that sign the certificates of members, in PEM; implies --peer-client-cert-auth
+    /// CAs that sign the certificates of members, in PEM; implies --peer-client-cert-auth
     #[arg(long, env = "ETCD_PEER_TRUSTED_CA_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_trusted_ca_file: Option<PathBuf>,
     /// Encrypt connections between members without certificates. Only --peer-secret-file keeps others out

@@ -192,7 +192,7 @@ impl Proxy {
             text.gauge("spinney_proxy_members", "Known members.", all);
             text.gauge(
                 "spinney_proxy_members_left_alone",
-                "Members that get no requests at present, because they have failed.",
+                "Members that get no requests now, because they have failed.",
                 suspended,
             );
             let watches = self.shared_watches.len();

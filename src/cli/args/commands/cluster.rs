@@ -58,7 +58,7 @@ pub(crate) enum MemberCommand {
 #[derive(Args, Debug)]
 #[command(
     after_help = "The proxy asks the members in --endpoints for the list of members, and forwards requests to those in the \
-        list.\nMembers at https:// URLs get the certificate in --cert-file. They are used only if --ca-file names authorities \
+        list.\nMembers at https:// URLs get the certificate in --cert-file. They are used only if --ca-file names CAs \
         to trust, or --endpoints has an https:// URL.\nIf a member fails after it received a write, the proxy responds with status 502 and does not send the write \
         again.\nSIGTERM and SIGINT stop the proxy after the requests in progress.\n\nExamples:\n  spinney proxy --endpoints \
         http://10.0.0.1:2379,http://10.0.0.2:2379\n  spinney proxy --endpoints http://10.0.0.1:2379 --readonly \\\n      \

@@ -62,7 +62,7 @@ pub(crate) enum Command {
     History(History),
     /// Restore a key or directory as it was after a change
     Revert(Revert),
-    /// Show which members have an edit of their settings in force
+    /// Show which edit of their settings is active on each member
     Settings(Settings),
     /// Export the keys below a directory to JSON, TOML, YAML, .env or .properties
     Export(Export),
