@@ -42,7 +42,7 @@ pub(crate) fn bind(path: &Path) -> io::Result<(SocketFile, UnixListener)> {
     Ok((SocketFile { path: absolute, created: fs::symlink_metadata(path)? }, listener))
 }
 
-/// Fails unless `existing` is a socket at which nobody listens.
+/// Fails unless `existing` is a socket at which no server listens.
 fn check_is_stale(existing: &Metadata, address: &SockAddr) -> io::Result<()> {
     if !existing.file_type().is_socket() {
         let message = "the path exists and is not a socket; remove the file, or use another path";
