@@ -89,6 +89,8 @@ fn run(command: &Command, secret: (&str, &str)) -> (Result<String, Failure>, Vec
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
+
     /// Even for a user with all rights, nothing of the result depends on the content of `/_spinney`.
     #[test]
     fn no_allowed_command_touches_the_stores_own_directory(command in any_command()) {
