@@ -103,6 +103,12 @@ impl Links {
         }
     }
 
+    /// Starts a proxy from one member to another, whether that listens or not, and returns its address.
+    #[cfg(all(feature = "connect", feature = "http"))]
+    pub(super) fn proxy(&self, from: usize, to: usize) -> io::Result<SocketAddr> {
+        self.shared.start_proxy(&mut self.shared.state.lock(), [from, to])
+    }
+
     fn change(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.shared.state.lock());
         self.shared.changed.notify_all();

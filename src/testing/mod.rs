@@ -20,6 +20,8 @@
 
 mod disk;
 mod links;
+#[cfg(all(feature = "connect", feature = "http"))]
+mod mirrors;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -36,6 +38,8 @@ use crate::store::{Builder, Store, start_in_test};
 use crate::wal::WalError;
 use disk::MemberDisk;
 use links::Links;
+#[cfg(all(feature = "connect", feature = "http"))]
+pub use mirrors::Mirror;
 
 /// Maximum time until new members take part in the cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,6 +55,8 @@ pub struct Cluster {
     /// Number of members that have formed the cluster.
     initial_members: usize,
     links: Links,
+    #[cfg(all(feature = "connect", feature = "http"))]
+    mirrors: mirrors::Mirrors,
     configure: Box<dyn Fn(Builder) -> Builder + Send + Sync>,
     directory: TempDir,
 }
@@ -109,8 +115,15 @@ impl Cluster {
         let links = Links::start(members)
             .map_err(|source| NetError::Io { action: "listen on the loopback address", source })?;
         let all = Mutex::new((0..members).map(|_| Member::new(false)).collect());
-        let cluster =
-            Self { members: all, initial_members: members, links, configure: Box::new(configure), directory };
+        let cluster = Self {
+            members: all,
+            initial_members: members,
+            links,
+            #[cfg(all(feature = "connect", feature = "http"))]
+            mirrors: mirrors::Mirrors::new()?,
+            configure: Box::new(configure),
+            directory,
+        };
         let stores: Result<Vec<Store>, Error> =
             (0..members).map(|member| cluster.open(member, false)).collect();
         for store in stores? {
@@ -187,6 +200,8 @@ impl Cluster {
     /// their TTL ends.
     pub fn kill(&self, member: usize) {
         self.links.member_ends(member);
+        #[cfg(all(feature = "connect", feature = "http"))]
+        let _server = self.mirrors.member_ends(member);
         let process = self.process(member);
         if let Some(process) = &process {
             process.disk.detach();
@@ -199,6 +214,8 @@ impl Cluster {
 
     /// Closes the store of a member, as a program does that ends in order: it hands over leadership and vote first.
     pub fn stop(&self, member: usize) {
+        #[cfg(all(feature = "connect", feature = "http"))]
+        self.mirrors.member_stops(member);
         if let Some(process) = self.process(member) {
             process.store.engine().close();
         }
@@ -234,9 +251,11 @@ impl Cluster {
         self.links.isolate(members);
     }
 
-    /// Repairs what [`Cluster::isolate`] has cut.
+    /// Repairs what [`Cluster::isolate`] has cut, and the links of isolated mirrors.
     pub fn heal(&self) {
         self.links.heal();
+        #[cfg(all(feature = "connect", feature = "http"))]
+        self.mirrors.heal();
     }
 
     /// Makes each sync of a member's disk longer by `each_sync`, until the next call.
@@ -254,6 +273,8 @@ impl Cluster {
     pub fn freeze(&self, member: usize, pause: Duration, clocks_stop: bool) {
         let end = Clock::deadline(pause);
         self.links.freeze(member, end);
+        #[cfg(all(feature = "connect", feature = "http"))]
+        self.mirrors.freeze_member(member, end);
         self.member(member).clock.freeze(end, clocks_stop);
     }
 
@@ -322,6 +343,8 @@ impl Cluster {
             self.links.member_listens(member, cluster.address());
         }
         *process.lock() = Some(Process { store: store.clone(), disk, has_joined });
+        #[cfg(all(feature = "connect", feature = "http"))]
+        self.mirrors.member_starts(member, &store)?;
         Ok(store)
     }
 }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod client;
+mod locks;
 mod member;
 #[path = "../support/mod.rs"]
 mod support;
