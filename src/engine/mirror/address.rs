@@ -38,15 +38,17 @@ impl Address {
     }
 
     /// Whether a mirror may use `other`, which the member at this address has named. Its password must neither leave
-    /// TLS, nor go to what listens on its own host in place of a member elsewhere.
+    /// TLS or a tunnel, nor go to what listens on its own host in place of a member elsewhere.
     pub(super) fn may_refer_to(&self, other: &Self) -> bool {
         let are_tcp = matches!((self, other), (Self::Tcp { .. }, Self::Tcp { .. }));
-        are_tcp && self.has_tls() == other.has_tls() && (self.is_local() || !other.is_local())
+        are_tcp && self.has_tls() == other.has_tls() && self.is_local() == other.is_local()
     }
 
     fn is_local(&self) -> bool {
         let Self::Tcp { host, .. } = self else { return true };
-        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
+        let ip = host.parse().map(|ip: IpAddr| ip.to_canonical());
+        host.trim_end_matches('.').eq_ignore_ascii_case("localhost")
+            || ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
     }
 }
 
@@ -136,6 +138,11 @@ mod tests {
     #[test]
     fn a_member_cannot_send_a_mirror_to_a_less_safe_place() {
         let refers = |from, to| address(from).may_refer_to(&address(to));
+        assert!(
+            !refers("localhost:1", "a:1")
+                && !refers("a:1", "LocalHost.:1")
+                && !refers("a:1", "[::ffff:127.0.0.1]:1")
+        );
         assert!(refers("https://a:1", "https://b:1") && refers("127.0.0.1:1", "localhost:2"));
         assert!(
             !refers("https://a:1", "http://b:1")

@@ -29,9 +29,9 @@ const MAGIC: &[u8] = b"spinney cache 1\n";
 /// Minimum interval between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum time after the start for which the file is kept for settings that the last process followed. Until they
-/// have started, the content may have a bad edit.
-const SETTINGS_START_MAX: Duration = Duration::from_secs(60);
+/// Time for which settings count before they have started, and after they have ended. A program starts them after its
+/// store, and drops them before it. Meanwhile nothing tells a bad edit from a good one.
+const SETTINGS_GRACE: Duration = Duration::from_secs(60);
 
 /// Content of a cache file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ impl Cache {
 impl MirrorEngine {
     /// Writes the cache after each message of `changes`, and a last time when the mirror is closed.
     pub(super) fn run_cache(&self, path: &Path, changes: &Receiver<()>) {
-        let earlier = self.cached.as_ref().map(|cache| cache.header.settings.clone()).unwrap_or_default();
+        let earlier = self.cached.as_ref().map_or(&[][..], |cache| &cache.header.settings);
         let (mut is_stale, mut next_write, mut is_closed) = (false, Duration::ZERO, false);
         while !is_closed {
             let message = match is_stale {
@@ -143,14 +143,9 @@ impl MirrorEngine {
                 continue;
             }
             next_write = now + WRITE_INTERVAL;
-            let Some((image, settings)) = self.capture() else { continue };
-            let have_started =
-                now > SETTINGS_START_MAX || earlier.iter().all(|dir| settings.contains_key(dir));
-            if have_started && settings.iter().all(|(directory, state)| is_good(&image, directory, state)) {
-                let header = CacheHeader {
-                    settings: settings.keys().cloned().collect(),
-                    ..self.config.cache_header()
-                };
+            let Some((image, mut states)) = self.capture() else { continue };
+            if let Some(settings) = states.approve(now, &image, earlier) {
+                let header = CacheHeader { settings, ..self.config.cache_header() };
                 let saved = Cache { header, image }.save(path);
                 is_stale = saved.is_err();
                 self.inner.lock().cache_failure =
@@ -160,17 +155,44 @@ impl MirrorEngine {
     }
 
     /// Returns the content, and the states of settings.
-    fn capture(&self) -> Option<(Image, BTreeMap<Key, Followed>)> {
+    fn capture(&self) -> Option<(Image, SettingsStates)> {
         let _content = self.content.lock();
         let inner = self.inner.lock();
-        let (position, followed) = (inner.session.position()?, inner.settings.clone());
+        let (position, states) = (inner.session.position()?, inner.settings.clone());
         drop(inner);
         let recorded = self.shared.state.recorded(Index::default());
         let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
         let tree = self.shared.state.tree();
         let image =
             Image::new(&self.config.prefixes, tree.root(), history, recorded.first, position, tree.time());
-        Some((image, followed))
+        Some((image, states))
+    }
+}
+
+/// States of the settings of a mirror, as far as they decide whether its content may replace the cache.
+#[derive(Clone, Default)]
+pub(super) struct SettingsStates {
+    /// By directory, with the time at which they have ended.
+    states: BTreeMap<Key, (Followed, Option<Duration>)>,
+    /// Index of the last image with other content. The history may lack deletions before it.
+    pub(super) image_index: Index,
+}
+
+impl SettingsStates {
+    /// Takes the states of all settings that are followed `now`.
+    pub(super) fn update(&mut self, now: Duration, followed: BTreeMap<Key, Followed>) {
+        self.states.retain(|_, (_, ended)| now < *ended.get_or_insert(now) + SETTINGS_GRACE);
+        self.states.extend(followed.into_iter().map(|(directory, state)| (directory, (state, None))));
+    }
+
+    /// Returns the directories of the settings, if `image` is good for all. The last process followed `earlier`.
+    fn approve(&mut self, now: Duration, image: &Image, earlier: &[Key]) -> Option<Vec<Key>> {
+        self.states.retain(|_, (_, ended)| ended.is_none_or(|ended| now < ended + SETTINGS_GRACE));
+        let have_started = now > SETTINGS_GRACE || earlier.iter().all(|dir| self.states.contains_key(dir));
+        let mut states = self.states.iter();
+        let are_good =
+            states.all(|(dir, (state, _))| state.index >= self.image_index && is_good(image, dir, state));
+        (have_started && are_good).then(|| self.states.keys().cloned().collect())
     }
 }
 
@@ -183,4 +205,30 @@ fn is_good(image: &Image, directory: &Key, state: &Followed) -> bool {
     state.problem.is_none()
         && !image.history.iter().any(|change| is_unread(change))
         && nodes.all(|node| node.modified() <= state.index || node.deadline().is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::Position;
+    use crate::model::ids::Timestamp;
+    use crate::tree::Tree;
+
+    #[test]
+    fn settings_hold_the_cache_back_until_they_have_read_an_image_or_have_long_ended() {
+        let (dir, index) = (Key::root(), Index::new(9));
+        let position = Position { index, ..Position::default() };
+        let image =
+            Image::new(&Prefixes::all(), Tree::new().root(), Vec::new(), index, position, Timestamp::new(0));
+        let at = |index| BTreeMap::from([(dir.clone(), Followed { index, problem: None, has_guard: false })]);
+        let (mut states, late) =
+            (SettingsStates { image_index: index, ..Default::default() }, SETTINGS_GRACE * 2);
+        states.update(Duration::ZERO, at(index));
+        assert_eq!(states.approve(late, &image, &[]), Some(vec![dir.clone()]));
+        states.update(late, at(Index::new(8)));
+        assert_eq!(states.approve(late, &image, &[]), None);
+        states.update(late, BTreeMap::new());
+        assert_eq!(states.approve(late, &image, &[]), None);
+        assert_eq!(states.approve(late + SETTINGS_GRACE, &image, &[]), Some(Vec::new()));
+    }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::members::Setback;
+use super::session::BUSY_SILENCE_MAX;
 use super::{Address, Attempt};
 use crate::engine::Clock;
 use crate::error::excerpt;
@@ -104,6 +105,7 @@ impl Connection {
                 None => connection.receive_until(deadline)?,
                 Some(ToMirror::Welcome(welcome)) => {
                     with_raw!(&connection.socket, raw => raw.set_read_timeout(None))?;
+                    with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(BUSY_SILENCE_MAX)))?;
                     return Ok((connection, welcome));
                 }
                 Some(ToMirror::Goodbye(reason)) => return Err(reason.into()),

@@ -1,6 +1,5 @@
 //! Opening and closing a mirror.
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::Shutdown;
 use std::sync::Arc;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 use parking_lot::{Condvar, Mutex};
 
+use super::cache::SettingsStates;
 use super::{Cache, Inner, LONG_WAIT, MirrorConfig, MirrorEngine, Session};
 use crate::engine::admission::Ticket;
 use crate::engine::clock::TIMEOUT_MAX;
@@ -51,8 +51,11 @@ impl MirrorEngine {
         // The forks of a process share its `RandomState`.
         let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
         let name = store.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
-        let session =
+        let mut session =
             Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
+        if let Ok(Some(cache)) = &loaded {
+            session.has_cache(cache.image.position);
+        }
         let state = Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default())));
         let identity = Identity { cluster: ClusterId::default(), member: MemberId::default() };
         Self {
@@ -65,7 +68,7 @@ impl MirrorEngine {
                 wake_at: None,
                 is_dialing: false,
                 to_cache: None,
-                settings: BTreeMap::new(),
+                settings: SettingsStates::default(),
                 cache_failure: None,
             }),
             changed: Condvar::new(),

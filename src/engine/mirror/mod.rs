@@ -20,7 +20,6 @@ mod requests;
 mod session;
 mod threads;
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,6 +51,7 @@ use crate::os::calls::Process;
 use crate::problem::{Problem, ProblemKind};
 use crate::tree::{Command, Expect};
 use crate::watch::{CatchUp, Watch, WatchRequest};
+use cache::SettingsStates;
 use connection::Socket;
 
 /// Maximum time beyond `request_timeout` for the first image, and for `Live::applied`.
@@ -99,8 +99,7 @@ struct Inner {
     /// Whether the reader is connecting, which nothing can interrupt.
     is_dialing: bool,
     to_cache: Option<Sender<()>>,
-    /// Last states of the settings, for the cache. Those that have ended stay: a program drops them before its store.
-    settings: BTreeMap<Key, Followed>,
+    settings: SettingsStates,
     cache_failure: Option<String>,
 }
 
@@ -229,9 +228,9 @@ impl MirrorEngine {
     /// Tells the member the state of the settings `id` in `directory`. `None` ends them.
     pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<Followed>) {
         if self.process.is_current() {
-            self.step_locked(&mut self.inner.lock(), |inner, _| {
+            self.step_locked(&mut self.inner.lock(), |inner, now| {
                 inner.session.report(id, directory, state);
-                inner.settings.extend(inner.session.followed());
+                inner.settings.update(now, inner.session.followed());
             });
             self.cache_changed();
         }

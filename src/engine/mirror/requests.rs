@@ -26,6 +26,9 @@ const SENT_BYTES_MAX: usize = 4 << 20;
 /// Time after its deadline for which a request waits for the member's answer, which has the exact reason.
 const ANSWER_GRACE: Duration = Duration::from_millis(250);
 
+/// Time by which a fence outlasts the deadlines of its writes. The log times of members differ by less.
+pub(super) const FENCE_MARGIN: Duration = Duration::from_secs(1);
+
 /// Minimum interval between two searches for requests that have timed out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -40,6 +43,8 @@ pub(super) struct Requests<T> {
     /// Requests of the current connection without an answer, by number, with their deadlines in log time.
     sent: BTreeMap<u64, (Entry<T>, Timestamp)>,
     sent_bytes: usize,
+    /// Last deadline of the writes whose outcome the member does not know. They may still be on their way to the leader.
+    unknown_until: Option<Timestamp>,
     next_number: u64,
     /// No request times out before this.
     pub(super) next_expiry: Option<Duration>,
@@ -82,6 +87,7 @@ impl<T> Requests<T> {
             held: VecDeque::new(),
             sent: BTreeMap::new(),
             sent_bytes: 0,
+            unknown_until: None,
             next_number: 0,
             next_expiry: None,
             done: Vec::new(),
@@ -114,6 +120,7 @@ impl<T> Requests<T> {
 
     /// Sends requests in order, as far as the limits allow.
     pub(super) fn send(&mut self, now: Duration, channel: Channel<'_>) {
+        self.unknown_until = self.unknown_until.filter(|last| channel.log_time < last.after(FENCE_MARGIN));
         if !channel.holds_writes {
             self.release_held();
         }
@@ -155,19 +162,24 @@ impl<T> Requests<T> {
         if result.as_ref().is_ok_and(|reply| !fits(&entry.ask, reply)) {
             return false;
         }
-        if let Some((entry, _)) = self.sent.remove(&number) {
+        let result = result.map_err(Error::from);
+        if let Some((entry, deadline)) = self.sent.remove(&number) {
+            if entry.needs_fence() && matches!(result, Err(Error::Unavailable { may_have_applied: true, .. }))
+            {
+                self.unknown_until = self.unknown_until.max(Some(deadline));
+            }
             self.sent_bytes -= entry.bytes;
-            self.done.extend(entry.caller.map(|caller| (caller, result.map_err(Error::from))));
+            self.done.extend(entry.caller.map(|caller| (caller, result)));
         }
         true
     }
 
     /// Ends the connection. Its writes fail with `cause`, unless the member has said that it `has_run_none`. Returns
-    /// the last deadline of those that need a fence.
+    /// the last deadline of all its writes that need a fence.
     pub(super) fn disconnect(&mut self, has_run_none: bool, cause: impl Fn() -> Error) -> Option<Timestamp> {
         self.release_held();
         self.sent_bytes = 0;
-        let (mut last, mut again) = (None, VecDeque::new());
+        let (mut last, mut again) = (self.unknown_until.take(), VecDeque::new());
         for (entry, deadline) in std::mem::take(&mut self.sent).into_values() {
             if entry.is_write() && !has_run_none {
                 last = last.max(entry.needs_fence().then_some(deadline));

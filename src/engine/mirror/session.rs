@@ -10,14 +10,15 @@
 //! Invariants:
 //! - The position never goes back.
 //! - A write is sent at most once, unless a member has said that it did not run it.
-//! - No write other than a renewal is sent while an earlier one with an unknown outcome can still be applied.
+//! - No write other than a renewal is sent while an earlier connection's write with an unknown outcome can still be
+//!   applied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Address;
 use super::members::{Members, Setback};
-use super::requests::{Channel, Requests};
+use super::requests::{Channel, FENCE_MARGIN, Requests};
 use crate::error::Error;
 use crate::mirror::{
     self, Answer, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed, HEARTBEAT_BUSY,
@@ -27,14 +28,12 @@ use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
 use crate::tree::OperationRef;
 
-/// Number of missed heartbeats after which a mirror leaves its member.
-const MISSED_MAX: u32 = 3;
+/// Maximum silence of a member, while a request waits and otherwise: three heartbeats.
+pub(super) const BUSY_SILENCE_MAX: Duration = HEARTBEAT_BUSY.saturating_mul(3);
+const IDLE_SILENCE_MAX: Duration = HEARTBEAT_IDLE.saturating_mul(3);
 
 /// Time without a leader after which a mirror asks another member whether it has one.
 const LEADERLESS_MAX: Duration = Duration::from_secs(2);
-
-/// Time by which a fence outlasts the deadlines of its writes. The log times of members differ by less.
-const FENCE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Maximum length of a problem in a report. A member ends a connection with a frame beyond its limit.
 const REASON_CHARS_MAX: usize = 1_000;
@@ -48,6 +47,8 @@ pub struct Session<T> {
     link: Option<Link>,
     /// Position of the content; `None` before the first image.
     position: Option<Position>,
+    /// Position of the cache, which a member without a leader must have reached.
+    cached: Option<Position>,
     /// Whether the content cannot be continued by changes.
     needs_image: bool,
     /// Connection whose writes may still be applied.
@@ -114,6 +115,7 @@ impl<T> Session<T> {
             requests: Requests::new(),
             link: None,
             position: None,
+            cached: None,
             needs_image: false,
             fence: None,
             log_time: (time, Duration::ZERO),
@@ -123,6 +125,11 @@ impl<T> Session<T> {
             reports: BTreeMap::new(),
             end: None,
         }
+    }
+
+    /// Records that there is a cache at `position`. Only a member with a leader is preferred to newer content.
+    pub fn has_cache(&mut self, position: Position) {
+        self.cached = Some(position);
     }
 
     /// Queues a request. It has its result by `deadline`, or a moment later.
@@ -231,7 +238,9 @@ impl<T> Session<T> {
         }
         // Old content is better than none. A mirror that has some looks for a leader first.
         let can_wait = self.position.is_some() && !self.members.has_tried_all();
-        if !welcome.has_leader && (is_other || is_behind || can_wait) {
+        let is_better = |cached: Position| cached.cluster != welcome.cluster || cached.index > welcome.index;
+        let prefers_cache = self.position.is_none() && self.cached.is_some_and(is_better);
+        if !welcome.has_leader && (is_other || is_behind || can_wait || prefers_cache) {
             return passing("it has no leader");
         }
         if is_behind {
@@ -360,8 +369,8 @@ impl<T> Session<T> {
         let fence = fence.map(|fence| now + fence.until.since(self.log_time(now)));
         let silence = self.link.as_mut().filter(|link| !link.is_silent).map(|link| {
             let limit = match link.is_ready {
-                true if self.requests.awaits_answer() => HEARTBEAT_BUSY * MISSED_MAX,
-                true => HEARTBEAT_IDLE * MISSED_MAX,
+                true if self.requests.awaits_answer() => BUSY_SILENCE_MAX,
+                true => IDLE_SILENCE_MAX,
                 false => self.members.timeout(),
             };
             let end = link.quiet_since.unwrap_or(now) + limit;

@@ -1,7 +1,7 @@
 //! The two threads of a mirror. One connects, reads and applies. The other writes and keeps the deadlines, so that
 //! no attempt to connect delays a timeout.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::Shutdown;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 
 use super::connection::Connection;
 use super::members::Setback;
-use super::{Attempt, MirrorEngine};
+use super::{Attempt, Inner, MirrorEngine};
 use crate::mirror::{Changes, FRAME_BYTES_MAX, Image, ImageLoader, ToMirror, Welcome};
 use crate::model::event::Change;
 use crate::model::ids::Index;
@@ -171,7 +171,12 @@ impl MirrorEngine {
         history.pass_to(position.index);
         let tree = Tree::from_root(self.config.prefixes.select(&root), 0, position.index, time);
         // Leases end by the new id of a cluster, before they can see its content.
-        self.inner.lock().session.reached(position);
+        self.step(|inner, _| {
+            inner.session.reached(position);
+            if own != Some(position.index) {
+                inner.settings.image_index = position.index;
+            }
+        });
         self.start_catch_up(self.shared.state.replace(tree, history));
     }
 
@@ -208,13 +213,25 @@ impl MirrorEngine {
         }
     }
 
-    fn write(&self, socket: &mut impl Write, bytes: &[u8]) -> std::io::Result<()> {
-        for (number, chunk) in bytes.chunks(WRITE_BYTES_MAX).enumerate() {
-            if number > 0 {
-                self.step(|inner, now| inner.session.is_sending(now));
+    /// Writes in steps, so that a member that reads nothing counts as silent.
+    fn write(&self, socket: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let count = match socket.write(&bytes[..bytes.len().min(WRITE_BYTES_MAX)]) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
+                written => written?,
+            };
+            bytes = &bytes[count..];
+            let is_silent = |inner: &mut Inner, now| {
+                if count == WRITE_BYTES_MAX {
+                    inner.session.is_sending(now);
+                }
+                inner.session.tick(now);
+                inner.session.is_silent()
+            };
+            if !bytes.is_empty() && self.step(is_silent) {
+                return Err(io::ErrorKind::TimedOut.into());
             }
-            socket.write_all(chunk)?;
         }
-        socket.flush()
+        Ok(())
     }
 }

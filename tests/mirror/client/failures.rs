@@ -13,6 +13,7 @@ use spinney::testing::Cluster;
 use spinney::{Error, Event, Store};
 
 use super::{Member, PATIENCE, is_unknown, text, url, wait_for_problem, wait_for_text};
+use crate::support::proxy::Way;
 use crate::support::{directory, patiently, small, wait_until};
 
 fn members_of(cluster: &Cluster) -> Vec<Member> {
@@ -77,6 +78,19 @@ fn an_unknown_write_cannot_undo_a_later_one() {
 #[ignore = "long"]
 fn an_unknown_write_is_not_applied_after_its_fence_has_expired() {
     a_frozen_member_resumes(Duration::from_secs(5), true);
+}
+
+#[test]
+fn a_mirror_leaves_a_member_that_reads_nothing_of_large_writes() {
+    let member = Member::start();
+    let mirror = member.mirror("/");
+    member.link.freeze(Way::To);
+    let writes: Vec<_> = (0..8).map(|_| mirror.put("/a").value(vec![0; 1 << 20]).submit()).collect();
+    let mut results = writes.into_iter().map(|write| write.wait());
+    let error = results.next().unwrap().unwrap_err();
+    assert!(is_unknown(&error) && matches!(error.root_cause(), Error::NotConnected { .. }), "{error}");
+    member.link.mend();
+    assert!(results.next_back().unwrap().is_ok(), "the last write was not sent to the first connection");
 }
 
 #[test]

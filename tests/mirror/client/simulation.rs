@@ -223,7 +223,13 @@ impl World {
         let heartbeat = Changes { changes: Vec::new(), position, time, has_leader, version: 3 };
         connection.to_mirror.push_back(ToMirror::Changes(heartbeat));
         connection.to_mirror.extend(answers);
-        if connection.is_leaving && connection.running.is_empty() {
+        // A member that closes gives up on writes that are still on their way to the leader.
+        if connection.is_leaving && (connection.running.is_empty() || self.fault(3)) {
+            let unknown = Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
+            let answer =
+                |request: &Request| Answer { number: request.number, result: Err((&unknown).into()) };
+            connection.to_mirror.extend(connection.running.iter().map(answer).map(ToMirror::Answer));
+            connection.frozen_until = self.now + self.random.below(3_000);
             connection.to_mirror.push_back(ToMirror::Goodbye(None));
         }
     }
@@ -356,5 +362,17 @@ fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
         let mut quarters = [0; 5];
         (0..200).for_each(|seed| quarters[(pauses(seed, is_waiting)[round] * 4 / limit) as usize] += 1);
         assert!(quarters[..4].iter().all(|&count| count > 25) && quarters[4] == 0, "{limit}: {quarters:?}");
+    }
+}
+
+#[test]
+fn a_member_without_a_leader_is_not_preferred_to_a_newer_cache() {
+    let change = Store::in_memory().set("/a", "").unwrap();
+    for (cached, has_leader, is_taken) in [(3, false, true), (4, false, false), (4, true, true)] {
+        let mut world = World::new(0, &change);
+        world.session.has_cache(position(cached));
+        let attempt = world.session.attempt(Duration::ZERO).unwrap();
+        let welcome = Welcome { has_leader, ..world.welcome(&attempt).1 };
+        assert_eq!(world.session.attempted(Duration::ZERO, attempt, Ok(welcome)), is_taken);
     }
 }
