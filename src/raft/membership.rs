@@ -6,7 +6,7 @@
 //! ```
 //! A change of the voters always takes these two steps. Any other change takes one. The next change can start
 //! when the current one is complete. A new member starts as a learner, and can become a voter when it has
-//! caught up. It cannot replace a member of the same name that still answers the leader.
+//! caught up. It cannot replace a member of the same name or address that still answers the leader.
 
 use std::collections::BTreeSet;
 
@@ -81,10 +81,14 @@ pub(super) fn apply_changes(
     Ok((membership, added))
 }
 
-/// Returns the member that `changes` remove in favour of a new one with its name.
-fn replaced_member(membership: &Membership, changes: &[Change]) -> Option<MemberId> {
-    let [Change::Remove(old), Change::Add(new)] = changes else { return None };
-    membership.contacts.get(old).is_some_and(|old| old.name == new.name).then_some(*old)
+/// Returns the members that `changes` remove in favour of a new one with their name or one of their addresses.
+fn replaced_members(membership: &Membership, changes: &[Change]) -> Vec<MemberId> {
+    let Some((Change::Add(new), earlier)) = changes.split_last() else { return Vec::new() };
+    let is_replaced = |(member, old): &(&MemberId, &MemberAddresses)| {
+        let shares_address = old.peer_addresses.iter().any(|address| new.peer_addresses.contains(address));
+        earlier.contains(&Change::Remove(**member)) && (old.name == new.name || shares_address)
+    };
+    membership.contacts.iter().filter(is_replaced).map(|(member, _)| *member).collect()
 }
 
 fn remove(members: &mut BTreeSet<MemberId>, member: MemberId) -> Result<(), LeaderError> {
@@ -150,7 +154,7 @@ impl Raft {
         let old = self.memberships.current();
         let index = self.log.last().index.next();
         let (new, added) = apply_changes(old, changes, index)?;
-        if replaced_member(old, changes).is_some_and(|replaced| self.reaches(replaced)) {
+        if replaced_members(old, changes).into_iter().any(|replaced| self.reaches(replaced)) {
             return Err(LeaderError::Exists);
         }
         for voter in new.voters.difference(&old.voters) {

@@ -170,11 +170,13 @@ impl Builder {
     ///   loses its vote to a standby that has caught up. It stands by when it returns.
     /// - A member that is absent for longer than [`forget_after`](Self::forget_after) is removed.
     /// - A new member replaces one that is not running and has its name or its address.
-    /// - While the cluster lacks a voter, [`open`](Self::open) returns when the new member has that vote. Stop the next
-    ///   replica only after that: a cluster that loses most of its voters at once has no majority.
+    /// - While the cluster lacks a voter, [`open`](Self::open) waits until the new member has that vote, for up to
+    ///   those 3 s and [`request_timeout`](Self::request_timeout). Stop the next replica only after that: a cluster that
+    ///   loses most of its voters at once has no majority.
     ///
-    /// The first member begins the cluster, so it has no [`join`](Self::join). Members with different counts keep
-    /// working, and [`Status::problems`](super::Status::problems) names them.
+    /// The first member begins the cluster, so it has no [`join`](Self::join). Give it one before it starts again with
+    /// an empty directory, or it begins a second cluster. Members with different counts keep working, and
+    /// [`Status::problems`](super::Status::problems) names them.
     ///
     /// ```no_run
     /// # let (name, ip, secret) = ("web-x7k2p", "10.0.0.7", "at least 16 bytes");

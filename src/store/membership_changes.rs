@@ -100,6 +100,9 @@ impl Cluster {
     /// [`Error::Denied`] if this is the last voter, and those of [`Cluster::remove`]. The member then takes part as before.
     pub fn leave(&self) -> Result<(), Error> {
         self.engine.hand_over(Intent::Leave);
+        if self.is_removed() {
+            return Ok(());
+        }
         if self.is_leader() && self.head().membership.voters.len() > 1 {
             // A leader can also remove itself, but then writes wait for an election.
             let _ = self.transfer(None);

@@ -74,9 +74,9 @@ impl Choice<'_> {
         if count > *self.counts.end() {
             return Some(vec![Change::Demote(self.voters().max_by_key(usefulness)?.id)]);
         }
-        // A member that closes is waiting, so it goes before one that is absent.
+        // A member that closes is waiting, so it goes before one that may return.
         let outgoing = self.voters().filter(|voter| voter.intent != Intent::Vote || self.is_absent(voter));
-        let outgoing = outgoing.max_by_key(|voter| (voter.intent, usefulness(voter)));
+        let outgoing = outgoing.max_by_key(|voter| (voter.intent != Intent::Vote, usefulness(voter)));
         let standbys = || self.members.iter().filter(|member| !member.is_voter && member.takes_vote());
         // In a rolling replacement, the newest member stays longest.
         match (outgoing, standbys().rfind(|standby| standby.is_ready)) {

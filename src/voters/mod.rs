@@ -74,6 +74,8 @@ struct Absence {
     ticks: u64,
     /// Whether the member was ever present for this one. Until then, the counts of peers are better.
     was_seen: bool,
+    /// Whether it wanted no vote when its last connection ended. A standby need not wait for its return.
+    has_closed: bool,
 }
 
 impl Voters {
@@ -86,11 +88,14 @@ impl Voters {
     /// Notes a new connection. The owner sends the peer a [`report`](Self::report).
     pub fn connected(&mut self, peer: MemberId) {
         self.peers.insert(peer, None);
+        self.absences.entry(peer).and_modify(|absence| absence.has_closed = false);
     }
 
     /// Notes that a peer has no connection any more.
     pub fn disconnected(&mut self, peer: MemberId) {
-        self.peers.remove(&peer);
+        if let Some(Some(report)) = self.peers.remove(&peer) {
+            self.absences.entry(peer).or_default().has_closed = report.intent != Intent::Vote;
+        }
     }
 
     /// Notes the report of a connected peer.
@@ -117,45 +122,51 @@ impl Voters {
         Report { count: Some(self.config.count), intent: self.intent, absent }
     }
 
-    /// Handles a tick. Returns the next request if this member leads, and the membership should change.
-    pub fn tick(&mut self, raft: &Raft) -> Option<Request> {
+    /// Handles a tick, which has taken the time of `elapsed` ticks. Returns the next request if this member leads, and the
+    /// membership should change.
+    pub fn tick(&mut self, raft: &Raft, elapsed: u64) -> Option<Request> {
         raft.leader()?;
-        self.count_absences(raft);
+        self.count_absences(raft, elapsed.max(1));
         if raft.role() != Role::Leader || is_changing(raft) {
             return None;
         }
-        // While members disagree, each of their numbers will do. Otherwise each new leader would undo the last one.
-        let counts = || self.reports().map(|(_, report)| report.count).chain([Some(self.config.count)]);
-        let fewest = counts().flatten().min()?;
-        let most = counts().map(|count| count.unwrap_or(usize::MAX)).max()?;
+        // While members disagree, the voters grow to the number that most of them want, and shrink only to one that all
+        // accept. So no leader undoes the changes of the one before.
+        let reported = self.reports().map(|(_, report)| report.count);
+        let mut counts: Vec<_> = reported.chain([Some(self.config.count)]).collect();
+        let most = counts.iter().map(|count| count.unwrap_or(usize::MAX)).max()?;
+        counts.retain(Option::is_some);
+        counts.sort_unstable();
+        let fewest = counts[(counts.len() - 1) / 2]?;
         let members: Vec<_> = raft.membership().contacts.keys().map(|id| self.member(raft, *id)).collect();
         let choice =
             Choice { config: self.config, counts: fewest..=most, leader: raft.id(), members: &members };
         choice.request(raft.membership_index())
     }
 
-    fn count_absences(&mut self, raft: &Raft) {
+    fn count_absences(&mut self, raft: &Raft, elapsed: u64) {
         let members = &raft.membership().contacts;
         self.absences.retain(|member, _| members.contains_key(member));
         for &member in members.keys().filter(|member| **member != raft.id()) {
             // A process that is frozen keeps its connections for a while. Only the leader notices that.
             let is_present = self.peers.contains_key(&member)
                 && (raft.role() != Role::Leader || raft.is_answered_by(member));
-            let Absence { ticks, was_seen } = self.absences.get(&member).copied().unwrap_or_default();
-            let reports = self.peers.values().flatten().filter(|_| !was_seen);
-            let reported = reports.filter_map(|report| report.absent.get(&member));
-            let ticks =
-                if is_present { 0 } else { reported.copied().fold(ticks.saturating_add(1), u64::max) };
-            self.absences.insert(member, Absence { ticks, was_seen: was_seen || is_present });
+            let absence = self.absences.entry(member).or_default();
+            absence.was_seen |= is_present;
+            let reports = self.peers.values().flatten().filter(|_| !absence.was_seen);
+            let reported = reports.filter_map(|report| report.absent.get(&member).copied()).max();
+            let counted = absence.ticks.saturating_add(elapsed);
+            absence.ticks = if is_present { 0 } else { counted.max(reported.unwrap_or(0)) };
         }
     }
 
     fn member(&self, raft: &Raft, id: MemberId) -> Member {
         let is_voter = raft.membership().voters.contains(&id);
+        let absence = self.absences.get(&id).copied().unwrap_or_default();
         let intent = match self.peers.get(&id) {
             _ if id == raft.id() => self.intent,
             Some(Some(Report { count: Some(_), intent, .. })) => *intent,
-            _ if is_voter => Intent::Vote,
+            _ if is_voter && !absence.has_closed => Intent::Vote,
             _ => Intent::Abstain,
         };
         Member {
@@ -163,7 +174,7 @@ impl Voters {
             is_voter,
             intent,
             is_connected: self.peers.contains_key(&id),
-            absent_ticks: self.absences.get(&id).map_or(0, |absence| absence.ticks),
+            absent_ticks: absence.ticks,
             is_ready: raft.has_caught_up(id) && raft.space_of(id) != LogSpace::Full,
         }
     }

@@ -1,9 +1,13 @@
 //! Faults of a replica beside the core: on the disk of a running member, and during snapshot transfers.
 
+use std::sync::Arc;
+
 use crate::replicas::{Replicas, VALUE_BYTES, key_of};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
-use spinney::internals::replica::{Answer, BackgroundJob, Input, JobResult, ReplicaConfig};
-use spinney::internals::wal::{Disk, SimulatedDisk, SnapshotReader, WalConfig, WalError};
+use spinney::internals::replica::{
+    Answer, BackgroundJob, Input, JobResult, Replica, ReplicaConfig, StartMode,
+};
+use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
 
 const LEADER: MemberId = MemberId::new(1);
@@ -311,4 +315,31 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
             assert!(matches!(answer, Some(Answer::Written { result: Ok(_), .. })), "{member}: {answer:?}");
         }
     }
+}
+
+#[test]
+fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with_its_data() {
+    let new_id = MemberId::new(1 << 40);
+    for operations in 0..1_000 {
+        let mut replicas = Replicas::alone(settings());
+        replicas.write(LEADER, 10);
+        replicas.save(LEADER);
+        replicas.write(LEADER, 10);
+        replicas.step(LEADER, Input::OtherClusterFound);
+        let it = replicas.member(LEADER);
+        let applied = it.replica.applied();
+        it.disk.stop_after(operations);
+        it.replica.rejoin(new_id, operations, &mut Vec::new());
+        let disk: Arc<dyn Disk> = Arc::new(it.disk.power_loss(operations));
+        let identity = Recovery::scan(Arc::clone(&disk)).unwrap().identity().unwrap();
+        let reopened = Replica::open(disk, settings(), identity, StartMode::Join, 1).unwrap();
+        assert_eq!(reopened.raft().last(), applied, "after {operations} operations");
+        if identity.member == new_id {
+            assert_eq!(reopened.state().tree().file_count(), 20);
+        }
+        if !it.disk.has_stopped() {
+            return assert!(identity.member == new_id && operations > 5);
+        }
+    }
+    panic!("the member never rejoins");
 }

@@ -35,7 +35,6 @@ use crate::raft::{
 use crate::replica::wire::{Extras, SpaceReport};
 use crate::replica::{Answer, Input, Output};
 use crate::tree::Command;
-use crate::voters::Intent;
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
@@ -163,7 +162,7 @@ impl Driver {
 
     fn tick(&mut self) {
         self.local.step(Input::Tick);
-        if self.local.replica.raft().leader().is_some() || self.local.replica.raft().is_stopped() {
+        if self.local.replica.raft().leader().is_some() || self.has_stopped() {
             self.local.requests.resume();
         }
         self.note_progress();
@@ -173,20 +172,28 @@ impl Driver {
         }
         if self.local.close_deadline.is_some() {
             self.transfer_leadership();
-        } else if let Some(request) = self.local.votes.tick(&self.local.endpoint, self.local.replica.raft()) {
+        } else if let Some(request) =
+            self.local.votes.tick(&self.local.endpoint, self.local.replica.raft(), &self.local.clock)
+        {
             self.local.step(Input::Ask { token: NO_TOKEN, request });
         }
     }
 
+    /// Whether this member takes no part any more. Requests of a member that joins anew wait, as during an election.
+    fn has_stopped(&self) -> bool {
+        let rejoins = self.rejoin.as_ref().is_some_and(Rejoin::is_in_progress)
+            && self.local.replica.failure().is_none();
+        self.local.replica.raft().is_stopped() && !rejoins
+    }
+
     /// Starts again as `member`, which the cluster has added in place of this one.
     fn go_on_as(&mut self, member: MemberId) {
-        let Local { replica, outputs, endpoint, votes, status, .. } = &mut self.local;
+        let Local { replica, outputs, endpoint, status, .. } = &mut self.local;
         replica.rejoin(member, random(), outputs);
         if replica.failure().is_some() {
             return;
         }
         self.shared.set_identity(replica.identity());
-        votes.set_intent(endpoint, Intent::Vote);
         endpoint.set_identity(LocalIdentity {
             cluster: replica.identity().cluster,
             member,
@@ -232,7 +239,7 @@ impl Driver {
                 self.transfer_leadership();
             }
             DriverEvent::Request(HandleRequest::SetIntent(intent)) => {
-                self.local.votes.set_intent(&self.local.endpoint, intent);
+                self.local.votes.set_intent(&self.local.endpoint, self.local.replica.raft(), intent);
             }
             DriverEvent::Request(HandleRequest::Submit { request, deadline }) => {
                 self.local.begin(request, deadline)
@@ -422,6 +429,12 @@ impl Driver {
             return;
         }
         let Some((request, deadline)) = self.local.requests.take(token) else { return };
+        let answer = match answer {
+            Answer::Refused(ProposalError::Stopped) if !self.has_stopped() => {
+                Answer::Refused(ProposalError::NoLeader)
+            }
+            answer => answer,
+        };
         match (request, answer) {
             (request, Answer::Refused(ProposalError::NoLeader)) if self.local.close_deadline.is_none() => {
                 self.local.requests.park(token, request, deadline);
@@ -451,7 +464,7 @@ impl Driver {
                 self.join.checked.push((addresses, joiner, deadline));
             }
             (request @ PendingRequest::AskLeader { .. }, Answer::FromLeader(Err(LeaderError::NoLeader)))
-                if self.local.replica.raft().is_stopped() =>
+                if self.has_stopped() =>
             {
                 request.fail(false, self.stop_error());
             }

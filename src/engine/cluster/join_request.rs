@@ -5,14 +5,18 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, unbounded};
+
 use super::super::clock::Clock;
 use super::config::without_scheme;
 use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse};
+use super::place::MEMBERS_MAX;
 use crate::error::Error;
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::ClusterId;
 use crate::net::{self, NetError, Refusal, Secret};
+use crate::os::threads::spawn;
 use crate::wal::Identity;
 
 /// Pause before the members are asked again.
@@ -91,58 +95,79 @@ impl Applicant {
         handshake_timeout: Duration,
     ) -> Result<Identity, JoinFailure> {
         let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(self.addresses.clone())));
-        let mut failure =
-            JoinFailure { why: format!("{address}: no other server has this address"), is_final: false };
-        let candidates = self.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
+        let mut candidates = self.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
         // A member without a leader does not respond, and must leave time for the others.
         let share = if is_only && candidates.len() == 1 { 1 } else { 2 };
-        for (tried, candidate) in candidates.into_iter().enumerate() {
+        let join = |candidate| {
             let join_timeout =
                 (Clock::until(deadline) / share).clamp(RESPONSE_TIMEOUT_MIN, self.config.join_timeout);
             let config = net::NetConfig { join_timeout, handshake_timeout, ..self.config.clone() };
-            match net::ask_at(
-                without_scheme(address),
-                candidate,
-                &|_| &request,
-                self.secret.as_ref(),
-                &config,
-            ) {
-                Ok((_, response)) => return identity_in(&response, address),
+            let asked =
+                net::ask_at(without_scheme(address), candidate, &|_| &request, self.secret.as_ref(), &config);
+            asked
+                .map(|(_, response)| identity_in(&response, address))
+                .map_err(|error| JoinFailure::of(address, &error))
+        };
+        if let [candidate] = candidates[..] {
+            return join(candidate)?;
+        }
+        // A name for all replicas includes this one, and others that are starting. So a harmless question finds the members.
+        candidates.retain(|candidate| !self.addresses.peer_addresses.contains(&candidate.to_string()));
+        let (mut of_member, mut of_other) = (None, None);
+        for (candidate, response) in self.ask_all(address, candidates, ClusterId::new(0)) {
+            match response.map(|_| join(candidate)) {
+                Ok(Ok(outcome)) => return outcome,
+                Ok(Err(failure)) => of_member = Some(failure),
                 Err(error) => {
-                    let next = JoinFailure::of(address, &error);
-                    if tried == 0 || next.is_final {
-                        failure = next;
-                    }
+                    of_other = of_other
+                        .filter(|known: &JoinFailure| known.is_final)
+                        .or(Some(JoinFailure::of(address, &error)))
                 }
             }
         }
-        Err(failure)
+        let nowhere =
+            || JoinFailure { why: format!("{address}: no other server has this name"), is_final: false };
+        Err(of_member.or(of_other).unwrap_or_else(nowhere))
     }
 
     /// Asks at each address that `address` resolves to for the running members of `cluster`.
     pub(super) fn find_members(&self, address: &str, cluster: ClusterId) -> impl Iterator<Item = Addresses> {
-        let request = codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster }));
-        let config = net::NetConfig { join_timeout: self.config.handshake_timeout, ..self.config.clone() };
-        self.resolve(address).into_iter().flatten().filter_map(move |candidate| {
-            let asked =
-                net::ask_at(without_scheme(address), candidate, &|_| &request, self.secret.as_ref(), &config);
-            match codec::decode(&asked.ok()?.1) {
-                Ok(JoinResponse::Members(addresses)) => Some(addresses),
-                _ => None,
-            }
+        let responses = self.ask_all(address, self.resolve(address).unwrap_or_default(), cluster);
+        responses.into_iter().filter_map(|(_, response)| match codec::decode(&response.ok()?) {
+            Ok(JoinResponse::Members(addresses)) => Some(addresses),
+            _ => None,
         })
     }
 
-    /// Resolves `address`. A name for all replicas may include this server, which is left out.
-    fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, NetError> {
-        let net::NetConfig { resolver, connect_timeout, clock, .. } = &self.config;
-        let mut candidates = resolver.resolve(without_scheme(address), *connect_timeout, *clock)?;
-        if candidates.len() > 1 {
-            candidates.retain(|candidate| !self.addresses.peer_addresses.contains(&candidate.to_string()));
+    /// Asks all `candidates` of `address` at once for the members of `cluster`, each on a thread that ends by its timeouts.
+    fn ask_all(
+        &self,
+        address: &str,
+        candidates: Vec<SocketAddr>,
+        cluster: ClusterId,
+    ) -> Receiver<(SocketAddr, Response)> {
+        let (sender, responses) = unbounded();
+        for candidate in candidates.into_iter().take(MEMBERS_MAX) {
+            let request = codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster }));
+            let config =
+                net::NetConfig { join_timeout: self.config.handshake_timeout, ..self.config.clone() };
+            let (address, secret, sender) =
+                (without_scheme(address).to_owned(), self.secret.clone(), sender.clone());
+            // Without a thread there is no response, and the caller tries again.
+            let _ = spawn("spinney-search", move || {
+                let asked = net::ask_at(&address, candidate, &|_| &request, secret.as_ref(), &config);
+                let _ = sender.send((candidate, asked.map(|(_, response)| response)));
+            });
         }
-        Ok(candidates)
+        responses
+    }
+
+    fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, NetError> {
+        self.config.resolver.resolve(without_scheme(address), self.config.connect_timeout, self.config.clock)
     }
 }
+
+type Response = Result<Vec<u8>, NetError>;
 
 /// Whether a member was reached and has given a reason, by the text of [`Error::NotJoined`]. That variant cannot gain
 /// a field, so this function reads what this file writes.
@@ -191,5 +216,25 @@ mod tests {
         assert!(!refuses(NetError::TimedOut));
         let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);
         assert!(!refuses(NetError::Io { action: "connect", source }));
+    }
+
+    #[test]
+    #[cfg(feature = "testing")]
+    fn a_member_is_found_behind_many_silent_addresses_of_its_name() {
+        use std::net::TcpListener;
+
+        let directory = tempfile::tempdir().unwrap();
+        let store = crate::Store::builder().dir(directory.path()).listen("127.0.0.1:0").open().unwrap();
+        let silent: Vec<_> = (0..40).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let mut all: Vec<_> = silent.iter().map(|listener| listener.local_addr().unwrap()).collect();
+        all.push(store.cluster().unwrap().address());
+        // One after the other, each silent address would use up this timeout.
+        let handshake_timeout = Duration::from_secs(30);
+        let resolver = net::Resolver::fixed(move |_| all.clone());
+        let config = net::NetConfig { resolver, handshake_timeout, ..net::NetConfig::new(Clock::instant) };
+        let addresses = MemberAddresses { name: "new".to_owned(), ..MemberAddresses::default() };
+        let applicant = Applicant { addresses, secret: None, config, timeout: handshake_timeout };
+        let joined = applicant.join_at("all:1", true, Clock::deadline(handshake_timeout), handshake_timeout);
+        assert_eq!(joined.ok().map(|identity| identity.cluster), Some(store.cluster().unwrap().id()));
     }
 }

@@ -22,7 +22,7 @@
 //! | `spinney-disk` | one sync of the log after the other |
 //! | `spinney-jobs` | two threads for new segments and snapshots |
 //! | `spinney-probe` | questions to other initial members, until this one takes part ([`bootstrap_probe`]) |
-//! | `spinney-search` | with the setting `voters` and no leader: one search for the other members ([`join`]) |
+//! | `spinney-search` | a search for members: at the addresses of a name in `join`, or with `voters` and no leader ([`join`]) |
 //! | `spinney-watch` | slow watchers |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
@@ -106,6 +106,9 @@ use threads::EventQueue;
 
 /// Pause before a membership change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Maximum time for which a standby that closes waits for its leader to take note.
+const STANDBY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Engine of a cluster's member, from opening until [`ClusterEngine::close`].
 pub(crate) struct ClusterEngine {
@@ -362,12 +365,16 @@ impl ClusterEngine {
     /// With the setting `voters`, gives up leadership and vote. Waits for that while there is hope, but no longer than
     /// the cluster would take to replace an absent member.
     pub(crate) fn hand_over(&self, intent: Intent) {
-        if let Some(timeout) = self.replace_after
-            && self.set_intent(intent)
-        {
-            let _ = self
-                .wait_for(timeout, |status| status.votes.intent >= intent && !status.votes.is_handing_over);
+        let Some(timeout) = self.replace_after.filter(|_| self.set_intent(intent)) else { return };
+        let (status, deadline) = (self.status.get(), self.deadline(timeout));
+        let reaches_leader =
+            status.peers.iter().any(|peer| peer.is_connected && status.leader == Some(peer.member));
+        if reaches_leader && !status.membership.is_voter(self.identity().member) {
+            // The leader may be giving this standby a vote just now. The read follows the report, and shows that.
+            let _ = self.wait_for_linearizable_read(self.deadline(STANDBY_CLOSE_TIMEOUT));
         }
+        let is_over = |status: &ClusterStatus| status.votes.intent >= intent && !status.votes.is_handing_over;
+        let _ = self.wait_for(self.until(deadline), is_over);
     }
 
     /// Closes the store: hands over vote and leadership if this member has them, answers all requests, ends all

@@ -229,10 +229,12 @@ impl ClusterStatus {
         self.peers_with_versions().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
     }
 
-    /// The peers whose versions limit the commands. With the setting `voters`, that leaves out those that have ended before
-    /// this member began: they have the setting too, and so all commands of its time.
+    /// The peers whose versions limit the commands. With the setting `voters`, that leaves out standbys that have ended
+    /// before this member began. Most of them never return, and the cluster does not depend on them.
     pub(super) fn peers_with_versions(&self) -> impl Iterator<Item = &PeerStatus> {
-        self.peers.iter().filter(|peer| peer.version > 0 || self.votes.count.is_none())
+        let is_needed =
+            |peer: &PeerStatus| self.votes.count.is_none() || self.membership.is_voter(peer.member);
+        self.peers.iter().filter(move |peer| peer.version > 0 || is_needed(peer))
     }
 
     /// Problems with the number of voters.

@@ -4,13 +4,18 @@
 //! setting only replies, so that both can name the disagreement.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::config::ClusterConfig;
+use super::config::{ClusterConfig, TICK};
 use super::message_codec::{VERSION_WITH_VOTERS_REPORT, send_report};
+use crate::engine::clock::Clock;
 use crate::model::ids::MemberId;
 use crate::net::Endpoint;
 use crate::raft::{Raft, Request};
 use crate::voters::{Intent, Report, Voters};
+
+/// Maximum time that one tick counts as absence of others. After a longer pause, this member was absent itself.
+const TICK_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// This member's part in the choice of voters.
 pub(super) struct Votes {
@@ -20,6 +25,8 @@ pub(super) struct Votes {
     usual_intent: Intent,
     /// Connected peers that understand reports.
     listeners: BTreeSet<MemberId>,
+    /// Time of the monotonic clock up to which absence is counted. On a busy machine, ticks come late.
+    counted_until: Duration,
     status: VoteStatus,
 }
 
@@ -44,6 +51,7 @@ impl Votes {
             voters: cluster.voters().map(|config| Voters::new(config, intent)),
             usual_intent: intent,
             listeners: BTreeSet::new(),
+            counted_until: Duration::ZERO,
             status: VoteStatus { count: cluster.voters, intent, ..VoteStatus::default() },
         }
     }
@@ -101,21 +109,28 @@ impl Votes {
     }
 
     /// Changes the intent, and tells the peers. [`Intent::Vote`] stands for the usual one.
-    pub(super) fn set_intent(&mut self, endpoint: &Endpoint, intent: Intent) {
+    pub(super) fn set_intent(&mut self, endpoint: &Endpoint, raft: &Raft, intent: Intent) {
         self.status.intent =
             if intent == Intent::Vote { self.usual_intent } else { intent.max(self.intent()) };
-        let Some(voters) = &mut self.voters else { return };
-        voters.set_intent(self.status.intent);
+        self.report_intent(endpoint, raft);
+    }
+
+    fn report_intent(&mut self, endpoint: &Endpoint, raft: &Raft) {
+        // The connections of a member that has stopped stay open, and peers must not count on it as a standby.
+        let intent = if raft.is_stopped() { self.intent().max(Intent::Abstain) } else { self.intent() };
+        let Some(voters) = self.voters.as_mut().filter(|voters| voters.intent() != intent) else { return };
+        voters.set_intent(intent);
         let report = voters.report();
         self.listeners.iter().for_each(|peer| send_report(endpoint, *peer, &report));
     }
 
     /// Handles a tick. Returns a request for this member's core, if it leads.
-    pub(super) fn tick(&mut self, endpoint: &Endpoint, raft: &Raft) -> Option<Request> {
-        if raft.is_stopped() && self.intent() == Intent::Vote {
-            // Its connections stay open, and peers must not count on it as a standby.
-            self.set_intent(endpoint, Intent::Abstain);
-        }
-        self.voters.as_mut()?.tick(raft)
+    pub(super) fn tick(&mut self, endpoint: &Endpoint, raft: &Raft, clock: &Clock) -> Option<Request> {
+        self.report_intent(endpoint, raft);
+        let (voters, now) = (self.voters.as_mut()?, clock.read().running);
+        let since = self.counted_until.max(now.saturating_sub(TICK_TIME_MAX));
+        let elapsed = (now.saturating_sub(since).as_millis() / TICK.as_millis()) as u32;
+        self.counted_until = since + TICK * elapsed;
+        voters.tick(raft, elapsed.into())
     }
 }

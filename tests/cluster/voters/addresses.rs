@@ -51,6 +51,25 @@ fn a_new_member_takes_the_address_or_the_name_of_one_that_has_ended() {
 }
 
 #[test]
+#[ignore = "long"]
+fn requests_wait_while_a_removed_member_cannot_join_anew_and_it_can_leave() {
+    let (root, other_root, addresses) = (directory(), directory(), free_addresses(4));
+    let mut stores = start_three(root.path(), &addresses);
+    stores.pop().unwrap().close();
+    let _namesake =
+        joining(member(other_root.path(), "c", addresses[3]), &addresses[..1]).voters(3).open().unwrap();
+    let timeout = Duration::from_secs(1);
+    let old = patiently(|| member(root.path(), "c", addresses[2]).voters(3).request_timeout(timeout).open())
+        .unwrap();
+    wait_until("it was removed", || has_problem(&old, "joins it anew"));
+    let began = crate::support::now();
+    assert!(matches!(old.set("/a", "1"), Err(Error::Unavailable { may_have_applied: false, .. })));
+    assert!(began.elapsed() >= timeout / 2, "callers that try again would spin");
+    old.cluster().unwrap().leave().unwrap();
+    assert!(old.cluster().unwrap().is_removed());
+}
+
+#[test]
 fn a_whole_cluster_comes_back_at_other_addresses() {
     let (root, addresses) = (directory(), free_addresses(4));
     let stores = start_three(root.path(), &addresses);

@@ -141,6 +141,20 @@ fn a_member_leaves_without_the_setting_too() {
 }
 
 #[test]
+fn a_voter_that_has_closed_is_replaced_as_soon_as_there_is_a_standby() {
+    // A voter that is merely absent would keep its vote for longer than the test waits.
+    let cluster = start_cluster(1, |builder| {
+        builder.voters(3).election_timeout(Duration::from_secs(20), Duration::from_secs(30))
+    });
+    let [closing, _] = [cluster.add().unwrap(), cluster.add().unwrap()];
+    cluster.stop(closing);
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.add().unwrap());
+        wait_for_roles(&cluster.store(0), &["n1", "n3", "n4"], &["n2"]);
+    });
+}
+
+#[test]
 fn a_running_member_that_an_operator_removes_stays_out() {
     let cluster = start(3, 3);
     let standby = cluster.store(cluster.add().unwrap());

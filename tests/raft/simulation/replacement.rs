@@ -59,7 +59,7 @@ impl World {
         self.exchange_reports(place, &mut policy);
         let machine = &mut self.machines[place.0];
         let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return };
-        let request = policy.voters.tick(raft);
+        let request = policy.voters.tick(raft, 1);
         let has_closed =
             policy.closes_at.is_some_and(|end| end <= self.now || !policy.voters.is_handing_over(raft));
         machine.policy = Some(policy);

@@ -119,8 +119,9 @@ impl JoinState {
             JoinQuestion::Join(addresses) if addresses.name.is_empty() => {
                 refuse(request, "the new member has no name".to_owned());
             }
-            // This member has no cluster yet. Closing the connection lets the server ask the next one.
-            JoinQuestion::Join(_) if local.replica.raft().is_bootstrapping() => {}
+            // This member has no cluster. Closing the connection lets the server ask the next one.
+            JoinQuestion::Join(_)
+                if local.replica.raft().is_bootstrapping() || local.replica.raft().is_stopped() => {}
             JoinQuestion::Join(addresses) => {
                 // The server has given up its earlier request.
                 self.retries.retain(|(earlier, ..)| *earlier != addresses);
@@ -219,7 +220,11 @@ impl JoinState {
         if self.may_wait_to_replace(local.waited(deadline)) {
             self.retries.push((addresses, joiner, deadline));
         } else {
-            refuse(joiner, Refused::NameInUse(addresses.name).to_string());
+            let membership = local.replica.raft().membership();
+            let place = Place::find(membership, &addresses);
+            let by_address =
+                place.changes(membership, addresses.clone(), |_| false).err().filter(|_| place == Place::New);
+            refuse(joiner, by_address.unwrap_or(Refused::NameInUse(addresses.name)).to_string());
         }
     }
 

@@ -16,6 +16,7 @@ use crate::engine::cluster::join_request::Applicant;
 use crate::engine::cluster::local::Local;
 use crate::model::ids::{ClusterId, LogIndex, MemberId};
 use crate::os::threads::spawn;
+use crate::raft::StopReason;
 use crate::voters::Intent;
 
 /// Search of this member for its cluster.
@@ -67,6 +68,11 @@ impl Rejoin {
         }
     }
 
+    /// Whether this member was removed, and has yet to join anew.
+    pub(in crate::engine::cluster) fn is_in_progress(&self) -> bool {
+        self.state != State::Member
+    }
+
     /// Handles the news that this member was removed. Returns whether it joins anew.
     pub(in crate::engine::cluster) fn handle_removal(&mut self, local: &Local) -> bool {
         let raft = local.replica.raft();
@@ -83,6 +89,12 @@ impl Rejoin {
     /// Handles a tick. Returns the new id of this member once its replica can take it.
     pub(in crate::engine::cluster) fn tick(&mut self, local: &mut Local) -> Option<MemberId> {
         self.handle_findings(local);
+        if self.is_in_progress() && local.votes.intent() == Intent::Leave {
+            (self.state, self.search) = (State::Member, None);
+            local
+                .status
+                .update(|status| (status.rejoining, status.stopped) = (None, Some(StopReason::Removed)));
+        }
         let raft = local.replica.raft();
         match self.state {
             State::Welcome(member) if local.replica.can_rejoin() => {
