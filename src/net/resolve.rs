@@ -136,6 +136,10 @@ impl Resolver {
     }
 }
 
+// A `Builder` has a resolver, and programs rely on its auto traits. A panic leaves the cache valid.
+impl std::panic::UnwindSafe for Resolver {}
+impl std::panic::RefUnwindSafe for Resolver {}
+
 impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Resolver")

@@ -149,6 +149,9 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     if let Some(cluster) = store.cluster().filter(|_| serve.leave_on_stop && exit_reason.is_none()) {
         match cluster.leave() {
             Ok(()) => log(&format!("member {} has left the cluster", config.name)),
+            Err(Error::Denied { reason: crate::raft::LeaderError::Pointless }) => {
+                log(&format!("warning: member {} stays in the cluster: it is the last voter", config.name));
+            }
             Err(error) => {
                 log(&format!("warning: member {} stays in the cluster: {}", config.name, explain(&error)))
             }

@@ -310,7 +310,7 @@ impl Membership {
         };
         let current: BTreeSet<_> = members.iter().map(name).collect();
         let initial: BTreeSet<_> = initial.iter().map(|(name, _)| name.clone()).collect();
-        (current != initial).then(|| match members {
+        (current != initial && !members.is_empty()).then(|| match members {
             [_] => format!(
                 "{}; start the others with empty directories and --initial-cluster-state existing",
                 self.name

@@ -57,13 +57,19 @@ impl Applicant {
     /// is unreachable or has no leader, all are asked again until the timeout is over, because the cluster may be
     /// starting. The timeout begins when the members' host names have been resolved.
     pub(super) fn join(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
+        // All replicas may have the same list. This server would wait for itself.
+        let is_other = |address: &&String| {
+            !self.addresses.peer_addresses.iter().any(|own| own == without_scheme(address))
+        };
+        let has_others = asked.iter().any(|address| is_other(&address));
+        let asked: Vec<_> = asked.iter().filter(|address| is_other(address) || !has_others).collect();
         let mut deadline = Clock::deadline(self.timeout);
         // A refusal is more useful than a connection error, also if the member does not respond later.
         let mut refusal = None;
         let mut handshake_timeout = FIRST_HANDSHAKE_TIMEOUT;
         loop {
             let mut failures = Vec::new();
-            for address in asked {
+            for address in &asked {
                 match self.join_at(address, asked.len() == 1, deadline, handshake_timeout) {
                     Ok(identity) => return Ok(identity),
                     Err(failure) => {
