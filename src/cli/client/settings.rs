@@ -19,6 +19,9 @@ pub(crate) struct SettingsMembers {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct SettingsMember {
     pub(crate) member: String,
+    /// Number of the member's mirrors, in the row that sums them up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) mirrors: Option<u64>,
     /// Index up to which all edits are active.
     pub(crate) index: u64,
     pub(crate) problem: Option<Problem>,

@@ -24,9 +24,14 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
     for member in &found.members {
         let guard = if member.has_guard { "guard" } else { "no guard" };
         let lost = if member.is_reachable { "" } else { ", not reachable" };
+        let mirrors = match member.mirrors {
+            None => String::new(),
+            Some(1) => "1 mirror of ".to_owned(),
+            Some(count) => format!("{count} mirrors of "),
+        };
         writeln!(
             out,
-            "{}: index {} is in force, {guard}{lost}",
+            "{mirrors}{}: index {} is in force, {guard}{lost}",
             terminal::name(&member.member),
             member.index
         )?;
