@@ -70,8 +70,16 @@ impl Election {
     }
 
     /// The current leader, as this member has it. `None` if there is none.
+    ///
+    /// # Panics
+    ///
+    /// If the store is a mirror without the key of the election: `None` would claim that there is no leader.
+    /// [`Election::leaders`] returns this as an error.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
+        if let Err(error) = self.store.engine().check_mirrored(&super::parse(&self.key).ok()?) {
+            panic!("{error}");
+        }
         leader(&self.store, &self.key)
     }
 
@@ -79,7 +87,7 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`].
+    /// [`Error::InvalidKey`], and [`Error::NotMirrored`] if the store is a mirror without the key.
     pub fn leaders(&self) -> Result<Leaders, Error> {
         let watch = self.store.watch(&self.key).recursive().start()?;
         Ok(Leaders { store: self.store.downgrade(), key: self.key.clone(), watch, last: None })

@@ -64,7 +64,7 @@ impl Lease {
     ///
     /// [`Error::LeaseLost`] if the lease has ended. [`Error::TooLarge`] if the value and the names of all keys
     /// exceed [`Builder::transaction_bytes`](crate::Builder::transaction_bytes); the lease keeps its other keys.
-    /// Otherwise those of [`Store::set`].
+    /// [`Error::NotMirrored`] if the store is a mirror without `key`. Otherwise those of [`Store::set`].
     pub fn put(&self, key: impl AsRef<str>, value: impl IntoValue) -> Waiter<Arc<Change>> {
         let (lease, text, value) = (self.clone(), key.as_ref().to_owned(), value.into_value());
         Waiter::new(async move { lease.write(Target::Key(super::parse(&text)?), value).await })
@@ -72,6 +72,8 @@ impl Lease {
 
     /// Writes a key of the lease.
     pub(super) async fn write(&self, target: Target, value: Vec<u8>) -> Result<Arc<Change>, Error> {
+        // The ledger would take a key that a mirror lacks for a deleted one.
+        self.0.store.engine().check_mirrored(target.key())?;
         // Keys and values have the limits of any write.
         let transaction = match &target {
             Target::Key(key) => self.0.store.txn().set(key, &value),

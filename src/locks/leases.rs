@@ -16,6 +16,9 @@ use crate::os::threads::spawn;
 use crate::store::{Service, Store, Unpark};
 use crate::tree::{Command, Transaction};
 
+/// Addition to the minimum TTL on a mirror. It leaves a silent member after 1.5 s, and one without a leader after 2 s.
+const MIRROR_FAILOVER: Duration = Duration::from_secs(3);
+
 /// Renewer of a store, with its thread. It starts with the first lease and ends with the store.
 struct Leases {
     renewer: Arc<Renewer<Member>>,
@@ -34,9 +37,14 @@ pub(super) struct Member {
 
 /// Checks that a lease with this TTL outlasts a change of the leader. `key` is the one that the error names.
 pub(super) fn check_ttl(store: &Store, ttl: Duration, key: Option<&Key>) -> Result<(), Error> {
-    let ttl_min = 3 * store.election_timeout();
+    let (failover, more) = match store.engine().is_mirror() {
+        true => (MIRROR_FAILOVER, ", and the time that a mirror needs to change its member"),
+        false => (Duration::ZERO, ""),
+    };
+    let ttl_min = 3 * store.election_timeout() + failover;
     if ttl < ttl_min {
-        let reason = format!("the TTL is {ttl:?}, but must be at least {ttl_min:?}: three election timeouts");
+        let reason =
+            format!("the TTL is {ttl:?}, but must be at least {ttl_min:?}: three election timeouts{more}");
         return Err(Error::InvalidLock { key: key.cloned(), reason });
     }
     Ok(())

@@ -38,7 +38,7 @@ impl LockBuilder {
     }
 
     /// Time after which a holder that has crashed no longer blocks the others. Default: 10 s. The minimum is
-    /// three election timeouts, 1.8 s with default settings.
+    /// three election timeouts, 1.8 s with default settings, and 3 s more on a mirror.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -67,6 +67,7 @@ impl LockBuilder {
     /// - [`Error::InvalidLock`] if the TTL is too short, or the key is used in another way.
     /// - [`Error::LeaseLost`] if the contender has lost its place, because it could not renew its key, or
     ///   because another client has deleted it.
+    /// - [`Error::NotMirrored`] if the store is a mirror without the key.
     /// - Otherwise those of [`Store::set`].
     pub fn acquire(self) -> Waiter<Lock> {
         Waiter::new(async move {
@@ -119,6 +120,7 @@ impl LockBuilder {
 
     fn check(&self) -> Result<(Key, Mode), Error> {
         let key = super::parse(&self.key)?;
+        self.store.engine().check_mirrored(&key)?;
         let refuse = |reason: &str| Error::InvalidLock { key: Some(key.clone()), reason: reason.to_owned() };
         let mode = match (self.permits, self.is_shared) {
             (None, false) => Mode::Exclusive,

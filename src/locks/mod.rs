@@ -81,7 +81,7 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is shorter than three election timeouts, which are 1.8 s with default
-    /// settings: a change of the leader would end the lease.
+    /// settings: a change of the leader would end the lease. A mirror needs 3 s more, to change its member.
     pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
         let store = self.clone();
         Waiter::new(async move { Lease::start(&store, ttl, ledger::Kind::Keys, None) })
@@ -122,7 +122,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is too short. Otherwise those of [`Store::set`].
+    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is too short. Otherwise those of [`Lease::put`].
     pub fn register(
         &self,
         key: impl AsRef<str>,

@@ -162,17 +162,20 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// [`Builder::request_timeout`](crate::Builder::request_timeout), they are those that this member has.
     ///
     /// If the store contains a bad value, the values from before are used: this member's last active ones,
-    /// or else the newest of another member. [`Live::problem`] has the reason.
+    /// or else the newest of another member. A mirror uses the newest good ones in its history or its cache.
+    /// [`Live::problem`] has the reason.
     ///
     /// # Errors
     ///
     /// [`Error::Unreadable`] if the store contains a bad value, and there are no values from before.
+    /// [`Error::NotMirrored`] if the store is a mirror without the directory.
     pub fn start(self) -> Waiter<Live<T>> {
         let Self { store, dir, mut reader, environment, has_guard, .. } = self;
         #[cfg(feature = "settings-file")]
         let file = self.file;
         Waiter::new(async move {
             let dir = dir?;
+            store.engine().check_mirrored(&dir)?;
             let latest = match store.engine().start_linearizable_read::<()>() {
                 Some(read) => read.await,
                 None => Ok(()),
@@ -190,7 +193,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             if latest.is_err() {
                 // Without a majority, the local data is what there is. The record is written when there is one.
                 live.0.retry_record(recorded);
-            } else {
+            } else if let Some(recorded) = recorded {
                 match recorded.await {
                     // While the store has bad values, the records of former members can have the only good ones.
                     Ok(_) => members::clean_up_records(&store, &live.0.dir, live.problem().is_none()),

@@ -32,6 +32,7 @@ impl Guard {
     }
 
     fn add(store: &Store, directory: GuardedDirectory) -> Result<Self, Error> {
+        store.check_countable(&directory.dir)?;
         let directory = Arc::new(directory);
         store.engine().add_guard(&directory)?;
         Ok(Self { store: store.downgrade(), directory })

@@ -12,16 +12,18 @@ use arc_swap::ArcSwap;
 use crossbeam_channel::RecvTimeoutError;
 use parking_lot::Mutex;
 
-use super::directory;
 #[cfg(feature = "settings-file")]
 use super::file::{self, Reload};
 #[cfg(feature = "settings-file")]
 use super::file_watcher::FileWatcher;
 use super::guard::Guard;
 use super::reader::{Origin, Problem, Reader, Snapshot, Version};
-use super::record::{self, OwnKey, StoredRecord};
+use super::record::{self, OwnKey};
+use super::{directory, last_good};
 use crate::engine::Pending;
 use crate::error::Error;
+#[cfg(feature = "connect")]
+use crate::mirror::Followed;
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -66,6 +68,9 @@ pub struct Updates<T> {
     /// Number of its waker in [`Progress`].
     number: u64,
 }
+
+/// Write of a record. A mirror has none: it sends a report, and repeats that itself on each connection.
+type RecordWrite = Option<Pending<Arc<Change>>>;
 
 /// State that the handles share with the follower.
 pub(super) struct Shared<T> {
@@ -118,27 +123,21 @@ impl<T: Send + Sync + 'static> Live<T> {
         dir: Key,
         reader: Reader<T>,
         has_guard: bool,
-    ) -> Result<(Self, Pending<Arc<Change>>), Error> {
+    ) -> Result<(Self, RecordWrite), Error> {
         let reader = Arc::new(reader);
         let own = OwnKey::reserve(store, &dir);
         let view = store.view();
         let node = directory::find(view.root(), &dir);
         let (snapshot, problem) = match reader.snapshot(node, view.index()) {
             Ok(snapshot) => (snapshot, None),
-            Err(problem) => {
-                let records = record::read_all(store, &dir, Some(&own)).into_iter();
-                let mut recorded =
-                    records.map(|StoredRecord { record, .. }| (record.index, record.node(store, &dir)));
-                match recorded.find_map(|(index, node)| reader.snapshot(node, index).ok()) {
-                    Some(snapshot) => (snapshot, Some(problem)),
-                    None => return Err(Error::Unreadable { key: problem.key, reason: problem.reason }),
-                }
-            }
+            Err(problem) => match last_good::find(store, &dir, &reader, &own) {
+                Some(snapshot) => (snapshot, Some(problem)),
+                None => return Err(Error::Unreadable { key: problem.key, reason: problem.reason }),
+            },
         };
         #[cfg(feature = "tracing")]
         report_unknown(&snapshot.unknown, &[]);
         let guard = if has_guard { Some(reader.guard(store, &dir)?) } else { None };
-        let recorded = snapshot.record(problem.clone(), has_guard).submit(store, &own);
         let progress = Progress {
             seen: (view.index(), 0),
             problem,
@@ -162,6 +161,7 @@ impl<T: Send + Sync + 'static> Live<T> {
             record_key: own,
             follower: OnceLock::new(),
         });
+        let recorded = shared.publish(store, &shared.progress.lock());
         let follower = Follower(Arc::downgrade(&shared));
         let thread = watch.on_event(move |event| follower.follow(event.index()));
         let _ = shared.follower.set(thread.map_err(|source| Error::NoThread { source })?);
@@ -280,23 +280,35 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 Some(problem)
             }
         };
-        let recorded = self.submit_record(store, &progress);
+        let recorded = self.publish(store, &progress);
         let wakers = if has_changed { std::mem::take(&mut progress.wakers) } else { BTreeMap::new() };
         drop(progress);
         wakers.into_values().for_each(Waker::wake);
         self.retry_record(recorded);
     }
 
-    /// Submits the record of these settings. The caller holds the lock of `progress`, so the newest record is
-    /// written last.
-    fn submit_record(&self, store: &Store, progress: &Progress) -> Pending<Arc<Change>> {
-        let record = self.current.load().record(progress.any_problem(), self.guard.is_some());
-        record.submit(store, &self.record_key)
+    /// Tells the other replicas the state of these settings. The caller holds the lock of `progress`, so the newest
+    /// state arrives last.
+    fn publish(&self, store: &Store, progress: &Progress) -> RecordWrite {
+        let (current, problem, has_guard) =
+            (self.current.load(), progress.any_problem(), self.guard.is_some());
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = store.engine().mirror() {
+            let (index, problem) = (current.version.0, problem.map(Into::into));
+            mirror.report(
+                &self.record_key.key(store),
+                &self.dir,
+                Some(Followed { index, problem, has_guard }),
+            );
+            return None;
+        }
+        Some(current.record(problem, has_guard).submit(store, &self.record_key))
     }
 
     /// Submits the record again if `recorded` fails for lack of a leader. Otherwise, the other members would not
     /// learn of the active value here until the next change.
-    pub(super) fn retry_record(self: &Arc<Self>, recorded: Pending<Arc<Change>>) {
+    pub(super) fn retry_record(self: &Arc<Self>, recorded: RecordWrite) {
+        let Some(recorded) = recorded else { return };
         let shared = Arc::downgrade(self);
         recorded.on_done(move |result| {
             if !result.is_err_and(|error| record::had_no_leader(&error)) {
@@ -304,7 +316,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
             }
             let Some(shared) = shared.upgrade() else { return };
             let Some(store) = shared.store.upgrade_in_background() else { return };
-            let recorded = shared.submit_record(&store, &shared.progress.lock());
+            let recorded = shared.publish(&store, &shared.progress.lock());
             shared.retry_record(recorded);
         });
     }
@@ -336,7 +348,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         report_problem(&problem);
         let mut progress = self.progress.lock();
         progress.file_problem = Some(problem);
-        let recorded = self.submit_record(&store, &progress);
+        let recorded = self.publish(&store, &progress);
         drop(progress);
         self.retry_record(recorded);
     }
@@ -373,9 +385,12 @@ impl<T> Shared<T> {
 impl<T> Drop for Shared<T> {
     /// Tells the other members that this one does not follow the settings any more.
     fn drop(&mut self) {
-        if let Some(store) = self.store.upgrade_in_background() {
-            drop(self.current.load().record(None, false).ended().submit(&store, &self.record_key));
+        let Some(store) = self.store.upgrade_in_background() else { return };
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = store.engine().mirror() {
+            return mirror.report(&self.record_key.key(&store), &self.dir, None);
         }
+        drop(self.current.load().record(None, false).ended().submit(&store, &self.record_key));
     }
 }
 

@@ -41,11 +41,13 @@ fn is_zero(count: &u64) -> bool {
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Returns the state of the settings on all members that use them.
+    /// Returns the state of the settings on all members that use them, and a row for the mirrors of each member.
+    ///
+    /// On a mirror, this blocks for one round trip to its member.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`].
+    /// [`Error::Closed`]. On a mirror, [`Error::Unavailable`] if no member answers.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -58,6 +60,10 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// ```
     pub fn members(&self) -> Result<Vec<Applied>, Error> {
         let store = self.0.store.upgrade().ok_or(Error::Closed)?;
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = store.engine().mirror() {
+            return super::mirrored::members(mirror, &self.0.dir);
+        }
         Ok(members(&store, &self.0.dir))
     }
 
@@ -67,6 +73,9 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// 30 seconds is not awaited any longer: it has failed, or runs a version of the program without these
     /// settings. A member that only needs longer than that can still have the old value.
     ///
+    /// The mirrors of those members count in the same way. A member sums them up five times per second, so a mirror
+    /// does not count just after it has started, nor while it changes to another member.
+    ///
     /// # Errors
     ///
     /// [`Error::Refused`] as soon as a member does not apply the change, with its name and the reason.
@@ -74,6 +83,10 @@ impl<T: Send + Sync + 'static> Live<T> {
         let shared = Arc::clone(&self.0);
         Waiter::new(async move {
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
+            #[cfg(feature = "connect")]
+            if let Some(mirror) = store.engine().mirror() {
+                return super::mirrored::applied(&store, mirror, Live(shared), index).await;
+            }
             applied(store, shared.dir.clone(), index).await
         })
     }

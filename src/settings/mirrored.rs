@@ -1,16 +1,61 @@
-//! The state of settings in the frames between a mirror and its member.
+//! [`Live::members`](super::Live::members) and [`Live::applied`](super::Live::applied) for a mirror, which has neither
+//! records nor summaries and asks its member.
 
 use super::{Applied, Problem};
 use crate::mirror::{Followed, MemberState, SettingsProblem};
+use crate::model::key::Key;
+use crate::store::Store;
+#[cfg(feature = "connect")]
+use {
+    super::Live,
+    crate::engine::MirrorEngine,
+    crate::error::Error,
+    crate::mirror::{Ask, Reply},
+    crate::model::ids::Index,
+    crate::store::block_on,
+    std::pin::pin,
+};
 
-/// Returns the rows of [`Live::members`](super::Live::members) for a mirror.
+/// Answers the question of a mirror for the members.
 #[cfg(feature = "http")]
-pub(crate) fn member_states(store: &crate::store::Store, dir: &crate::model::key::Key) -> Vec<MemberState> {
+pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
         let state = Followed { index, problem: problem.map(Into::into), has_guard };
         MemberState { member, mirrors, state, is_reachable }
     };
     super::members(store, dir).into_iter().map(state).collect()
+}
+
+#[cfg(feature = "connect")]
+pub(super) fn members(mirror: &MirrorEngine, dir: &Key) -> Result<Vec<Applied>, Error> {
+    let mut reply = pin!(mirror.ask(Ask::Members(dir.clone())));
+    let reply = block_on(|context| reply.as_mut().poll(context))?;
+    let Reply::Members(members) = reply else { unreachable!("the mirror checks the kind of a reply") };
+    Ok(members.into_iter().map(Applied::from).collect())
+}
+
+/// Waits as long as on a member, although each question has a deadline.
+#[cfg(feature = "connect")]
+pub(super) async fn applied<T: Send + Sync + 'static>(
+    store: &Store,
+    mirror: &MirrorEngine,
+    live: Live<T>,
+    index: Index,
+) -> Result<(), Error> {
+    while let Err(error) = mirror.ask(Ask::Applied(live.0.dir.clone(), index)).await {
+        if !matches!(error.root_cause(), Error::TimedOut | Error::NoLeader | Error::NotConnected { .. }) {
+            return Err(error);
+        }
+    }
+    // The summary may not count this mirror yet, but the caller relies on its own value.
+    live.0.catch_up(store, &store.view());
+    let edit = super::members::last_change(store, &live.0.dir, index);
+    match live.problem().filter(|problem| live.load().index() < edit && edit <= problem.index) {
+        Some(Problem { key, reason, .. }) => {
+            Err(Error::Refused { key, reason: format!("this mirror: {reason}") })
+        }
+        None => Ok(()),
+    }
 }
 
 impl From<MemberState> for Applied {

@@ -75,6 +75,7 @@ mod forward;
 mod guard;
 mod hints;
 mod json;
+mod last_good;
 mod live;
 mod members;
 #[cfg(any(feature = "connect", feature = "http"))]

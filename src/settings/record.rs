@@ -107,7 +107,7 @@ impl Record {
     }
 }
 
-/// Key of the record that one [`Live`](super::Live) writes.
+/// Key of the record that one [`Live`](super::Live) writes. On a mirror, it only identifies the reports.
 pub(super) struct OwnKey {
     directory: String,
     /// End of the key, after the id of the member. That id changes if the member joins its cluster anew.
@@ -128,7 +128,7 @@ impl OwnKey {
         Self { directory, suffix, in_use }
     }
 
-    fn key(&self, store: &Store) -> String {
+    pub(super) fn key(&self, store: &Store) -> String {
         format!("{}/{}{}", self.directory, store.engine().identity().member, self.suffix)
     }
 }

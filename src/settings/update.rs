@@ -147,7 +147,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let planned = Edit { dir, before, after, stored, file, environment, read: &read }.content()?;
         let checked = reader.snapshot(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
-        let changes = Changes::new(dir, view.root(), &planned)?;
+        let changes = Changes::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
         Ok((!changes.is_empty()).then(|| changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys)))
     }
@@ -160,7 +160,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     }
 
     /// Activates the values in `view` if the follower has not read them yet, and returns their index.
-    fn catch_up(self: &Arc<Self>, store: &Store, view: &View) -> Index {
+    pub(super) fn catch_up(self: &Arc<Self>, store: &Store, view: &View) -> Index {
         if self.node(view.root()) != self.current.load().node {
             self.apply(store, view);
         }

@@ -15,7 +15,7 @@ use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::node::leased::is_leased;
-use crate::store::{Transaction, View, parse};
+use crate::store::{Store, Transaction, View, parse};
 
 impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` by `value`, and writes only the differences. So an
@@ -23,7 +23,7 @@ impl Transaction<'_> {
     ///
     /// Keys that `value` does not have are deleted: `None` deletes a key, and a new variant of an enum deletes the
     /// old one. Hidden keys stay, unless their directory is deleted. The keys of locks, leases and registrations stay,
-    /// with their directories.
+    /// with their directories. A mirror cannot tell them from other files with a TTL, so there all of those stay.
     ///
     /// The transaction fails with [`Error::Refused`] if the keys cannot express `value`, such as `None` in a list.
     /// It does not know how a type reads them: see [`Transaction::write_checked`].
@@ -91,11 +91,12 @@ impl Transaction<'_> {
     ) -> Self {
         let prepare = || {
             let dir = parse(dir)?;
+            self.store().engine().check_mirrored(&dir)?;
             let content = content.map_err(|error| error.refusal(&dir))?;
             let lost = content.parts().find(|(_, part)| matches!(part, Content::Missing(1..)));
             refuse_at(&dir, lost.map(|(path, _)| path), "`Some(None)` would be read as `None`")?;
             let (view, root) = self.preview_operations()?;
-            let changes = Changes::new(&dir, &root, &content)?;
+            let changes = Changes::new(self.store(), &dir, &root, &content)?;
             check(&dir, &content).map(|()| (dir, view, changes))
         };
         match prepare() {
@@ -122,6 +123,7 @@ pub(super) enum Depends {
 /// Operations that turn the content of a directory into another one.
 #[derive(Default)]
 pub(super) struct Changes {
+    is_mirror: bool,
     steps: Vec<Step>,
     /// Changed keys. A key can also stand for everything below it.
     keys: Vec<Key>,
@@ -140,8 +142,8 @@ enum Step {
 impl Changes {
     /// Returns the operations that give the directory `dir` below `root` this `content`.
     /// Refuses the placeholder of a secret.
-    pub(super) fn new(dir: &Key, root: &Node, content: &Content) -> Result<Self, Error> {
-        let mut changes = Self::default();
+    pub(super) fn new(store: &Store, dir: &Key, root: &Node, content: &Content) -> Result<Self, Error> {
+        let mut changes = Self { is_mirror: store.engine().is_mirror(), ..Self::default() };
         changes.replace(dir, root.descendant(dir), content.existing())?;
         Ok(changes)
     }
@@ -180,7 +182,7 @@ impl Changes {
     fn overwrite(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
         let is_removed = |node: &&Node| node.is_dir() || !matches!(content, Some(Content::Value(_)));
         if let Some(node) = node.filter(is_removed)
-            && let Some(leased) = first_leased(node)
+            && let Some(leased) = self.first_leased(node)
         {
             if content.is_some() {
                 return Err(held(leased.key()));
@@ -201,7 +203,7 @@ impl Changes {
     fn remove_around_leases(&mut self, node: &Node) {
         let mut open = vec![node];
         while let Some(node) = open.pop() {
-            match first_leased(node) {
+            match self.first_leased(node) {
                 Some(_) => open.extend(node.children()),
                 None => {
                     self.keys.push(node.key().clone());
@@ -209,6 +211,14 @@ impl Changes {
                 }
             }
         }
+    }
+
+    /// Returns a leased key at or below `node`. A mirror sees no renewals, so any file with a TTL may be one.
+    fn first_leased<'n>(&self, node: &'n Node) -> Option<&'n Node> {
+        let may_be_renewed = |node: &Node| self.is_mirror && !node.is_dir() && node.deadline().is_some();
+        std::iter::once(node)
+            .chain(node.descendants_with_hidden())
+            .find(|node| is_leased(node) || may_be_renewed(node))
     }
 
     /// Writes all of `content` at `key`, where no node is left.
@@ -253,10 +263,6 @@ impl Changes {
             Step::MakeDirectory(key) => transaction.put(key, |put| put.dir()),
         })
     }
-}
-
-fn first_leased(node: &Node) -> Option<&Node> {
-    std::iter::once(node).chain(node.descendants_with_hidden()).find(|node| is_leased(node))
 }
 
 /// Returns the error for a write that would delete the leased `key`.

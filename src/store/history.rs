@@ -4,14 +4,14 @@ mod revert;
 
 use std::sync::Arc;
 
-use super::{Store, Waiter, parse};
+use super::{Store, View, Waiter, parse};
 use crate::error::Error;
-use crate::model::event::{Change, Effect};
+use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{Command, undo};
-use crate::watch::Filter;
+use crate::watch::{Filter, Recorded};
 use revert::Revert;
 
 /// Maximum number of tries of [`Store::revert`], if other writers change the directory at the same time.
@@ -73,29 +73,35 @@ impl Store {
     pub fn get_at(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Result<Option<Node>, Error> {
         let (key, index) = (parse(key.as_ref())?, index.into());
         self.engine().check_mirrored(&key)?;
-        let view = self.view();
+        let (view, recorded) = self.view_with_history(Index::new(index.get().saturating_add(1)));
         if index > view.index() {
             return Err(Error::InvalidRequest { reason: "this member has not reached the index yet" });
-        }
-        let state = self.engine().state();
-        let mut recorded = state.recorded(index.next());
-        // A change is applied first, and then published to the history, by the same thread.
-        while recorded.last < view.index() {
-            std::thread::yield_now();
-            recorded = state.recorded(index.next());
         }
         if index.next() < recorded.first {
             return Err(Error::HistoryGone { oldest: before(recorded.first) });
         }
-        let is_in_view = |recorded: &&Effect| recorded.change.index() <= view.index();
-        let changes = recorded.changes.iter().rev().filter(is_in_view);
+        let changes = recorded.changes.iter().rev();
         let root = undo(view.root().clone(), changes).map_err(|oldest| Error::HistoryGone { oldest })?;
         Ok(root.descendant(&key).cloned())
     }
 
+    /// Returns a view, and its changes from the index `from` on, as far as the history has them.
+    pub(crate) fn view_with_history(&self, from: Index) -> (View, Recorded) {
+        let (view, state) = (self.view(), self.engine().state());
+        let mut recorded = state.recorded(from);
+        // A change is applied first, and then published to the history, by the same thread.
+        while recorded.last < view.index() {
+            std::thread::yield_now();
+            recorded = state.recorded(from);
+        }
+        recorded.changes.retain(|effect| effect.change.index() <= view.index());
+        (view, recorded)
+    }
+
     /// Restores the directory or file `dir` as it was after the change `index`, in one transaction. Keys with a
     /// TTL get the rest of it, and are deleted if it has ended. [Guards](Store::guard) check the result like any
-    /// other edit.
+    /// other edit. On a mirror, the member runs the revert; the mirror's own guards check it first, if the mirror has
+    /// `dir` and its history.
     ///
     /// The keys of locks, leases and registrations, and other files whose TTL was renewed, belong to the processes
     /// that keep them alive. They are not restored, overwritten or deleted, and the directories above them stay.
@@ -136,6 +142,7 @@ impl Store {
             // A mirror gets no renewals, so it would take live keys for expired.
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
+                store.check_guards_before_revert(&dir, index).await?;
                 return mirror.revert(dir, index).await;
             }
             // Another member may have told the caller the index.
@@ -168,6 +175,19 @@ impl Store {
             }
             Err(Error::Busy)
         })
+    }
+
+    /// Lets the guards of a mirror refuse a revert. The member finds all other errors.
+    #[cfg(feature = "connect")]
+    async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
+        let view = self.latest().await?;
+        let Ok(wanted) = self.get_at(dir, index) else { return Ok(()) };
+        let revert = Revert { transaction: self.txn(), now: self.now(), is_strict: true, has_changes: false };
+        let command = revert.restore(view.root().descendant(dir), wanted.as_ref()).transaction.into_command();
+        match command.and_then(|command| self.engine().check(&command)) {
+            Err(refusal @ Error::Refused { .. }) => Err(refusal),
+            _ => Ok(()),
+        }
     }
 }
 

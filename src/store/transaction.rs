@@ -9,6 +9,7 @@ use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::ids::Index;
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Expect, Operation, Transaction as TransactionCommand,
@@ -89,6 +90,18 @@ impl<'a> CheckBuilder<'a> {
     }
 }
 
+impl Store {
+    /// Checks that this store has all the nodes that [`Transaction::check_unchanged`] counts in `dir`.
+    pub(crate) fn check_countable(&self, dir: &Key) -> Result<(), Error> {
+        if dir.is_root() && self.engine().is_mirror() {
+            let reason =
+                "a mirror cannot tell whether the whole tree is unchanged: use a directory below `/`";
+            return Err(Error::InvalidRequest { reason });
+        }
+        self.engine().check_mirrored(dir)
+    }
+}
+
 impl<'a> Transaction<'a> {
     pub(super) fn new(store: &'a Store) -> Self {
         Self { store, command: Ok(TransactionCommand::default()), advance_to: None }
@@ -120,7 +133,11 @@ impl<'a> Transaction<'a> {
     /// # Ok::<(), Error>(())
     /// ```
     pub fn check_unchanged(self, dir: impl AsRef<str>, view: &View) -> Self {
-        let node = parse(dir.as_ref()).ok().and_then(|key| find(view.root(), &key, view.index()).ok());
+        let key = match parse(dir.as_ref()).and_then(|key| self.store.check_countable(&key).map(|()| key)) {
+            Ok(key) => key,
+            Err(error) => return self.fail(error),
+        };
+        let node = find(view.root(), &key, view.index()).ok();
         let (_, nodes) = node.map_or_else(Default::default, newest_and_count);
         self.check(dir).expect(Expect::Unchanged { since: view.index(), nodes })
     }
@@ -236,12 +253,21 @@ impl<'a> Transaction<'a> {
 
     /// Returns the current view, and the root that the operations so far would leave there. Conditions are ignored.
     pub(crate) fn preview_operations(&self) -> Result<(View, Node), Error> {
+        let engine = self.store.engine();
+        // A mirror cannot run an operation on another key, unless it deletes a directory above its prefixes.
+        let is_local = |operation: &&Operation| match operation {
+            Operation::Put(put) => engine.check_mirrored(&put.key).is_ok(),
+            Operation::CreateInOrder(create) => engine.check_mirrored(&create.directory).is_ok(),
+            Operation::Delete(delete) => {
+                engine.check_mirrored(&delete.key).is_ok() || engine.tree().get(&delete.key).is_ok()
+            }
+        };
         let operations = match &self.command {
-            Ok(command) => command.operations.clone(),
+            Ok(command) => command.operations.iter().filter(is_local).cloned().collect(),
             // `fail` keeps the first error.
             Err(_) => Vec::new(),
         };
-        let preview = self.store.engine().preview(TransactionCommand { checks: Vec::new(), operations })?;
+        let preview = engine.preview(TransactionCommand { checks: Vec::new(), operations })?;
         Ok((View::new(preview.before, preview.index, self.store.now()), preview.after))
     }
 

@@ -111,7 +111,7 @@ pub struct Status {
 
 impl Target {
     /// Key that errors name.
-    pub(super) fn key(&self) -> &Key {
+    pub(in crate::locks) fn key(&self) -> &Key {
         let (Self::Key(key) | Self::InOrder(key)) = self;
         key
     }
