@@ -1,7 +1,8 @@
 //! Public API of a store without a cluster: reads, writes, conditions, transactions, watches, expiry, and the
 //! tree.
 //!
-//! Tests belong here if they check what a program can rely on, independent of disks and other members.
+//! Tests belong here if they check what a program can rely on, independent of disks and other members. A test that gets
+//! its store from `any_store` runs on a mirror, too.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
 
@@ -14,6 +15,8 @@ mod locks;
 mod manual;
 #[path = "../support/model/mod.rs"]
 mod model;
+#[cfg(all(feature = "connect", feature = "http"))]
+mod on_mirror;
 mod paths;
 mod second_version;
 mod settings;
@@ -28,3 +31,18 @@ mod tree_replay;
 mod tree_scripts;
 mod v2_conformance;
 mod waiting;
+
+/// Returns an empty store in memory. With `SPINNEY_ON_MIRROR` set, returns a mirror of such a store.
+fn any_store() -> spinney::Store {
+    any_store_with(spinney::Store::builder())
+}
+
+/// Does the same as [`any_store`]. The member of a mirror has the limits of `builder`.
+fn any_store_with(builder: spinney::Builder) -> spinney::Store {
+    let store = builder.open().unwrap();
+    #[cfg(all(feature = "connect", feature = "http"))]
+    if std::env::var_os(on_mirror::VARIABLE).is_some() {
+        return on_mirror::mirror_for_this_test(store);
+    }
+    store
+}

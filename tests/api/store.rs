@@ -5,13 +5,15 @@ use std::time::Duration;
 use crate::support::NEW_INDEX;
 use spinney::{Action, Difference, Error, Event, KeyError, Pending, Store};
 
+use crate::any_store;
+
 fn text(store: &Store, key: &str) -> Option<String> {
     store.get(key).ok().and_then(|node| node.parse())
 }
 
 #[test]
 fn every_call_refuses_invalid_keys() {
-    let store = Store::in_memory();
+    let store = any_store();
     for (key, reason) in [
         ("", KeyError::Empty),
         ("/a//b", KeyError::EmptyPart),
@@ -74,7 +76,7 @@ fn invalid_settings_are_refused() {
 
 #[test]
 fn contradictory_requests_are_refused() {
-    let store = Store::in_memory();
+    let store = any_store();
     let ttl = Duration::from_secs(5);
     let puts = [
         store.put("/a").refresh(),
@@ -95,7 +97,7 @@ fn contradictory_requests_are_refused() {
 
 #[test]
 fn files_and_directories_are_not_interchangeable() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/dir/file", "1").unwrap();
     assert!(matches!(store.set("/dir", "1"), Err(Error::NotAFile { .. })));
     assert!(matches!(store.delete("/dir"), Err(Error::NotAFile { .. })));
@@ -109,7 +111,7 @@ fn files_and_directories_are_not_interchangeable() {
 
 #[test]
 fn errors_have_the_codes_messages_and_causes_of_etcd() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/a", "one").unwrap();
     store.set("/d/x", "1").unwrap();
     let of = |error: Error| (error.code().unwrap(), error.message().unwrap(), error.cause().to_owned());
@@ -131,7 +133,7 @@ fn errors_have_the_codes_messages_and_causes_of_etcd() {
 
 #[test]
 fn a_failed_comparison_returns_the_present_node() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/a", "1").unwrap();
     let Err(Error::CompareFailed { current, .. }) = store.put("/a").value("3").if_value("2").send() else {
         panic!()
@@ -143,7 +145,7 @@ fn a_failed_comparison_returns_the_present_node() {
 
 #[test]
 fn submitted_writes_are_applied_in_order() {
-    let store = Store::in_memory();
+    let store = any_store();
     let writes: Vec<Pending<_>> = (0..500).map(|n| store.put("/counter").value(n).submit()).collect();
     let indexes: Vec<_> = writes.into_iter().map(|write| write.wait().unwrap().index()).collect();
     assert!(indexes.is_sorted_by(|a, b| a < b));
@@ -154,7 +156,7 @@ fn submitted_writes_are_applied_in_order() {
 
 #[test]
 fn callbacks_can_use_the_store_and_block() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (sender, receiver) = crossbeam_channel::bounded(1);
     let inner = store.clone();
     store.put("/first").value("1").submit().on_done(move |outcome| {
@@ -170,7 +172,7 @@ fn callbacks_can_use_the_store_and_block() {
 
 #[test]
 fn callbacks_run_one_at_a_time_on_one_thread() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (sender, receiver) = crossbeam_channel::unbounded();
     let done = store.put("/a").submit();
     while !done.is_done() {
@@ -186,7 +188,7 @@ fn callbacks_run_one_at_a_time_on_one_thread() {
 
 #[test]
 fn a_panic_in_a_callback_is_contained() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.put("/a").submit().on_done(|_| panic!("in a callback"));
     store.put("/b").value("1").submit().wait().unwrap();
     store.set("/c", "1").unwrap();
@@ -219,7 +221,7 @@ fn a_callback_can_drop_the_last_handle() {
 
 #[test]
 fn a_slow_callback_does_not_delay_writes() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (sender, receiver) = crossbeam_channel::bounded::<()>(0);
     store.put("/a").submit().on_done(move |_| {
         let _ = receiver.recv();
@@ -233,7 +235,7 @@ fn a_slow_callback_does_not_delay_writes() {
 
 #[test]
 fn a_timeout_does_not_cancel_the_write() {
-    let store = Store::in_memory();
+    let store = any_store();
     for _ in 0..100 {
         // In both cases, the write is applied once, with one result.
         match store.put("/a").submit().wait_timeout(Duration::ZERO) {
@@ -246,7 +248,7 @@ fn a_timeout_does_not_cancel_the_write() {
 
 #[test]
 fn watchers_get_all_submitted_writes_before_the_end() {
-    let store = Store::in_memory();
+    let store = any_store();
     let watch = store.watch("/").recursive().buffer(5000).start().unwrap();
     let writes: Vec<_> = (0..5000).map(|n| store.put(format!("/{n}")).submit()).collect();
     drop(store);
@@ -256,14 +258,14 @@ fn watchers_get_all_submitted_writes_before_the_end() {
 
 #[test]
 fn a_refresh_keeps_the_value_and_the_created_index() {
-    let store = Store::in_memory();
+    let store = any_store();
     let ttl = Duration::from_secs(60);
     store.put("/file").value("v").ttl(ttl).send().unwrap();
     store.put("/dir").dir().ttl(ttl).send().unwrap();
     for key in ["/file", "/dir"] {
         let before = store.get(key).unwrap();
         store.put(key).ttl(ttl * 2).refresh().send().unwrap();
-        let after = store.get(key).unwrap();
+        let after = store.get_latest(key).unwrap();
         assert_eq!((after.created(), after.value()), (before.created(), before.value()));
         assert!(after.deadline() > before.deadline());
     }
@@ -326,7 +328,7 @@ fn writes_beyond_the_queue_limit_are_refused() {
 
 #[test]
 fn transactions_are_all_or_nothing() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/from", 10).unwrap();
     store.set("/to", 1).unwrap();
     let watch = store.watch("/").recursive().start().unwrap();
@@ -353,7 +355,7 @@ fn transactions_are_all_or_nothing() {
 
 #[test]
 fn views_do_not_change_and_can_be_compared() {
-    let store = Store::in_memory();
+    let store = any_store();
     for n in 0..1000 {
         store.set(format!("/n/{n:04}"), n).unwrap();
     }
@@ -448,7 +450,7 @@ fn watchers_of_another_store_can_continue() {
 
 #[test]
 fn watches_work_in_select() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (a, b) = (store.watch("/a").start().unwrap(), store.watch("/b").start().unwrap());
     store.set("/b", "1").unwrap();
     crossbeam_channel::select! {
@@ -459,7 +461,7 @@ fn watches_work_in_select() {
 
 #[test]
 fn dropping_the_store_ends_its_watches_at_once() {
-    let store = Store::in_memory();
+    let store = any_store();
     let watches: Vec<_> = (0..1000).map(|n| store.watch(format!("/{n}")).start().unwrap()).collect();
     store.set("/7", "1").unwrap();
     drop(store);
@@ -484,7 +486,7 @@ fn the_end_of_a_watch_is_an_error_of_the_store() {
     fn next(watch: &spinney::Watch) -> Result<spinney::Event, Error> {
         Ok(watch.recv()?)
     }
-    let store = Store::in_memory();
+    let store = any_store();
     let watch = store.watch("/a").start().unwrap();
     drop(store);
     assert_eq!(watch.try_recv().unwrap_err(), spinney::TryRecvError::Disconnected);

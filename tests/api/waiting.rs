@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use spinney::{Error, Store};
 
+use crate::any_store;
 use crate::support::wait_until;
 
 const TTL: Duration = Duration::from_secs(600);
@@ -30,7 +31,7 @@ fn block_on<T>(future: impl Future<Output = T> + Send) -> T {
 
 #[test]
 fn a_task_awaits_puts_deletes_and_transactions() {
-    let store = Store::in_memory();
+    let store = any_store();
     block_on(async {
         assert_eq!(store.put("/a").value(1).await.unwrap().node.text(), Some("1"));
         assert!(matches!(store.put("/a").if_absent().await, Err(Error::KeyExists { .. })));
@@ -43,7 +44,7 @@ fn a_task_awaits_puts_deletes_and_transactions() {
 
 #[test]
 fn a_dropped_pending_is_applied() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/gone", 1).unwrap();
     drop((store.put("/a").submit(), store.remove("/gone").submit(), store.txn().set("/b", 1).submit()));
     drop(store.put("/c").into_future());
@@ -80,7 +81,7 @@ fn a_waiter_does_nothing_before_it_is_awaited() {
 
 #[test]
 fn a_dropped_waiter_leaves_the_queue_of_a_lock() {
-    let store = Store::in_memory();
+    let store = any_store();
     let _holder = store.lock("/lock").acquire().wait().unwrap();
     let mut waiter = Box::pin(store.lock("/lock").acquire());
     assert!(waiter.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());

@@ -9,12 +9,13 @@ use spinney::{Error, Key, Lock, Store, Timestamp};
 
 use super::TIMEOUT;
 use crate::support::wait_until;
+use crate::{any_store, any_store_with};
 
 /// Short enough to wait for a renewal, which has more than three seconds on a busy machine.
 const TTL: Duration = Duration::from_secs(6);
 
 fn deadline(store: &Store, key: impl AsRef<str>) -> Timestamp {
-    store.get(key).unwrap().deadline().unwrap()
+    store.get_latest(key).unwrap().deadline().unwrap()
 }
 
 fn acquire(store: &Store, key: &str) -> Lock {
@@ -31,7 +32,7 @@ fn await_renewal(store: &Store, keys: &[&str]) {
 
 #[test]
 fn the_keys_of_a_lease_expire_together() {
-    let store = Store::in_memory();
+    let store = any_store();
     let lease = store.lease(Duration::from_secs(900)).wait().unwrap();
     let keys: Vec<String> = (0..40).map(|n| format!("/logins/{n}")).collect();
     let put = |key: &String| {
@@ -64,7 +65,7 @@ fn a_put_that_is_too_large_fails_alone() {
 
 #[test]
 fn a_lease_with_more_data_than_a_transaction_is_renewed() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (lock, lease) = (acquire(&store, "/job"), store.lease(TTL).wait().unwrap());
     (0..5).for_each(|n| drop(lease.put(format!("/cache/{n}"), vec![0_u8; 1_000_000]).wait().unwrap()));
     await_renewal(&store, &["/cache/0", "/cache/4", lock.key()]);
@@ -83,7 +84,7 @@ fn many_leases_are_renewed_if_transactions_are_small() {
 
 #[test]
 fn a_guard_refuses_no_renewal() {
-    let store = Store::in_memory();
+    let store = any_store();
     let here = store.register("/app/replicas/1", "10.0.0.1:80", TTL).wait().unwrap();
     let lock = acquire(&store, "/job");
     let _guard = store.guard("/app", |_| Ok(())).wait().unwrap();
@@ -92,7 +93,7 @@ fn a_guard_refuses_no_renewal() {
 
 #[test]
 fn a_full_tree_refuses_no_renewal_and_no_release() {
-    let store = Store::builder().tree_bytes(1 << 20).open().unwrap();
+    let store = any_store_with(Store::builder().tree_bytes(1 << 20));
     let lock = acquire(&store, "/job");
     let full = (0..100).find_map(|n| store.set(format!("/data/{n}"), vec![0_u8; 100_000]).err());
     assert!(matches!(full, Some(Error::NoSpace { .. })), "{full:?}");
@@ -103,7 +104,7 @@ fn a_full_tree_refuses_no_renewal_and_no_release() {
 
 #[test]
 fn a_registration_survives_threads_that_set_it() {
-    let store = Store::in_memory();
+    let store = any_store();
     let here = store.register("/web/1", "starting", TTL).wait().unwrap();
     thread::scope(|scope| {
         for _ in 0..4 {
@@ -118,7 +119,7 @@ fn a_registration_survives_threads_that_set_it() {
 /// A process that restarts registers the same key with the same value, perhaps before the old one has ended.
 #[test]
 fn a_registration_leaves_its_key_to_a_successor_with_the_same_value() {
-    let store = Store::in_memory();
+    let store = any_store();
     let register = || store.register("/web/1", "10.0.0.1:80", TIMEOUT).wait().unwrap();
     let (old, _new) = (register(), register());
     let node = store.get("/web/1").unwrap();

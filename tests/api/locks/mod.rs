@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use spinney::{Durability, Error, Key, Lock, Loss, RecvTimeoutError, Store, Waiter};
 
+use crate::any_store;
 use crate::support::{directory, quick_and_long, wait_until};
 
 /// Timeout of waits that must end earlier.
@@ -33,7 +34,7 @@ fn contend(store: &Store, lock: Waiter<Lock>, count: usize) -> thread::JoinHandl
 }
 
 fn one_thread_at_a_time_holds_a_lock_and_its_token_rises(rounds: u64) {
-    let store = Store::in_memory();
+    let store = any_store();
     let (inside, last_token) = (AtomicUsize::new(0), AtomicU64::new(0));
     thread::scope(|scope| {
         for _ in 0..8 {
@@ -58,7 +59,7 @@ quick_and_long!(one_thread_at_a_time_holds_a_lock_and_its_token_rises, 25, 1_000
 
 #[test]
 fn a_semaphore_has_as_many_holders_as_permits() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (inside, most) = (AtomicUsize::new(0), AtomicUsize::new(0));
     thread::scope(|scope| {
         for _ in 0..7 {
@@ -79,7 +80,7 @@ fn a_semaphore_has_as_many_holders_as_permits() {
 
 #[test]
 fn readers_share_a_lock_and_wait_behind_a_writer() {
-    let store = Store::in_memory();
+    let store = any_store();
     let read = || store.lock("/lock").shared();
     let readers = [read().acquire().wait().unwrap(), read().acquire().wait().unwrap()];
     let writer = contend(&store, store.lock("/lock").acquire(), 3);
@@ -97,7 +98,7 @@ fn readers_share_a_lock_and_wait_behind_a_writer() {
 
 #[test]
 fn a_contender_that_loses_its_place_fails_and_the_next_one_still_waits() {
-    let store = Store::in_memory();
+    let store = any_store();
     let holder = store.lock("/lock").acquire().wait().unwrap();
     let second = contend(&store, store.lock("/lock").acquire(), 2);
     let third = contend(&store, store.lock("/lock").acquire(), 3);
@@ -118,7 +119,7 @@ fn a_contender_that_loses_its_place_fails_and_the_next_one_still_waits() {
 #[test]
 fn a_lock_that_was_dropped_is_free_for_its_process() {
     let directory = directory();
-    for store in [Store::in_memory(), Store::open(directory.path()).unwrap()] {
+    for store in [any_store(), Store::open(directory.path()).unwrap()] {
         for _ in 0..20 {
             let lock = store.lock("/lock").try_acquire().wait().unwrap();
             drop(lock.expect("the lock is free"));
@@ -135,7 +136,7 @@ fn a_lock_that_was_dropped_is_free_for_its_process() {
 fn a_cancelled_acquire_leaves_no_contender() {
     // No contender may leave the queue by its TTL before the test gives up.
     const TTL: Duration = Duration::from_secs(600);
-    let store = Store::in_memory();
+    let store = any_store();
     let cancel_after = |polls: usize| {
         let mut call = store.lock("/lock").ttl(TTL).acquire();
         for _ in 0..polls {
@@ -157,7 +158,7 @@ fn a_cancelled_acquire_leaves_no_contender() {
 
 #[test]
 fn a_loss_is_told_with_its_reason_and_the_token_is_refused() {
-    let store = Store::in_memory();
+    let store = any_store();
     let lock = store.lock("/lock").value("web-1").acquire().wait().unwrap();
     let (lost, key) = (lock.lost(), lock.key().clone());
     let told = thread::spawn(move || lost.wait());
@@ -217,7 +218,7 @@ fn bad_input_names_the_key_and_changes_nothing() {
 
 #[test]
 fn a_lease_keeps_the_rest_if_one_key_is_deleted() {
-    let store = Store::in_memory();
+    let store = any_store();
     let lease = store.lease(TIMEOUT).wait().unwrap();
     lease.put("/a", 1).wait().unwrap();
     lease.put("/b", 1).wait().unwrap();
@@ -236,7 +237,7 @@ fn a_lease_keeps_the_rest_if_one_key_is_deleted() {
 
 #[test]
 fn each_change_of_the_leader_is_seen() {
-    let store = Store::in_memory();
+    let store = any_store();
     let election = store.election("/lock");
     let mut leaders = election.leaders().unwrap();
     assert_eq!((election.leader(), leaders.recv()), (None, Some(None)));
@@ -377,7 +378,7 @@ fn closing_the_store_ends_all_waits_and_releases_all_locks() {
 
 #[test]
 fn locks_below_each_other_are_independent() {
-    let store = Store::in_memory();
+    let store = any_store();
     let [outer, inner] = ["/leader", "/leader/shard-1"].map(|key| store.election(key));
     let first = outer.campaign("web-1").wait().unwrap();
     let shard = inner.campaign("web-2").wait().unwrap();
@@ -394,7 +395,7 @@ fn locks_below_each_other_are_independent() {
 
 #[test]
 fn released_locks_leave_only_the_directories_that_were_there_before() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.mkdir("/users").unwrap();
     let acquire = |key: &str| store.lock(key).shared().acquire().wait().unwrap();
     let keys =
@@ -410,7 +411,7 @@ fn released_locks_leave_only_the_directories_that_were_there_before() {
 #[test]
 fn a_lock_is_lost_before_closing_deletes_its_key() {
     for _ in 0..50 {
-        let store = Store::in_memory();
+        let store = any_store();
         let locks = ["/a", "/b"].map(|key| store.lock(key).acquire().wait().unwrap());
         let watch = store.watch("/").recursive().start().unwrap();
         thread::scope(|scope| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use spinney::{Error, Lock, Store};
 
 use super::queue;
+use crate::any_store;
 
 /// So long that nothing is renewed or expires during a test.
 const TTL: Duration = Duration::from_secs(900);
@@ -19,7 +20,7 @@ fn is_fenced(store: &Store, lock: &Lock) -> bool {
 
 #[test]
 fn a_revert_gives_no_lock_back() {
-    let store = Store::in_memory();
+    let store = any_store();
     let first = acquire(&store, "/app/job");
     let good = store.set("/app/rate", 1).unwrap().index();
     store.delete(first.key()).unwrap();
@@ -34,7 +35,7 @@ fn a_revert_gives_no_lock_back() {
 
 #[test]
 fn a_revert_restores_no_released_lock_and_keeps_the_directories_of_a_held_one() {
-    let store = Store::in_memory();
+    let store = any_store();
     let released = acquire(&store, "/app/old/job");
     let good = store.set("/app/file", 1).unwrap().index();
     released.release().wait().unwrap();
@@ -50,7 +51,7 @@ fn a_revert_restores_no_released_lock_and_keeps_the_directories_of_a_held_one() 
 
 #[test]
 fn a_revert_removes_a_ttl_that_an_update_has_added() {
-    let store = Store::in_memory();
+    let store = any_store();
     let good = store.set("/app/port", 80).unwrap().index();
     store.put("/app/port").value(80).ttl(TTL).if_exists().send().unwrap();
     store.revert("/app", good).wait().unwrap();
@@ -59,7 +60,7 @@ fn a_revert_removes_a_ttl_that_an_update_has_added() {
 
 #[test]
 fn a_revert_leaves_registrations_and_leases_to_their_processes() {
-    let store = Store::in_memory();
+    let store = any_store();
     let register = |key: &str| store.register(key, "starting", TTL).wait().unwrap();
     let [gone, changed] = ["/app/web/1", "/app/web/2"].map(register);
     let revoked = store.lease(TTL).wait().unwrap();
@@ -79,7 +80,7 @@ fn a_revert_leaves_registrations_and_leases_to_their_processes() {
 
 #[test]
 fn a_copy_of_its_key_is_no_holder() {
-    let store = Store::in_memory();
+    let store = any_store();
     let first = acquire(&store, "/job");
     let prepared = store.txn().check_held(&first).set("/result", "");
     let saved = store.get(first.key()).unwrap();

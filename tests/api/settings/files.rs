@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use spinney::{Error, Live, Origin, Secret, Store};
 use tempfile::TempDir;
 
+use crate::any_store;
 use crate::support::run::Run as _;
 use crate::support::{directory, wait_until};
 
@@ -44,7 +45,7 @@ fn the_store_replaces_lists_and_merges_maps_of_the_file() {
     let data = directory();
     let path = data.path().join("app.json");
     fs::write(&path, json("hello")).unwrap();
-    let store = Store::in_memory();
+    let store = any_store();
     let index = store.set("/app/limits/free", 10).unwrap().index();
     let app = start(&store, &path).unwrap();
     let limits = |free, paid| BTreeMap::from([("free".to_owned(), free), ("paid".to_owned(), paid)]);
@@ -71,7 +72,7 @@ fn null_in_a_file_is_no_value() {
     let path = data.path().join("app.json");
     fs::write(&path, r#"{"port": null, "name": null}"#).unwrap();
     let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
-    let app = Store::in_memory().settings::<App>("/app").file(&path, parse).start().wait().unwrap();
+    let app = any_store().settings::<App>("/app").file(&path, parse).start().wait().unwrap();
     assert_eq!(*app.load(), App { port: None, name: None });
 }
 
@@ -133,7 +134,7 @@ fn a_file_behind_a_replaced_link_is_followed() {
     link("v1");
     let path = data.path().join("app.json");
     symlink("..data/app.json", &path).unwrap();
-    let store = Store::in_memory();
+    let store = any_store();
     let app = start(&store, &path).unwrap();
     let mut updates = app.updates();
     assert_eq!(updates.recv().unwrap().greeting, "v1");
@@ -153,7 +154,7 @@ fn the_targets_of_links_are_followed() {
         fs::write(file, json("first")).unwrap();
     }
     symlink("releases/v1", &current).unwrap();
-    let store = Store::in_memory();
+    let store = any_store();
     let app = start(&store, &current.join("app.json")).unwrap();
     let mut updates = app.updates();
     assert_eq!(updates.recv().unwrap().greeting, "first");
@@ -170,7 +171,7 @@ fn the_targets_of_links_are_followed() {
 fn a_missing_or_invalid_file_is_an_error_at_the_start() {
     let data = directory();
     let path = data.path().join("app.json");
-    let store = Store::in_memory();
+    let store = any_store();
     let missing = start(&store, &path).unwrap_err();
     assert!(missing.to_string().contains("app.json: No such file"), "{missing}");
     fs::write(&path, "[").unwrap();
@@ -187,7 +188,7 @@ fn an_error_names_the_file_that_has_the_value() {
     let data = directory();
     let path = data.path().join("app.json");
     fs::write(&path, r#"{"greeting": "hello", "limits": {"free": "many", "paid": 2}, "hosts": []}"#).unwrap();
-    let store = Store::in_memory();
+    let store = any_store();
     let reason = r#"cannot read /app/limits/free: "many" is not a whole number from 0 to 4294967295"#;
     let in_file = start(&store, &path).unwrap_err().to_string();
     assert_eq!(in_file, format!("{reason} (file {})", path.display()));
@@ -240,7 +241,7 @@ fn a_relative_file_is_followed_after_the_working_directory_has_changed() {
     let path = Path::new(&data).join("app.json");
     fs::write(&path, json("hello")).unwrap();
     std::env::set_current_dir(&data).unwrap();
-    let store = Store::in_memory();
+    let store = any_store();
     let app = start(&store, Path::new("app.json")).unwrap();
     std::env::set_current_dir("/").unwrap();
     fs::write(&path, json("bye")).unwrap();
@@ -275,7 +276,7 @@ fn a_check_that_refuses_the_file_names_it() {
     let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
     let check =
         |app: &BTreeMap<String, u32>| if app["workers"] > 0 { Ok(()) } else { Err("0 workers do no work") };
-    let store = Store::in_memory();
+    let store = any_store();
     let app = store.settings::<BTreeMap<String, u32>>("/app").file(&path, parse).check(check);
     let app = app.start().wait().unwrap();
     fs::write(&path, r#"{"workers": 0}"#).unwrap();
@@ -303,7 +304,7 @@ fn an_edit_does_not_copy_a_secret_of_the_file() {
         host: String,
         password: Secret<String>,
     }
-    let store = Store::in_memory();
+    let store = any_store();
     let (_data, app) = with_file::<Vec<Backend>>(&store, r#"[{"host": "a", "password": "hunter2"}]"#);
     let app = app.unwrap();
     let refused = app.update(|backends| backends[0].host = "b".to_owned()).wait().unwrap_err().to_string();
@@ -318,7 +319,7 @@ fn an_edit_does_not_copy_a_secret_of_the_file() {
 
 #[test]
 fn single_items_in_the_store_keep_the_others_of_the_file() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (_data, app) = with_file::<BTreeMap<String, Vec<String>>>(&store, r#"{"origins": ["a", "b"]}"#);
     let app = app.unwrap();
     for (key, value, expected) in [("1", "c", &["a", "c"][..]), ("2", "d", &["a", "c", "d"])] {
@@ -348,7 +349,7 @@ fn the_store_can_choose_another_variant_than_the_file() {
     struct Buffered {
         backup: Storage,
     }
-    let store = Store::in_memory();
+    let store = any_store();
     let disk = r#""Disk": {"path": "data"}"#;
     let (_data, app) =
         with_file::<App>(&store, &format!(r#"{{"direct": {{{disk}}}, {disk}, "backup": {{{disk}}}}}"#));
@@ -362,7 +363,7 @@ fn the_store_can_choose_another_variant_than_the_file() {
 
 #[test]
 fn null_and_surplus_items_in_a_list_of_the_file_are_errors() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (_data, null) =
         with_file::<BTreeMap<String, Vec<Option<String>>>>(&store, r#"{"hosts": ["a", null]}"#);
     let null = null.unwrap_err().to_string();
@@ -388,7 +389,7 @@ fn an_edit_that_the_file_prevents_names_the_way_out() {
         Never,
         Times(u32),
     }
-    let store = Store::in_memory();
+    let store = any_store();
     let (_data, users) = with_file::<Vec<User>>(&store, r#"[{"name": "ann", "password": "pa"}]"#);
     let users = users.unwrap();
     let refused = users.update(|users| users.push(users[0].clone())).wait().unwrap_err().to_string();
@@ -398,7 +399,7 @@ fn an_edit_that_the_file_prevents_names_the_way_out() {
     );
     assert_eq!(users.load()[0].password, "pa");
 
-    let store = Store::in_memory();
+    let store = any_store();
     let (_data, retry) = with_file::<Retry>(&store, r#"{"t": "Times", "c": 1}"#);
     let refused = retry.unwrap().update(|retry| *retry = Retry::Never).wait().unwrap_err().to_string();
     assert!(refused.starts_with("refused: /app/c: delete this value in the file"), "{refused}");

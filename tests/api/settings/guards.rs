@@ -3,8 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, Node, Store};
+use spinney::{Error, Node};
 
+use crate::any_store;
 use crate::support::Random;
 
 /// Refuses a directory whose values have a sum over 100.
@@ -21,7 +22,7 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, expected: &str) 
 
 #[test]
 fn every_way_to_write_is_checked() {
-    let store = Store::in_memory();
+    let store = any_store();
     let guard = store.guard("/quota", check).wait().unwrap();
     store.set("/quota/a", 60).unwrap();
     let sum = "the sum is 110";
@@ -49,7 +50,7 @@ fn every_way_to_write_is_checked() {
 
 #[test]
 fn a_bad_directory_can_be_repaired_step_by_step() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.txn().set("/quota/a", 200).set("/quota/b", 200).commit().unwrap();
     let _guard = store.guard("/quota", check).wait().unwrap();
     store.set("/quota/a", 10).unwrap();
@@ -59,7 +60,7 @@ fn a_bad_directory_can_be_repaired_step_by_step() {
 
 #[test]
 fn an_expiry_cannot_change_a_guarded_directory() {
-    let store = Store::in_memory();
+    let store = any_store();
     let _guard = store.guard("/top/quota", check).wait().unwrap();
     let ttl = Duration::from_secs(5);
     let refused = store.put("/top/quota/a").value(1).ttl(ttl).send().unwrap_err();
@@ -70,7 +71,7 @@ fn an_expiry_cannot_change_a_guarded_directory() {
 
 #[test]
 fn a_check_that_panics_or_writes_refuses_the_edit() {
-    let store = Store::in_memory();
+    let store = any_store();
     let weak = store.downgrade();
     let _guard = store
         .guard("/quota", move |dir| {
@@ -89,7 +90,7 @@ fn a_check_that_panics_or_writes_refuses_the_edit() {
 
 #[test]
 fn guarded_writes_of_a_thread_keep_their_order() {
-    let store = Store::in_memory();
+    let store = any_store();
     let _guard = store.guard("/quota", check).wait().unwrap();
     for n in 0..100 {
         let submitted: Vec<_> = (0..n % 4).map(|_| store.put("/quota/a").value(1).submit()).collect();
@@ -101,7 +102,7 @@ fn guarded_writes_of_a_thread_keep_their_order() {
 
 #[test]
 fn edits_at_the_same_time_cannot_store_a_bad_combination() {
-    let store = Store::in_memory();
+    let store = any_store();
     let _guard = store.guard("/quota", check).wait().unwrap();
     let watch = store.watch("/quota").recursive().start().unwrap();
     thread::scope(|scope| {

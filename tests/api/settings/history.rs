@@ -7,6 +7,7 @@ use std::time::Duration;
 use spinney::{Error, Store, View};
 
 use super::types::change;
+use crate::any_store;
 use crate::support::{Random, directory, quick_and_long};
 
 /// Asserts that `get_at` returns what the views have shown.
@@ -21,7 +22,7 @@ fn assert_readable(store: &Store, views: &[View]) {
 fn earlier_content_is_the_one_that_views_have_shown(stores: usize) {
     let mut random = Random(3);
     for _ in 0..stores {
-        let store = Store::in_memory();
+        let store = any_store();
         let mut views = vec![store.view()];
         for n in 0..40 {
             match n % 10 {
@@ -80,7 +81,7 @@ fn the_history_ends_with_its_limit_and_after_a_lost_directory() {
 /// Otherwise, a key that has got a TTL by mistake would expire after the revert.
 #[test]
 fn a_revert_of_the_deepest_key_fits_on_a_small_stack() {
-    let (store, key) = (Store::in_memory(), "/a".repeat(1_000));
+    let (store, key) = (any_store(), "/a".repeat(1_000));
     let good = store.set(&key, "good").unwrap().index();
     store.set(&key, "bad").unwrap();
     let revert = move || store.revert("/a", good).wait().unwrap()[0].node.text().map(str::to_owned);
@@ -90,7 +91,7 @@ fn a_revert_of_the_deepest_key_fits_on_a_small_stack() {
 
 #[test]
 fn a_revert_restores_ttls() {
-    let store = Store::in_memory();
+    let store = any_store();
     let (long, short) = (Duration::from_secs(900), Duration::from_secs(60));
     store.put("/app/session").value("a").ttl(long).send().unwrap();
     let good = store.set("/app/port", 80).unwrap().index();
@@ -131,7 +132,7 @@ fn a_revert_succeeds_while_others_write() {
 
 #[test]
 fn a_guard_checks_a_revert() {
-    let store = Store::in_memory();
+    let store = any_store();
     let bad = store.set("/port", "http").unwrap().index();
     store.set("/port", 80).unwrap();
     let check = |port: Option<&spinney::Node>| {
@@ -145,7 +146,7 @@ fn a_guard_checks_a_revert() {
 
 #[test]
 fn renewals_do_no_harm_to_earlier_content() {
-    let store = Store::in_memory();
+    let store = any_store();
     let start = store.index();
     let ttl = Duration::from_secs(900);
     store.set("/a/b", 1).unwrap();

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use serde::Deserialize;
-use spinney::Store;
 
+use crate::any_store;
 use crate::support::run::Run as _;
 
 /// Whether the variables are set. If not, runs the calling test again in a process that has them.
@@ -60,7 +60,7 @@ fn variables_set_renamed_fields_with_flatten_and_tag() {
     if !has_variables(&variables) {
         return;
     }
-    let app = Store::in_memory().settings::<App>("/app").environment("FLAT").start().wait().unwrap();
+    let app = any_store().settings::<App>("/app").environment("FLAT").start().wait().unwrap();
     let tls = Tls { require_tls: true, pool: Pool::Fixed { max_idle_connections: 4 }, mode: Mode::Rate(5) };
     let rest = BTreeMap::from([("any_other".to_owned(), "x".to_owned())]);
     assert_eq!(*app.load(), App { log_level: "debug".to_owned(), tls, rest });
@@ -77,7 +77,7 @@ fn a_variable_with_a_name_makes_numbered_keys_of_an_untagged_enum_a_map() {
     if !has_variables(&[("NUMBERED__SPARE", "b")]) {
         return;
     }
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/hosts/0", "a").unwrap();
     let hosts = store.settings::<Hosts>("/hosts").environment("NUMBERED").start().wait().unwrap();
     let expected = [("0", "a"), ("spare", "b")].map(|(name, host)| (name.to_owned(), host.to_owned()));

@@ -6,6 +6,8 @@ use std::time::Duration;
 use serde::Serialize;
 use spinney::{Error, Secret, Store};
 
+use crate::any_store;
+
 #[derive(Clone, Serialize)]
 struct App {
     greeting: String,
@@ -42,7 +44,7 @@ fn write(store: &Store, app: &App) -> Vec<String> {
 
 #[test]
 fn only_the_differences_are_written() {
-    let store = Store::in_memory();
+    let store = any_store();
     let mut app = app();
     assert_eq!(write(&store, &app).len(), 8);
     assert_eq!(store.get("/app/password").unwrap().text(), Some("hunter2"));
@@ -72,7 +74,7 @@ fn only_the_differences_are_written() {
 
 #[test]
 fn a_value_is_written_after_the_operations_before_it() {
-    let store = Store::in_memory();
+    let store = any_store();
     write(&store, &app());
     let txn = store.txn().set("/app/typo", 1).delete("/app/greeting").write("/app", &app());
     let changes = txn.set("/other", 1).commit().unwrap();
@@ -83,7 +85,7 @@ fn a_value_is_written_after_the_operations_before_it() {
 
 #[test]
 fn a_write_of_another_client_is_not_lost() {
-    let store = Store::in_memory();
+    let store = any_store();
     write(&store, &app());
     let late = store.txn().write("/app", &App { mode: Mode::Off, ..app() });
     store.set("/app/limits/paid", 7).unwrap();
@@ -93,7 +95,7 @@ fn a_write_of_another_client_is_not_lost() {
 
 #[test]
 fn values_that_could_not_be_read_again_are_refused() {
-    let store = Store::in_memory();
+    let store = any_store();
     let refused = |txn: spinney::Transaction<'_>| txn.commit().unwrap_err().to_string();
     let redacted = App { password: Secret::new("[secret]".to_owned()), ..app() };
     let reason =
@@ -113,7 +115,7 @@ fn values_that_the_keys_cannot_express_are_refused_with_their_key() {
         #[serde(flatten)]
         rest: BTreeMap<&'static str, u16>,
     }
-    let store = Store::in_memory();
+    let store = any_store();
     let refused = |txn: spinney::Transaction<'_>| txn.commit().unwrap_err().to_string();
     let twice = refused(store.txn().write("/app", &Flat { port: 80, rest: [("port", 81)].into() }));
     assert_eq!(twice, "refused: /app/port: two different values have this key");
@@ -125,14 +127,14 @@ fn values_that_the_keys_cannot_express_are_refused_with_their_key() {
 
 #[test]
 fn a_transaction_shows_its_keys_but_no_secret() {
-    let store = Store::in_memory();
+    let store = any_store();
     let shown = format!("{:?}", store.txn().write("/app", &app()).check("/other"));
     assert!(shown.contains("/app/password") && !shown.contains("hunter2"), "{shown}");
 }
 
 #[test]
 fn locks_and_registrations_are_not_deleted() {
-    let (store, ttl) = (Store::in_memory(), Duration::from_secs(600));
+    let (store, ttl) = (any_store(), Duration::from_secs(600));
     let lock = store.lock("/app/jobs/nightly").ttl(ttl).acquire().wait().unwrap();
     let _here = store.register("/app/hosts/web-1", "10.0.0.1", ttl).wait().unwrap();
     store.set("/app/jobs/last", "yesterday").unwrap();

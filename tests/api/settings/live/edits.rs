@@ -6,14 +6,15 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::{Secret, Store};
+use spinney::Secret;
 
 use super::{App, Mode, start};
+use crate::any_store;
 use crate::support::quick_and_long;
 
 #[test]
 fn an_update_writes_only_what_has_changed() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.txn().set("/app/greeting", "hello").set("/app/unknown", "x").commit().unwrap();
     let app = start(&store).unwrap();
     let keys = || {
@@ -61,7 +62,7 @@ fn an_update_writes_only_what_has_changed() {
 
 #[test]
 fn settings_can_start_without_a_key() {
-    let store = Store::in_memory();
+    let store = any_store();
     let hosts = store.settings::<Vec<String>>("/hosts").start().wait().unwrap();
     hosts.update(|hosts| hosts.push("a".to_owned())).wait().unwrap();
     assert_eq!(store.get("/hosts/0").unwrap().text(), Some("a"));
@@ -75,7 +76,7 @@ fn settings_can_start_without_a_key() {
 
 #[test]
 fn an_update_that_does_not_pass_the_check_writes_nothing() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/app/greeting", "hello").unwrap();
     let app = start(&store).unwrap();
     let refused = app
@@ -91,7 +92,7 @@ fn an_update_that_does_not_pass_the_check_writes_nothing() {
 quick_and_long!(updates_at_the_same_time_are_all_applied, 3, 10);
 
 fn updates_at_the_same_time_are_all_applied(updates: u32) {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/n", 0).unwrap();
     let n = store.settings::<u32>("/n").start().wait().unwrap();
     thread::scope(|scope| {
@@ -115,7 +116,7 @@ fn an_update_replaces_the_key_of_a_renamed_field() {
         rate: u32,
         burst: u32,
     }
-    let store = Store::in_memory();
+    let store = any_store();
     store
         .txn()
         .set("/app/free/speed", 1)
@@ -143,7 +144,7 @@ fn an_update_replaces_the_key_of_a_renamed_field() {
 #[ignore = "long"]
 fn an_update_succeeds_while_others_write_all_the_time() {
     for has_guard in [false, true] {
-        let store = Store::in_memory();
+        let store = any_store();
         let settings = store.settings::<BTreeMap<String, u32>>("/app");
         let app = if has_guard { settings.guard() } else { settings }.start().wait().unwrap();
         let is_done = AtomicBool::new(false);

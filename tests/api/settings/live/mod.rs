@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use spinney::{Error, Live, Origin, Secret, Store};
 
+use crate::any_store;
 use crate::support::run::Run as _;
 use crate::support::{directory, patiently, wait_until};
 
@@ -53,7 +54,7 @@ fn start(store: &Store) -> Result<Live<App>, Error> {
 
 #[test]
 fn a_bad_edit_leaves_the_old_value_in_force() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/app/greeting", "hello").unwrap();
     let app = start(&store).unwrap();
     for (key, value, problem, reason) in [
@@ -81,7 +82,7 @@ fn a_bad_edit_leaves_the_old_value_in_force() {
 
 #[test]
 fn a_type_that_does_not_fit_is_an_error_at_the_start() {
-    let store = Store::in_memory();
+    let store = any_store();
     let error = start(&store).unwrap_err();
     assert_eq!(error.to_string(), "cannot read /app/greeting: the key is missing, and has no default");
     assert!(matches!(store.settings::<u8>("//").start().wait(), Err(Error::InvalidKey { .. })));
@@ -301,7 +302,7 @@ fn the_origin_of_a_value_is_known() {
 /// A member does not read its settings again after such a change.
 #[test]
 fn settings_are_applied_up_to_a_change_of_another_key() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/app/greeting", "hello").unwrap();
     let app = start(&store).unwrap();
     let index = store.set("/app/workers", 2).unwrap().index();
@@ -344,7 +345,7 @@ fn a_variable_replaces_a_value_of_the_store_on_this_member() {
         assert!(printed.contains("test result: ok. 1 passed"), "{printed}");
         return;
     }
-    let store = Store::in_memory();
+    let store = any_store();
     store.txn().set("/app/greeting", "hello").set("/app/workers", 2).commit().unwrap();
     let settings = store.settings::<App>("/app").check(check).environment("APP").guard();
     let app = settings.start().wait().unwrap();

@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use spinney::{Live, Store};
 
+use crate::any_store;
+
 /// Starts settings with these values below `/app`.
 fn started<T: DeserializeOwned + Send + Sync + 'static>(values: &[(&str, &str)]) -> (Store, Live<T>) {
-    let store = Store::in_memory();
+    let store = any_store();
     for (key, value) in values {
         store.set(format!("/app/{key}"), value).unwrap();
     }
@@ -147,7 +149,7 @@ fn sets_untyped_values_and_changing_defaults_can_be_edited() {
 /// After other writers were faster, the edit runs on the thread that all guarded writes share.
 #[test]
 fn a_panic_in_an_edit_reaches_only_its_caller() {
-    let store = Store::in_memory();
+    let store = any_store();
     let app = store.settings::<BTreeMap<String, u32>>("/app").guard().start().wait().unwrap();
     let (caller, rival, tries) = (std::thread::current().id(), store.clone(), AtomicU32::new(0));
     let update = app.update(move |app| {

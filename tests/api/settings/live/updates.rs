@@ -5,14 +5,15 @@ use std::task::{Context, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, RecvTimeoutError, Store};
+use spinney::{Error, RecvTimeoutError};
 
+use crate::any_store;
 use crate::support::{quick_and_long, wait_until};
 
 quick_and_long!(readers_never_see_a_part_of_a_transaction, 40, 1_000);
 
 fn readers_never_see_a_part_of_a_transaction(transactions: u32) {
-    let store = Store::in_memory();
+    let store = any_store();
     let write =
         |value: u32| (0..100).fold(store.txn(), |txn, n| txn.set(format!("/all/{n}"), value)).commit();
     write(0).unwrap();
@@ -34,7 +35,7 @@ fn readers_never_see_a_part_of_a_transaction(transactions: u32) {
 
 #[test]
 fn each_updates_has_its_own_position_and_ends_with_the_store() {
-    let store = Store::in_memory();
+    let store = any_store();
     store.set("/n", 0).unwrap();
     let n = store.settings::<u32>("/n").start().wait().unwrap();
     let mut first = n.updates();
@@ -54,7 +55,7 @@ fn each_updates_has_its_own_position_and_ends_with_the_store() {
 #[test]
 fn updates_wait_no_longer_than_their_timeout() {
     const SHORT: Duration = Duration::from_millis(1);
-    let store = Store::in_memory();
+    let store = any_store();
     let n = store.settings::<Option<u32>>("/n").start().wait().unwrap();
     let mut updates = n.updates();
     assert!(matches!(updates.recv_timeout(SHORT).as_deref(), Ok(None)));
@@ -74,7 +75,7 @@ fn updates_that_are_dropped_leave_no_waker() {
     impl Wake for Idle {
         fn wake(self: Arc<Self>) {}
     }
-    let store = Store::in_memory();
+    let store = any_store();
     let n = store.settings::<Option<u32>>("/n").start().wait().unwrap();
     let idle = Arc::new(Idle);
     let mut updates = n.updates();
