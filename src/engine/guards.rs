@@ -300,6 +300,11 @@ fn write(
             }
             Err(error) => return Err(error),
         };
+        // A mirror does not see renewals. They fail the added condition until its index has passed them.
+        let may_miss_renewal = |key: &Key| {
+            let is_callers = transaction.checks.iter().any(|check| check.key == *key);
+            engine.is_mirror() && !is_callers && engine.tree().index() > view.index
+        };
         let mut transaction = transaction.clone();
         if engine.knows_version(VERSION_WITH_UNCHANGED) {
             let unchanged = |(directory, content): (&Arc<GuardedDirectory>, &Content)| {
@@ -316,7 +321,8 @@ fn write(
             // A condition of the caller can have the same key. The next try returns its error.
             Err(Error::CompareFailed { key, .. })
                 if directories.iter().zip(&view.contents).any(|(directory, before)| {
-                    directory.dir == key && Content::of(engine.tree().root(), &key) != *before
+                    let has_changed = || Content::of(engine.tree().root(), &key) != *before;
+                    directory.dir == key && (has_changed() || may_miss_renewal(&key))
                 }) => {}
             Ok(WriteResult::Many(changes)) if !is_transaction => {
                 let change = changes.into_iter().next().expect("the operation made a change");

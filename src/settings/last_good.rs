@@ -1,7 +1,8 @@
 //! The value that settings start with while the store has a bad one.
 //!
 //! A member takes it from the [records](super::record). A mirror has none, and its members may be plain servers that
-//! have none either. It takes the newest good value of its history and its cache.
+//! have none either. It takes the newest good value of its history and its cache. A missing directory
+//! never counts there: if the first edit was bad, the defaults must not stand in for it.
 
 use super::reader::{Reader, Snapshot};
 use super::record::{self, OwnKey, StoredRecord};
@@ -12,9 +13,10 @@ use crate::store::Store;
 pub(super) fn find<T>(store: &Store, dir: &Key, reader: &Reader<T>, own: &OwnKey) -> Option<Snapshot<T>> {
     #[cfg(feature = "connect")]
     if let Some(mirror) = store.engine().mirror() {
-        let cached = mirror.cached();
+        // A cluster that was wiped can have the same id.
+        let cached = mirror.cached().filter(|(_, index)| *index <= store.index());
         let cached =
-            cached.and_then(|(root, index)| reader.snapshot(super::directory::find(&root, dir), index).ok());
+            cached.and_then(|(root, index)| reader.snapshot(root.descendant(dir)?.clone(), index).ok());
         return cached
             .into_iter()
             .chain(in_history(store, dir, reader))
@@ -27,16 +29,18 @@ pub(super) fn find<T>(store: &Store, dir: &Key, reader: &Reader<T>, own: &OwnKey
 }
 
 /// Undoes the edits of `dir` one by one, until its value is good.
-///
-/// A missing directory never counts: if the first edit was bad, the defaults must not stand in for it.
 #[cfg(feature = "connect")]
 fn in_history<T>(store: &Store, dir: &Key, reader: &Reader<T>) -> Option<Snapshot<T>> {
     use crate::model::ids::Index;
 
     let (view, recorded) = store.view_with_history(Index::default());
     let mut root = view.root().clone();
-    // The changes of a transaction have one time, and half of them is no value that anyone has written.
+    // The changes of a transaction have one time, and half of them is no value that was ever stored.
     for edit in recorded.changes.chunk_by(|one, next| one.change.time == next.change.time).rev() {
+        // The history may have dropped the beginning of this transaction.
+        if edit[0].change.index() <= recorded.first {
+            break;
+        }
         let after = root.descendant(dir).cloned();
         root = crate::tree::undo(root, edit.iter().rev()).ok()?;
         let before = match (root.descendant(dir), after) {

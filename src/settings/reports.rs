@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::summary::Summary;
-use super::tally::{State, Tally, Write};
+use super::tally::{self, State, Tally, Write};
 use super::{Problem, members, record};
 use crate::engine::{Moment, Pending};
 use crate::error::Error;
@@ -23,8 +23,12 @@ use crate::store::{Service, Store};
 /// Minimum interval between two writes of a summary, so that reports cannot empty the history.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Maximum number of directories with a summary. A user who may only read can cause these writes. Reports about
-/// further directories are ignored.
+/// Maximum number of summaries that are written together. The directories take turns, so a user who may only read, but
+/// reports about many of them, causes 40 writes per second at most.
+const WRITES_PER_ROUND_MAX: usize = 8;
+
+/// Maximum number of directories with a summary: each still gets its turn long before its summary expires. Reports
+/// about further directories are ignored. One that does not exist gets a summary only while half of them are free.
 const DIRECTORIES_MAX: usize = 256;
 
 /// Maximum length of the key in a problem. The directory stands for a longer one.
@@ -133,8 +137,9 @@ impl Writer {
     }
 
     fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<State>) {
+        let limit = if self.store.get(&dir).is_ok() { DIRECTORIES_MAX } else { DIRECTORIES_MAX / 2 };
         let mut table = self.table.lock();
-        let may_add = state.is_some() && !table.is_closed && table.tallies.len() < DIRECTORIES_MAX;
+        let may_add = state.is_some() && !table.is_closed && table.tallies.len() < limit;
         if !may_add && !table.tallies.contains_key(&dir) {
             return;
         }
@@ -170,8 +175,7 @@ impl Writer {
                 continue;
             }
             table.tallies.retain(|_, tally| !tally.is_done());
-            let is_due = |(_, tally): &(&Key, &Tally)| tally.due <= now;
-            let dirs: Vec<Key> = table.tallies.iter().filter(is_due).map(|(dir, _)| dir.clone()).collect();
+            let dirs = tally::next_turns(&table.tallies, now, WRITES_PER_ROUND_MAX);
             MutexGuard::unlocked(&mut table, || self.write(&dirs, now));
             pause_end = self.now() + WRITE_INTERVAL;
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::Problem;
 use super::summary::{MirrorProblem, Summary};
 use crate::model::ids::Index;
+use crate::model::key::Key;
 
 /// Time after which a mirror that has not reported an edit is left out. A member's record expires as soon.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -33,7 +34,9 @@ pub(super) struct Tally {
     is_deleted: bool,
     /// Time from which `stored` needs a renewal.
     renewal: Duration,
-    /// Time of the next [`Tally::step`].
+    /// Time of the last [`Tally::step`].
+    stepped: Duration,
+    /// Time of the next one.
     pub(super) due: Duration,
 }
 
@@ -61,6 +64,13 @@ pub(super) enum Write {
     Delete,
 }
 
+/// Returns up to `count` directories whose step is due, those that have waited longest first.
+pub(super) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
+    let mut due: Vec<_> = tallies.iter().filter(|(_, tally)| tally.due <= now).collect();
+    due.sort_by_key(|(_, tally)| tally.stepped);
+    due.into_iter().take(count).map(|(dir, _)| dir.clone()).collect()
+}
+
 impl Tally {
     /// Records the report of a mirror. `None` stands for one that has left, or no longer follows the settings.
     pub(super) fn report(&mut self, connection: u64, state: Option<State>) {
@@ -78,6 +88,7 @@ impl Tally {
 
     /// Returns the write that is needed at `now`. `edit` is the index of the newest change in the directory.
     pub(super) fn step(&mut self, now: Duration, edit: Index) -> Option<Write> {
+        self.stepped = now;
         for Mirror { state, behind_since } in self.mirrors.values_mut() {
             let read = state.problem.as_ref().map_or(state.index, |problem| problem.index.max(state.index));
             if read < edit {
@@ -134,7 +145,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::key::Key;
 
     fn state(connection: u64, index: u64, refused: Option<u64>) -> Option<State> {
         let problem =

@@ -29,7 +29,8 @@ impl Transaction<'_> {
     /// It does not know how a type reads them: see [`Transaction::write_checked`].
     ///
     /// It fails with [`Error::CompareFailed`] if another writer changes `dir` meanwhile. To edit
-    /// settings that several programs change, use [`Live::update`](crate::Live::update), which tries again.
+    /// settings that several programs change, use [`Live::update`](crate::Live::update), which tries again. A
+    /// renewal in `dir` counts as a change, so on a mirror call [`Store::latest`] first.
     ///
     /// ```
     /// use serde::Serialize;

@@ -115,7 +115,8 @@ impl<'a> Transaction<'a> {
     /// Requires that nothing at or below `dir` has changed since `view`. The directory can be missing in the
     /// view; then it must still be missing.
     ///
-    /// A new TTL of a directory does not count as a change. In a cluster, all members must support this: see
+    /// A new TTL of a directory does not count as a change. That of a file does, and a mirror does not see it: take
+    /// its view from [`Store::latest`] if `dir` has leased keys. In a cluster, all members must support this: see
     /// [`Error::NotUpgraded`].
     ///
     /// ```

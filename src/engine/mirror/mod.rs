@@ -236,9 +236,10 @@ impl MirrorEngine {
         }
     }
 
-    /// Root and index of the cache, as it was at the start.
+    /// Root and index of the cache, as it was at the start. `None` if it is that of another cluster.
     pub(crate) fn cached(&self) -> Option<(Node, Index)> {
-        self.cached.as_ref().map(|cache| (cache.image.root.clone(), cache.image.position.index))
+        let cache = self.cached.as_ref().filter(|cache| cache.image.position.cluster == self.cluster());
+        cache.map(|cache| (cache.image.root.clone(), cache.image.position.index))
     }
 
     fn cache_changed(&self) {

@@ -207,6 +207,63 @@ fn the_cache_keeps_the_last_good_value_when_the_history_has_lost_it() {
 }
 
 #[test]
+fn a_new_mirror_does_not_undo_the_rest_of_a_transaction_that_the_history_has_cut() {
+    let member = Member::serve(Store::builder().history(3).open().unwrap());
+    edit(&member.store, "80", 4);
+    edit(&member.store, "http", 8);
+    (0..2).for_each(|n| drop(member.store.set("/other", n).unwrap()));
+    assert!(matches!(
+        member.mirror("/app").settings::<App>("/app").start().wait(),
+        Err(Error::Unreadable { .. })
+    ));
+}
+
+#[test]
+fn a_cache_without_the_directory_or_of_another_cluster_is_no_last_good_value() {
+    for is_foreign in [false, true] {
+        let (member, other, directory) = (Member::start(), Member::start(), directory());
+        let connect =
+            |member: &Member| member.connector().cache(directory.path().join("cache")).connect().unwrap();
+        edit(&other.store, "80", 4);
+        let first = connect(if is_foreign { &other } else { &member });
+        drop((start(&first), first));
+        edit(&member.store, "http", 8);
+        assert!(matches!(
+            connect(&member).settings::<App>("/app").start().wait(),
+            Err(Error::Unreadable { .. })
+        ));
+    }
+}
+
+#[test]
+fn a_renewal_that_a_mirror_has_not_seen_fails_no_guarded_write() {
+    let member = Member::start();
+    member.store.put("/app/web-1").ttl(10 * TIMEOUT).send().unwrap();
+    let renew = || member.store.put("/app/web-1").refresh().ttl(10 * TIMEOUT).send().unwrap();
+    let mirror = member.mirror("/app");
+    let _guard = mirror.guard("/app", |_| Ok(())).wait().unwrap();
+    renew();
+    mirror.set("/app/port", 80).unwrap();
+    let view = mirror.view();
+    renew();
+    let late = mirror.txn().check_unchanged("/app", &view).set("/app/port", 81).commit();
+    assert!(matches!(late, Err(Error::CompareFailed { .. })), "{late:?}");
+}
+
+#[test]
+fn the_summaries_of_many_directories_take_turns() {
+    let (member, started) = (Member::start(), now());
+    let (mirror, before) = (member.mirror("/app"), member.store.index());
+    let start = |n| mirror.settings::<App>(format!("/app/{n}")).start().wait().unwrap();
+    let _apps: Vec<_> = (0..30).map(start).collect();
+    wait_until("each has a summary", || {
+        member.store.list("/_spinney/settings").is_ok_and(|dirs| dirs.len() == 30)
+    });
+    let writes = member.store.index().get() - before.get();
+    assert!(u128::from(writes) <= 8 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
+}
+
+#[test]
 fn a_newer_good_edit_is_preferred_to_the_cache() {
     let (member, directory) = (Member::start(), directory());
     let connect =
