@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["store"],
     &["engine"],
     &["mirror"],
-    &["replica", "error"],
+    &["replica", "error", "voters"],
     &["tree", "watch", "raft", "wal", "net"],
     &["tls", "node"],
     &["model", "os", "problem"],
