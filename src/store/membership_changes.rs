@@ -8,7 +8,7 @@ use crate::engine::ClusterStatus;
 use crate::error::Error;
 use crate::model::entry::{MemberAddresses, Membership};
 use crate::model::ids::MemberId;
-use crate::raft::{Change, LeaderError, LeaderResponse, Request, StopReason};
+use crate::raft::{Change, LeaderError, LeaderResponse, Request, Role, StopReason};
 use crate::voters::Intent;
 
 /// Maximum time that a fail-fast request waits for a condition that may change.
@@ -81,6 +81,7 @@ impl Cluster {
     /// [`Builder::voters`](super::Builder::voters), its vote. Without a standby, the cluster has one voter less until
     /// another member joins. Call this before the store is closed, if its directory does not outlive the process.
     ///
+    /// The hand-over takes up to 4 s by default, and the removal up to [`request_timeout`](super::Builder::request_timeout).
     /// Afterwards the store can be read, but it gets no more changes. Locks and registrations should be released before.
     ///
     /// ```
@@ -105,7 +106,10 @@ impl Cluster {
         }
         if self.is_leader() && self.head().membership.voters.len() > 1 {
             // A leader can also remove itself, but then writes wait for an election.
-            let _ = self.transfer(None);
+            let end = self.engine.deadline(FAIL_FAST_TIMEOUT);
+            if self.engine.ask_leader(Request::Transfer(None), end).is_ok() {
+                let _ = self.engine.wait_for(self.engine.until(end), |head| head.role != Role::Leader);
+            }
         }
         let removed = self.remove(self.member_id());
         if removed.is_ok() || self.is_removed() {

@@ -199,7 +199,13 @@ impl Voters {
         }
         let staying =
             self.reports().filter(|(peer, report)| voters.contains(peer) && report.intent == Intent::Vote);
-        self.intent == Intent::Vote && (staying.count() < self.config.count || is_changing(raft))
+        // A leader with a smaller number assigns no more votes than that.
+        let of_leader = self
+            .reports()
+            .find(|(peer, _)| raft.leader() == Some(*peer))
+            .and_then(|(_, report)| report.count);
+        let count = self.config.count.min(of_leader.unwrap_or(usize::MAX));
+        self.intent == Intent::Vote && (staying.count() < count || is_changing(raft))
     }
 
     /// Whether this member wants to give up its vote, still has it, and can hope that the leader takes it.

@@ -37,6 +37,7 @@ use crate::cli::transfer::reject_etcd_directory;
 use crate::engine::has_refusal;
 use crate::error::Error;
 use crate::http::{Limits, Server, Startup};
+use crate::model::ids::MemberId;
 use crate::net::{NetError, Refusal, RejectedConnections, Rejection};
 use crate::problem::ProblemKind;
 use crate::store::{Cluster, Status, Store};
@@ -120,7 +121,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
             tokio::select! {
                 () = signal => {}
                 never = problem_log::report(&store, &tls, descriptors) => match never {},
-                reason = until_exit_reason(store.cluster()) => {
+                reason = until_exit_reason(store.cluster(), serve.voters.is_some()) => {
                     service_manager::stopping();
                     log(&format!("this member {reason}: stopping after the requests in progress"));
                 }
@@ -269,12 +270,16 @@ impl fmt::Display for ExitReason {
 
 /// Completes when this member has to leave its cluster. Until then, it logs rejected connections and the
 /// progress of the bootstrap.
-async fn until_exit_reason(cluster: Option<Cluster>) -> ExitReason {
+async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> ExitReason {
     let Some(cluster) = cluster else { return std::future::pending().await };
     let mut logged = 0;
     let mut bootstrap_log = BootstrapLog::default();
+    let mut voters_log = logs_voters.then(|| VotersLog { id: cluster.member_id(), line: String::new() });
     loop {
         bootstrap_log.update(&cluster);
+        if let Some(voters_log) = &mut voters_log {
+            voters_log.update(&cluster);
+        }
         let rejected = cluster.rejected_connections();
         rejected[logged..].iter().for_each(log_rejection);
         logged = rejected.len();
@@ -313,6 +318,37 @@ impl BootstrapLog {
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data",
                 awaited.join(" and ")
             ));
+        }
+    }
+}
+
+/// Logs what a cluster with `--voters` changes by itself.
+struct VotersLog {
+    id: MemberId,
+    /// Last line about the voters.
+    line: String,
+}
+
+impl VotersLog {
+    fn update(&mut self, cluster: &Cluster) {
+        let id = cluster.member_id();
+        if std::mem::replace(&mut self.id, id) != id {
+            log(&format!("this member was removed, and has joined anew with id {id}"));
+        }
+        let members = cluster.members();
+        let Some(own) = members.iter().find(|member| member.id == id && cluster.is_caught_up()) else {
+            return;
+        };
+        let voters: Vec<_> =
+            members.iter().filter(|member| member.is_voter).map(|member| member.name.as_str()).collect();
+        let line = format!(
+            "the voters are {}; this member {}",
+            voters.join(", "),
+            if own.is_voter { "votes" } else { "stands by" }
+        );
+        if line != self.line {
+            log(&line);
+            self.line = line;
         }
     }
 }

@@ -158,8 +158,9 @@ impl ClusterConfig {
             (_, Some(absence)) if absence < self.replace_after() => refuse(
                 "forget_after",
                 &format!(
-                    "is {absence:?}, but must be at least {:?}, after which a voter counts as absent",
-                    self.replace_after()
+                    "is {} s, but must be at least {} s, after which a voter counts as absent",
+                    absence.as_secs_f64(),
+                    self.replace_after().as_secs_f64()
                 ),
             ),
             _ => Ok(()),

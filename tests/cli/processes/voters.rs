@@ -42,6 +42,11 @@ fn servers_replace_each_other_and_the_cluster_stays_healthy() {
     // With its old directory, it joins anew.
     cluster.start(2, "existing");
     wait_until("it stands by", || names(&cluster, 3) == ["n4", "n5", "n6", "n3"]);
+    wait_until("its log", || {
+        let said = cluster.said(2);
+        said.contains("has joined anew with id ")
+            && said.contains("the voters are n4, n5, n6; this member stands by")
+    });
     wait_until("it has the data", || cluster.value(2, "/a").as_deref() == Some("1"));
     wait_until("health", || cluster_health(&cluster, &[2, 3]).0 == Some(0));
     [2, 3, 4, 5].into_iter().for_each(|member| cluster.stop(member));

@@ -276,7 +276,7 @@ fn invalid_settings_are_refused_with_a_way_out() {
         (member().voters(2), "setting `voters` is 2, but must be an odd number"),
         (member().voters(11), "setting `voters` is 11"),
         (member().forget_after(FORGET_AFTER), "setting `forget_after` needs setting `voters`"),
-        (member().voters(3).forget_after(Duration::ZERO), "must be at least 3s"),
+        (member().voters(3).forget_after(Duration::ZERO), "must be at least 3 s"),
         (small().dir(root.path()).voters(3), "setting `listen` is missing"),
     ] {
         let error = builder.open().unwrap_err().to_string();
