@@ -8,7 +8,8 @@ use spinney::http::Limits;
 use spinney::internals::mirror::ToMirror;
 
 use super::Member;
-use super::wire::{Wire, hello};
+use super::wire::{Wire, hello, set};
+use crate::support::http_client::FOREVER;
 
 const VALUE_BYTES: usize = 1 << 20;
 
@@ -59,7 +60,7 @@ fn a_stuck_mirror_is_closed_after_the_write_timeout() {
 }
 
 #[test]
-fn the_ninth_image_waits_with_heartbeats_and_other_mirrors_do_not() {
+fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_write_does() {
     let member = Member::of(Store::builder().history(1).open().unwrap(), Limits::default());
     fill(&member.store);
     let mut connected = Wire::mirror(member.address, &["/small"]);
@@ -75,6 +76,12 @@ fn the_ninth_image_waits_with_heartbeats_and_other_mirrors_do_not() {
     assert!(matches!(ninth.next(), Some(ToMirror::Changes(heartbeat)) if heartbeat.position.is_none()));
     let index = member.store.set("/small", 1).unwrap().index();
     connected.read_until(index);
+
+    let mut writer = Wire::upgrade(member.address, None).unwrap();
+    writer.greet(hello(&["/small"])).unwrap();
+    writer.submit_until(set("/small", "2"), member.store.now().after(FOREVER));
+    writer.answer().unwrap();
+    assert_eq!(writer.images.len(), 1);
     stuck.pop();
     ninth.read_until(index);
 }

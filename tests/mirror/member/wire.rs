@@ -194,6 +194,8 @@ fn read_more(stream: &mut TcpStream, received: &mut Vec<u8>) -> bool {
     let mut bytes = [0; 16 << 10];
     let count = match stream.read(&mut bytes) {
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
+        // A read with a timeout ends so when the process was stopped.
+        Err(error) if error.kind() == std::io::ErrorKind::Interrupted => return true,
         count => count.unwrap(),
     };
     received.extend_from_slice(&bytes[..count]);

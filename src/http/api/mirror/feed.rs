@@ -9,10 +9,11 @@ mod tests;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::mirror::{Position, Prefixes, Stamp};
+use crate::mirror::{FRAME_BYTES_MAX, Position, Prefixes, Stamp};
 use crate::model::event::{Change, Event};
 use crate::model::ids::Index;
 use crate::model::key::Key;
+use crate::node::Node;
 use crate::store::Store;
 use crate::watch::{Watch, WatchRequest};
 
@@ -37,7 +38,7 @@ pub(super) enum Taken {
     Changes(Vec<Arc<Change>>, Position),
     /// A watch has not reached the index yet.
     Behind,
-    /// The history no longer has the next change. The mirror needs an image, and a new feed.
+    /// The history no longer has the next change, or no frame holds it. The mirror needs an image, and a new feed.
     Gap,
     /// The store is closed.
     Closed,
@@ -97,12 +98,17 @@ impl<'a> Feed<'a> {
 
     fn receive(&mut self, event: Event) {
         match event {
-            Event::Change(change) if self.prefixes.matches(&change) => self.received.push(change),
             // The watch of the root gets the changes of `/_spinney`, too.
-            Event::Change(_) => {}
-            Event::Resync(_) => self.has_gap = true,
+            Event::Change(change) if !self.prefixes.matches(&change) => {}
+            Event::Change(change) if change_bytes(&change) <= FRAME_BYTES_MAX => self.received.push(change),
+            Event::Change(_) | Event::Resync(_) => self.has_gap = true,
         }
     }
+}
+
+/// Returns the size of a change in memory. It is more than that of a frame with this change.
+pub(super) fn change_bytes(change: &Change) -> usize {
+    change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes)
 }
 
 /// Removes the changes up to `index` from `received`. Returns them in order, and each once.

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::deadlines::{Deadlines, Reading};
-use super::feed::{Feed, Taken};
+use super::feed::{Feed, Taken, change_bytes};
 use super::greeting::{self, Start};
 use super::login::Login;
 use super::reports::Reports;
@@ -27,7 +28,6 @@ use crate::mirror::{
 };
 use crate::model::event::Change;
 use crate::model::ids::Index;
-use crate::node::Node;
 
 /// Minimum time until a mirror is sent to another member; the maximum is twice that. This restores the balance after
 /// restarts.
@@ -115,7 +115,7 @@ struct Session<'a, 'b> {
     began: Instant,
     deadlines: Deadlines,
     heartbeat: Pin<Box<Sleep>>,
-    /// Whether the last frame had a leader. Without one, heartbeats are frequent, so that the mirror soon moves on.
+    /// Whether the last frame had a leader.
     has_leader: bool,
     stop: Stop,
     /// Set when the member reads no more requests, with the reason for `Goodbye`.
@@ -173,20 +173,14 @@ impl<'a, 'b> Session<'a, 'b> {
 
     /// Starts the requests that arrive, until there is something to send.
     fn poll_news(&mut self, task: &mut Context<'_>) -> Poll<Result<(), Abort>> {
-        if self.leaving.is_none() && self.stop.as_mut().poll(task).is_ready() {
-            self.leaving = Some(None);
-        }
-        // No request starts by old rights.
-        if self.login.poll_changed(task).is_ready() {
-            return Poll::Ready(Ok(()));
-        }
         let is_interrupted = self.receive_frames(task)?;
         let has_answers = self.requests.poll_finished(task).is_ready();
-        if !has_answers
-            && !self.requests.has_writes()
-            && let Some(reason) = self.leaving.take()
-        {
-            return Poll::Ready(Err(Abort::Refused(reason)));
+        if !has_answers {
+            self.leave_if_done()?;
+        }
+        if self.is_busy() {
+            let due = self.heartbeat.deadline().min(Instant::now() + HEARTBEAT_BUSY);
+            self.heartbeat.as_mut().reset(due);
         }
         let Some(feed) = &mut self.feed else { return Poll::Ready(Ok(())) };
         // An event that is no news still has to be followed by another poll.
@@ -201,13 +195,26 @@ impl<'a, 'b> Session<'a, 'b> {
         }
     }
 
+    /// Ends a session that reads no more requests, once all its writes are answered.
+    fn leave_if_done(&mut self) -> Result<(), Abort> {
+        self.leaving
+            .take_if(|_| !self.requests.has_writes())
+            .map_or(Ok(()), |reason| Err(Abort::Refused(reason)))
+    }
+
     /// Handles the frames that have arrived, within the limits. Returns whether a change of the rights has stopped it.
     fn receive_frames(&mut self, task: &mut Context<'_>) -> Result<bool, Abort> {
-        while self.leaving.is_none() && !self.requests.is_full() {
-            if self.login.poll_changed(task).is_ready() {
-                return Ok(true);
+        if self.leaving.is_none() && self.stop.as_mut().poll(task).is_ready() {
+            self.leaving = Some(None);
+        }
+        // No request starts by old rights.
+        while self.login.poll_changed(task).is_pending() {
+            if self.leaving.is_some() || self.requests.is_full() {
+                return Ok(false);
             }
-            let Poll::Ready(received) = self.socket.poll_frame(task, self.frame_bytes_max) else { break };
+            let Poll::Ready(received) = self.socket.poll_frame(task, self.frame_bytes_max) else {
+                return Ok(false);
+            };
             match received {
                 Ok((ToMember::Request(request), bytes)) => self.start_request(request, bytes),
                 Ok((ToMember::Report(report), _)) => self.reports.add(report),
@@ -219,7 +226,7 @@ impl<'a, 'b> Session<'a, 'b> {
                 Err(InputError::Ended) => return Err(Abort::Broken),
             }
         }
-        Ok(false)
+        Ok(true)
     }
 
     fn start_request(&mut self, Request { number, deadline, ask }: Request, bytes: usize) {
@@ -230,10 +237,6 @@ impl<'a, 'b> Session<'a, 'b> {
             self.leaving = Some(None);
             return;
         };
-        if self.requests.is_empty() {
-            let due = self.heartbeat.deadline().min(Instant::now() + HEARTBEAT_BUSY);
-            self.heartbeat.as_mut().reset(due);
-        }
         let timing = Timing { left, deadline: deadline_after(left) };
         self.requests.start(number, ask, bytes, timing, self.login.rights());
     }
@@ -255,10 +258,15 @@ impl<'a, 'b> Session<'a, 'b> {
             self.send_answer(finished).await?;
         }
         self.socket.flush().await?;
-        let interval =
-            if self.requests.is_empty() && self.has_leader { HEARTBEAT_IDLE } else { HEARTBEAT_BUSY };
+        let interval = if self.is_busy() { HEARTBEAT_BUSY } else { HEARTBEAT_IDLE };
         self.heartbeat.as_mut().reset(Instant::now() + interval);
         Ok(())
+    }
+
+    /// Whether the mirror needs frequent heartbeats: it waits for an answer, also to a request that is still on its
+    /// way, or should soon move to a member with a leader.
+    fn is_busy(&self) -> bool {
+        !self.requests.is_empty() || self.socket.has_input() || !self.has_leader
     }
 
     /// Waits until the feed has all changes up to `index`. Returns `None` if the mirror needs an image.
@@ -286,18 +294,32 @@ impl<'a, 'b> Session<'a, 'b> {
         Ok(rights::check_prefixes(self.login.rights(), &self.hello.prefixes)?)
     }
 
-    /// Sends an image when it is this mirror's turn, and starts a feed after it. Returns its position.
-    async fn send_image(&mut self) -> Result<Position, Abort> {
-        let (store, prefixes) = (self.context.store(), &self.hello.prefixes);
+    /// Waits for the permit of an image. Meanwhile, sends heartbeats and starts requests.
+    ///
+    /// A mirror with a write continues without a permit: the answer has to follow the image, and a renewal that waits
+    /// for the images of all other mirrors would lose its lock.
+    async fn wait_for_turn(&mut self) -> Result<Option<SemaphorePermit<'a>>, Abort> {
         let mut turn = pin!(self.context.mirrors().image_permits.acquire());
-        let permit = loop {
+        loop {
             if let Ok(permit) = timeout(HEARTBEAT_BUSY, &mut turn).await {
-                break permit;
+                return Ok(permit.ok());
+            }
+            self.check_rights(Index::default()).await?;
+            poll_fn(|task| Poll::Ready(self.receive_frames(task))).await?;
+            self.leave_if_done()?;
+            if self.requests.has_writes() {
+                return Ok(None);
             }
             let heartbeat = self.frame(Vec::new(), None);
             self.socket.send(&heartbeat).await?;
             self.socket.flush().await?;
-        };
+        }
+    }
+
+    /// Sends an image when it is this mirror's turn, and starts a feed after it. Returns its position.
+    async fn send_image(&mut self) -> Result<Position, Abort> {
+        let (store, prefixes) = (self.context.store(), &self.hello.prefixes);
+        let permit = self.wait_for_turn().await?;
         let (view, position) = loop {
             let view = store.view();
             self.feed = Some(Feed::after(view.index(), store, prefixes));
@@ -329,7 +351,7 @@ impl<'a, 'b> Session<'a, 'b> {
     async fn send_changes(&mut self, changes: Vec<Arc<Change>>, position: Position) -> io::Result<()> {
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         for change in changes {
-            let bytes = change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes);
+            let bytes = change_bytes(&change);
             batch_bytes += bytes;
             if batch_bytes > SMALL_BYTES_MAX && !batch.is_empty() {
                 let frame = self.frame(std::mem::take(&mut batch), None);

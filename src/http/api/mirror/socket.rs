@@ -70,6 +70,11 @@ impl<'a> Socket<'a> {
         }
     }
 
+    /// Whether bytes have arrived that are not decoded yet, such as the start of a frame.
+    pub(super) fn has_input(&self) -> bool {
+        self.input.len() > self.decoded
+    }
+
     /// Applies the limits of a request's body to a large frame: those of memory and of time.
     fn reserve_input(&mut self) -> Result<(), Error> {
         if self.input.len() <= SMALL_BYTES_MAX {
@@ -134,7 +139,9 @@ impl<'a> Socket<'a> {
 
 /// Frames with one large change each, while connections send them. Without it, each slow mirror would keep a copy.
 #[derive(Default)]
-pub(super) struct SharedFrames(Mutex<Vec<(Weak<Change>, Weak<Vec<u8>>)>>);
+pub(super) struct SharedFrames(Mutex<Vec<SharedFrame>>);
+
+type SharedFrame = (Weak<Change>, Weak<Vec<u8>>);
 
 impl SharedFrames {
     /// Returns the encoded frame of `change`. Encodes `frame` for it, unless another connection sends one already.

@@ -80,3 +80,13 @@ fn a_transaction_beyond_the_channel_is_whole_or_a_gap() {
         }
     }
 }
+
+#[test]
+fn a_change_that_exceeds_a_frame_is_a_gap() {
+    let store = Store::builder().segment_bytes(64 << 20).value_bytes(31 << 20).open().unwrap();
+    let prefixes = prefixes(&["/a"]);
+    let mut feed = Feed::after(store.index(), &store, &prefixes);
+    let mut set = || take(&mut feed, store.set("/a", vec![0; 31 << 20]).unwrap().index());
+    assert!(matches!(set(), Taken::Changes(..)));
+    assert!(matches!(set(), Taken::Gap), "the change has the previous value, too");
+}
