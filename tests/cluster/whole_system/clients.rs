@@ -1,4 +1,4 @@
-//! Clients: each uses one part of the API at one member, and records what it is told.
+//! Clients: each uses one part of the API at one member or mirror, and records what it is told.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use spinney::{Error, Lock, Store};
 
 use super::records::{Choice, Hold, Life, Outcome, Read, Revert, Span, Write};
-use super::{Run, TTL};
+use super::{MEMBERS, Run, TTL};
 use crate::support::{Random, now};
 
 /// Directory that the operator reverts. It has notes, locks and registrations.
@@ -71,7 +71,7 @@ pub(super) fn prepare(store: &Store) -> Result<(), Error> {
 pub(super) fn repeat(run: &Run, name: &'static str, member: usize, mut random: Random, client: Use) {
     while !run.is_over.load(Ordering::SeqCst) {
         let restarts = run.restarts[member].load(Ordering::SeqCst);
-        let store = run.cluster.store(member);
+        let store = run.store(member);
         if client(&mut Client { run, name, member, store, restarts, random: &mut random }).is_err() {
             sleep(Duration::from_millis(20));
         }
@@ -94,6 +94,11 @@ impl Client<'_> {
     /// Whether the member has not restarted since this client began.
     fn is_current(&self) -> bool {
         self.run.restarts[self.member].load(Ordering::SeqCst) == self.restarts
+    }
+
+    /// Minimum TTL of locks and leases. On a mirror, it has to outlast a change of the member, too.
+    fn ttl(&self) -> Duration {
+        if self.member < MEMBERS { TTL } else { TTL + Duration::from_secs(3) }
     }
 
     fn note_success(&self) {
@@ -174,7 +179,7 @@ fn hold(client: &mut Client<'_>, directory: &'static str) -> Result<(), Error> {
         let store = client.store.clone();
         let builder =
             if directory == LOCK { store.lock(LOCK) } else { store.semaphore(directory, PERMITS as _) };
-        let (builder, began) = (builder.ttl(TTL), now());
+        let (builder, began) = (builder.ttl(client.ttl()), now());
         let lock = match client.random.one_in(4) {
             true => builder.try_acquire().wait()?,
             false => builder.acquire().wait_timeout(2 * TTL)?,
@@ -227,7 +232,7 @@ fn work(client: &mut Client<'_>, lock: &Lock, step: impl Fn() -> bool + Sync) ->
 /// Changes a registration from two threads at once. In the end the key must be there, whatever has happened.
 fn register(client: &mut Client<'_>) -> Result<(), Error> {
     let key = format!("{WORK}/services/{}", unique());
-    let here = client.store.register(&key, 0, TTL).wait()?;
+    let here = client.store.register(&key, 0, client.ttl()).wait()?;
     while client.continues(300) {
         let results = thread::scope(|scope| {
             [(); 2].map(|()| scope.spawn(|| here.set(unique()).wait())).map(|setter| setter.join().unwrap())

@@ -9,11 +9,15 @@
 
 mod checker;
 mod clients;
+#[cfg(all(feature = "connect", feature = "http"))]
+mod mirrors;
 mod nemesis;
 mod records;
 mod starts;
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -28,6 +32,9 @@ use nemesis::{Fault, Nemesis};
 use records::Records;
 
 const MEMBERS: usize = 3;
+
+/// Number of mirrors, in the runs that have any. Their numbers follow those of the members.
+const MIRRORS: usize = 2;
 
 /// So short that many calls fail, and their effects can come late.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
@@ -44,8 +51,10 @@ const RUNS_AT_ONCE: u64 = 3;
 struct Run {
     seed: u64,
     cluster: Cluster,
-    /// Number of restarts of each member.
-    restarts: [AtomicU64; MEMBERS],
+    /// Current store of each mirror.
+    mirrors: Mutex<Vec<Store>>,
+    /// Number of restarts of each member and mirror.
+    restarts: [AtomicU64; MEMBERS + MIRRORS],
     records: Mutex<Records>,
     /// Number of successful rounds of each client, by its name and member.
     rounds: Mutex<BTreeMap<(&'static str, usize), u64>>,
@@ -67,10 +76,25 @@ impl Run {
             let builder = builder.election_timeout(ELECTION_TIMEOUT_MAX / 2, ELECTION_TIMEOUT_MAX);
             builder.request_timeout(REQUEST_TIMEOUT).history(1_000_000)
         });
-        let (restarts, records, rounds, is_over) = Default::default();
-        let run = Self { seed, cluster, restarts, records, rounds, is_over };
+        let (mirrors, restarts, records, rounds, is_over) = Default::default();
+        let run = Self { seed, cluster, mirrors, restarts, records, rounds, is_over };
         run.wait_until("the first keys are written", || clients::prepare(&run.cluster.store(0)).is_ok());
         run
+    }
+
+    /// Numbers of the members and mirrors with clients. Mirrors take the place of members: more clients would be too
+    /// many for two cores.
+    fn processes(&self) -> Range<usize> {
+        let mirrors = self.mirrors.lock().unwrap().len();
+        mirrors..MEMBERS + mirrors
+    }
+
+    /// Returns the current store of a member or a mirror.
+    fn store(&self, member: usize) -> Store {
+        match member.checked_sub(MEMBERS) {
+            Some(mirror) => self.mirrors.lock().unwrap()[mirror].clone(),
+            None => self.cluster.store(member),
+        }
     }
 
     fn wait_until(&self, what: &str, holds: impl FnMut() -> bool) {
@@ -91,7 +115,7 @@ impl Run {
     /// Waits until each client has succeeded twice, so once from beginning to end.
     fn wait_for_progress(&self) {
         let before = self.rounds.lock().unwrap().clone();
-        for member in 0..MEMBERS {
+        for member in self.processes() {
             for (name, _) in clients::ALL {
                 let (client, count) = ((*name, member), before.get(&(*name, member)).unwrap_or(&0));
                 self.wait_until(&format!("the {name} at member {member} succeeds"), || {
@@ -117,18 +141,23 @@ impl Run {
 /// Runs the clients during `faults`, and checks what they have seen.
 fn run(seed: u64, faults: &[Fault]) {
     let run = Run::start(seed);
+    let mut nemesis = Nemesis { run: &run, random: Random(!seed) };
+    run_clients(&run, faults, |fault| nemesis.inject(fault));
+}
+
+/// Runs the clients of each process while `inject` causes `faults`, and checks what they have seen.
+fn run_clients<F: Copy + Debug>(run: &Run, faults: &[F], mut inject: impl FnMut(F)) {
+    let seed = run.seed;
     thread::scope(|scope| {
-        let _ending = Ending(&run);
-        for member in 0..MEMBERS {
+        let _ending = Ending(run);
+        for member in run.processes() {
             for (number, (name, client)) in clients::ALL.iter().enumerate() {
                 let random = Random(seed << 8 | (member << 4 | number) as u64);
-                let run = &run;
                 scope.spawn(move || clients::repeat(run, name, member, random, *client));
             }
         }
         run.wait_for_progress();
-        let mut nemesis = Nemesis { run: &run, random: Random(!seed) };
-        faults.iter().for_each(|fault| nemesis.inject(*fault));
+        faults.iter().for_each(|fault| inject(*fault));
         run.wait_for_progress();
     });
     let history = run.final_store().history("/").unwrap();
