@@ -8,7 +8,7 @@ use std::time::Duration;
 use spinney::internals::mirror::Cache;
 use spinney::{Connector, Error, Store};
 
-use super::{Member, text, wait_for_problem};
+use super::{Member, text, wait_for_problem, wait_for_text};
 use crate::support::{directory, wait_until};
 
 fn with_cache(member: &Member, path: &Path) -> Connector {
@@ -73,6 +73,30 @@ fn a_damaged_or_foreign_cache_is_ignored_with_a_warning() {
     let mirror = with_cache(&member, &path).connect().unwrap();
     assert!(mirror.status().warnings[0].contains("damaged"));
     wait_until("the file is replaced", || cached_port(&path).is_some());
+}
+
+#[test]
+fn a_bad_edit_never_reaches_the_cache() {
+    let (member, directory) = (Member::start(), directory());
+    let path = directory.path().join("cache");
+    member.store.set("/app/port", 80).unwrap();
+    let mirror = with_cache(&member, &path).connect().unwrap();
+    let port = mirror.settings::<u16>("/app/port").start().wait().unwrap();
+    let has_settings = || Some(!Cache::decode(&fs::read(&path).ok()?)?.header.settings.is_empty());
+    wait_until("the cache names the settings", || has_settings() == Some(true));
+    member.store.set("/app/port", "http").unwrap();
+    wait_for_text(&mirror, "/app/port", "http");
+    drop((port, mirror));
+    assert_eq!(cached_port(&path).unwrap(), "80");
+
+    // The next process may end before its settings have started.
+    drop(with_cache(&member, &path).connect().unwrap());
+    assert_eq!(cached_port(&path).unwrap(), "80");
+
+    let mirror = with_cache(&member, &path).connect().unwrap();
+    let _port = mirror.settings::<u16>("/app/port").start().wait().unwrap();
+    member.store.set("/app/port", 81).unwrap();
+    wait_until("the cache has the good edit", || cached_port(&path).as_deref() == Some("81"));
 }
 
 #[test]
