@@ -176,3 +176,25 @@ fn three_replicas_are_replaced_by_three_with_new_names() {
     assert!(service.ask(6, "GET /v2/keys/app/job_seconds").contains(r#""value":"1""#));
     service.assert_is_one_service();
 }
+
+#[cfg(feature = "cli")]
+#[test]
+#[ignore = "long"]
+fn mirrors_of_the_program_come_and_go() {
+    let mut service = Service::new();
+    let url = format!("http://{}:8001", service.host);
+    let mut serve = Command::new(env!("CARGO_BIN_EXE_spinney"));
+    service.spawn(serve.env_clear().current_dir(service.root.path()).args([
+        "serve",
+        "--listen-client-urls",
+        &url,
+    ]));
+    service.edit();
+    let mut mirrors = Vec::from_iter((0..4).map(|_| service.start(&url)));
+    service.wait_for_jobs(&mirrors);
+
+    end(service.running.remove(1));
+    mirrors[0] = service.start(&url);
+    service.wait_for_jobs(&mirrors);
+    service.assert_is_one_service();
+}
