@@ -35,6 +35,8 @@ fn in_history<T>(store: &Store, dir: &Key, reader: &Reader<T>) -> Option<Snapsho
 
     let (view, recorded) = store.view_with_history(Index::default());
     let mut root = view.root().clone();
+    // An image lacks the content of deleted directories, such as those of locks, so their deletion cannot be undone.
+    let concerns_dir = |key: &Key| key == dir || key.is_below(dir) || dir.is_below(key);
     // The changes of a transaction have one time, and half of them is no value that was ever stored.
     for edit in recorded.changes.chunk_by(|one, next| one.change.time == next.change.time).rev() {
         // The history may have dropped the beginning of this transaction.
@@ -42,7 +44,8 @@ fn in_history<T>(store: &Store, dir: &Key, reader: &Reader<T>) -> Option<Snapsho
             break;
         }
         let after = root.descendant(dir).cloned();
-        root = crate::tree::undo(root, edit.iter().rev()).ok()?;
+        let changes = edit.iter().rev().filter(|effect| concerns_dir(effect.change.key()));
+        root = crate::tree::undo(root, changes).ok()?;
         let before = match (root.descendant(dir), after) {
             (Some(before), Some(after)) if before.is_same(&after) => continue,
             (Some(before), _) => before.clone(),

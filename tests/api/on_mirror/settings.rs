@@ -169,6 +169,8 @@ fn a_new_mirror_starts_with_the_last_good_edit_of_the_history() {
     edit(&member.store, "http", 8);
     member.store.set("/other", 1).unwrap();
     edit(&member.store, "https", 16);
+    member.store.set("/jobs/nightly/holder", 1).unwrap();
+    member.store.remove("/jobs/nightly").recursive().send().unwrap();
     let mirror = member.mirror("/");
     let app = start(&mirror);
     assert_eq!((&*app.load(), app.load().index()), (&App { port: 80, workers: 4 }, good));
