@@ -149,6 +149,8 @@
 //! | feature | adds |
 //! | --- | --- |
 //! | `cluster` (default) | clusters: `Builder::listen`, `Store::cluster` |
+//! | `connect` (default) | mirrors, in processes that are no members: `Store::connect` |
+//! | `connect-tls` | TLS for mirrors, without an async runtime |
 //! | `http` | the `http` module: etcd's v2 API over a store, on axum and tokio |
 //! | `tls` | TLS for that API, and between members |
 //! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
