@@ -165,6 +165,7 @@ impl Connector {
     ///
     /// The file is replaced at most once a second, and only its owner can read it. If it is damaged, or is that of
     /// another user or other prefixes, it is ignored, and [`Status::warnings`](super::Status::warnings) says so.
+    /// A file that does not begin as a cache is never replaced: that is one of the problems in the status.
     pub fn cache(mut self, path: impl AsRef<Path>) -> Self {
         self.cache = Some(path.as_ref().to_owned());
         self

@@ -24,6 +24,8 @@ use crate::model::key::Key;
 use crate::node::Node;
 use crate::watch::Filter;
 
+/// Start of a cache of any version, and of this one.
+const NAME: &[u8] = b"spinney cache ";
 const MAGIC: &[u8] = b"spinney cache 1\n";
 
 /// Minimum interval between two writes.
@@ -112,6 +114,13 @@ impl Cache {
     fn save(&self, path: &Path) -> io::Result<()> {
         if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
             return Err(io::Error::other("it is not a file"));
+        }
+        // A wrong path must not destroy a file of the user.
+        let mut start = Vec::new();
+        if File::open(path).and_then(|file| file.take(NAME.len() as u64).read_to_end(&mut start)).is_ok()
+            && !NAME.starts_with(&start)
+        {
+            return Err(io::Error::other("the file is no cache: delete it, or choose another path"));
         }
         let mut temporary = PathBuf::from(path);
         temporary.as_mut_os_string().push(".tmp");

@@ -43,9 +43,8 @@ impl MirrorEngine {
     fn new(store: StoreConfig, config: MirrorConfig) -> Self {
         let bytes_max = store.tree_bytes.saturating_add(store.history.bytes);
         let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
-            Cache::load(path, &config.cache_header(), bytes_max).map_err(|why| {
-                format!("the cache {} was ignored, and will be replaced: {why}", path.display())
-            })
+            Cache::load(path, &config.cache_header(), bytes_max)
+                .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
         });
         let clock = Clock::start(Timestamp::default());
         // The forks of a process share its `RandomState`.
