@@ -167,6 +167,11 @@ impl Cluster {
         *child = Some(command.stdin(Stdio::null()).stderr(log).spawn().unwrap());
     }
 
+    #[cfg(all(target_os = "linux", feature = "connect"))]
+    pub(crate) fn pid(&self, member: usize) -> u32 {
+        self.members[member].child.as_ref().unwrap().id()
+    }
+
     pub(crate) fn signal(&self, member: usize, signal: &str) {
         self::signal(self.members[member].child.as_ref().unwrap(), signal);
     }

@@ -10,6 +10,8 @@ mod health;
 mod joining;
 mod leadership;
 mod load;
+#[cfg(all(target_os = "linux", feature = "connect"))]
+mod mirrors;
 mod moving;
 mod operations;
 mod proxy;
