@@ -1,4 +1,4 @@
-//! A service grows from three replicas to many and shrinks again. Each replica is a process with a
+//! A service grows from three replicas to a hundred and shrinks again, many times. Each replica is a process with a
 //! mirror, and a third of them end by SIGKILL.
 
 mod footprint;
@@ -11,7 +11,7 @@ use spinney::{Live, Store};
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, json, url};
-use crate::support::{comes, directory, wait_until};
+use crate::support::{comes, directory, quick_and_long, wait_until};
 use footprint::Footprint;
 use journal::{Event, Journal};
 use replica::{App, Options, Replica, connector, patiently};
@@ -211,7 +211,4 @@ fn mirrors_come_and_go_and_leave_nothing_behind((many, rounds): (usize, u32)) {
     assert!(comes(is_clean), "{before:#?} has become {:#?}", footprints(&cluster));
 }
 
-#[test]
-fn nine_mirrors_come_and_go() {
-    mirrors_come_and_go_and_leave_nothing_behind((9, 1));
-}
+quick_and_long!(mirrors_come_and_go_and_leave_nothing_behind, (9, 1), (100, 10));
