@@ -75,6 +75,9 @@
 //! # Ok::<(), spinney::Error>(())
 //! ```
 //!
+//! Replicas that come and go need not be members. `Store::connect` returns the same handle as a [mirror][mirrors] of a
+//! cluster, without a disk or a port.
+//!
 //! # The manual
 //!
 //! The manual is in the folder [`docs/`][manual] of the package. Begin with [the library][library], [settings][typed],
@@ -85,6 +88,7 @@
 //! [typed]: https://docs.rs/crate/spinney/latest/source/docs/settings.md
 //! [locking]: https://docs.rs/crate/spinney/latest/source/docs/locks.md
 //! [clusters]: https://docs.rs/crate/spinney/latest/source/docs/cluster.md
+//! [mirrors]: https://docs.rs/crate/spinney/latest/source/docs/mirrors.md
 //! [guarantees]: https://docs.rs/crate/spinney/latest/source/docs/guarantees.md
 //!
 //! # Waiting
