@@ -278,6 +278,9 @@ impl Connector {
         }
         let prefixes = match &self.prefixes {
             None => Prefixes::all(),
+            Some(texts) if texts.iter().any(|text| text.ends_with("/*")) => {
+                return Err(invalid("mirror", "takes a key, not the pattern of a role: leave out `/*`"));
+            }
             Some(texts) => {
                 let keys = texts.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
                 Prefixes::try_from(keys).map_err(|reason| invalid("mirror", &reason))?

@@ -108,7 +108,14 @@ impl Connection {
                     with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(BUSY_SILENCE_MAX)))?;
                     return Ok((connection, welcome));
                 }
-                Some(ToMirror::Goodbye(reason)) => return Err(reason.into()),
+                Some(ToMirror::Goodbye(reason)) => {
+                    return Err(match reason.into() {
+                        Setback::Unauthorized(why) if credentials.user.is_none() => Setback::Unauthorized(
+                            format!("{why}; this mirror is a guest: set a user with `Connector::user`"),
+                        ),
+                        setback => setback,
+                    });
+                }
                 Some(_) => return Err(Setback::Unfit("it has not begun with a welcome".to_owned())),
             }
         }
@@ -127,7 +134,13 @@ impl Connection {
         let mut connection = Self { socket, buffer: Vec::new(), decoded: 0 };
         let deadline = Clock::deadline(attempt.timeout);
         loop {
-            connection.receive_until(deadline)?;
+            connection.receive_until(deadline).map_err(|setback| match setback {
+                // The port for peers closes the connection without a word, but so does a member that stops.
+                Setback::Passing(why) => {
+                    Setback::Passing(format!("{why}, without a response: is this the port for clients?"))
+                }
+                setback => setback,
+            })?;
             let received = &connection.buffer;
             let is_http = received.iter().zip(b"HTTP/1.").all(|(one, other)| one == other);
             let end = received.windows(4).position(|window| window == b"\r\n\r\n");

@@ -78,11 +78,12 @@ fn connect_to(respond: impl Fn(&str) -> &'static [u8] + Sync) -> Error {
 fn invalid_options_are_refused_before_connecting() {
     let to = |url: &str| Store::connector([url]);
     let valid = || to("http://127.0.0.1:1");
-    let cases: [(Connector, &[&str]); 10] = [
+    let cases: [(Connector, &[&str]); 11] = [
         (Store::connector([""; 0]), &["`urls`", "at least one"]),
         (to("127.0.0.1:1,127.0.0.1:2"), &["`urls`", "http://HOST:PORT"]),
         (to("http://web:open sesame@127.0.0.1:1"), &["Connector::user"]),
         (to("https://127.0.0.1:1"), &["`tls`", "connect-tls"]),
+        (valid().mirror("/app/*"), &["`mirror`", "leave out `/*`"]),
         (valid().mirror("/_spinney/auth"), &["`mirror`", "reserved"]),
         ((0..65).fold(valid(), |all, n| all.mirror(format!("/{n}"))), &["65", "64"]),
         (valid().user("a:b", PASSWORD), &["`user`"]),
@@ -108,7 +109,7 @@ fn wrong_credentials_and_missing_rights_are_named() {
             &["\"web\"", "password", "Connector::user"][..],
         ),
         (web().mirror("/app").mirror("/jobs"), &["/jobs"]),
-        (member.connector().mirror("/app"), &["/app"]),
+        (member.connector().mirror("/app"), &["/app", "guest", "Connector::user"]),
     ] {
         let error = connector.connect().unwrap_err();
         assert!(matches!(error, Error::Unauthorized { .. }), "{error}");

@@ -76,6 +76,17 @@ fn a_damaged_or_foreign_cache_is_ignored_with_a_warning() {
 }
 
 #[test]
+fn a_file_that_is_no_cache_is_never_replaced() {
+    let (member, directory) = (Member::start(), directory());
+    let path = directory.path().join("notes");
+    fs::write(&path, "the notes of a user").unwrap();
+    let mirror = with_cache(&member, &path).connect().unwrap();
+    wait_until("a problem says so", || mirror.status().problems.iter().any(|text| text.contains("no cache")));
+    mirror.close();
+    assert_eq!(fs::read_to_string(&path).unwrap(), "the notes of a user");
+}
+
+#[test]
 fn a_bad_edit_never_reaches_the_cache() {
     let (member, directory) = (Member::start(), directory());
     let path = directory.path().join("cache");
