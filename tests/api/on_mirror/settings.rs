@@ -129,7 +129,7 @@ fn reports_cause_few_writes_and_leave_nothing_behind() {
     let before = member.store.index();
     let stores: Vec<_> = (0..10).map(|_| member.mirror("/app")).collect();
     let apps: Vec<_> = stores.iter().map(start).collect();
-    let last = (0..100).map(|port| member.store.set("/app/port", port).unwrap().index()).last().unwrap();
+    let last = (0..100).map(|port| member.store.set("/app/port", port).unwrap().index()).max().unwrap();
     wait_until("all are counted", || mirrors(&apps[0]) == 10);
     apps[0].applied(last).wait().unwrap();
     let summaries = member.store.index().get() - before.get() - 100;

@@ -13,7 +13,7 @@ const NAMES: [&str; 3] = ["a", "b", "_c"];
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Value and index of files, and `None` for directories. A renewal changes the index, so keys with a TTL have none.
-type Content = BTreeMap<Key, Option<(Vec<u8>, Option<Index>)>>;
+type Content = BTreeMap<Key, Option<File>>;
 
 fn key(random: &mut Random) -> String {
     (0..=random.below(3)).map(|_| format!("/{}", NAMES[random.below(3) as usize])).collect()
@@ -38,7 +38,10 @@ fn operation<'a>(transaction: Transaction<'a>, member: &Store, random: &mut Rand
     }
 }
 
-fn entry(node: &Node) -> (Key, Option<(Vec<u8>, Option<Index>)>) {
+/// Value of a file, and its index unless it has a TTL.
+type File = (Vec<u8>, Option<Index>);
+
+fn entry(node: &Node) -> (Key, Option<File>) {
     let index = node.deadline().is_none().then(|| node.modified());
     (node.key().clone(), (!node.is_dir()).then(|| (node.value().to_vec(), index)))
 }
