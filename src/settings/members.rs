@@ -71,7 +71,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///
     /// A member stops following them when its program drops the last [`Live`]. A member that reports nothing for
     /// 30 seconds is not awaited any longer: it has failed, or runs a version of the program without these
-    /// settings. A member that only needs longer than that can still have the old value.
+    /// settings. A member that only needs longer than that can still have the old value. So can one that was forgotten and
+    /// has joined anew while it runs: it counts again once it has applied an edit.
     ///
     /// The mirrors of those members count in the same way. A member sums them up five times per second, so a mirror
     /// does not count just after it has started, nor while it changes to another member.
