@@ -1,4 +1,4 @@
-//! Full disks: leadership moves to a member with room. If too few members have room, deletes continue.
+//! Full disks: leadership moves to a member with space. If too few members have room, deletes continue.
 
 use spinney::Error;
 
@@ -6,7 +6,7 @@ use super::trio::Trio;
 use crate::support::wait_until;
 
 impl Trio {
-    /// Writes through `member` until a write is refused for want of room. Returns the reason.
+    /// Writes through `member` until a write is refused for want of space. Returns the reason.
     fn fill(&self, member: usize) -> String {
         let mut refusal = None;
         let mut round = 0;
@@ -43,7 +43,7 @@ fn a_leader_with_a_full_disk_transfers_leadership_and_no_write_fails() {
         round += 1;
         for member in 0..3 {
             let written = trio.write(member, round);
-            // Once another member leads, this one soon lacks room to follow.
+            // Once another member leads, this one soon lacks space to follow.
             assert!(written.is_ok() || member == leader && !trio.leads(leader), "{written:?}");
         }
         !trio.leads(leader)
@@ -61,18 +61,18 @@ fn a_leader_with_a_full_disk_transfers_leadership_and_no_write_fails() {
     trio.disks[leader].set_full(false);
     trio.wait_until_healthy();
     trio.write(leader, 0).unwrap();
-    assert!(trio.leads(next), "leadership does not return with the room");
+    assert!(trio.leads(next), "leadership does not return with the space");
 }
 
 #[test]
 #[ignore = "long"]
-fn if_too_few_members_have_room_only_deletes_are_accepted() {
+fn if_too_few_members_have_space_only_deletes_are_accepted() {
     let trio = Trio::with_small_logs();
     trio.write(0, 0).unwrap();
     trio.disks.iter().for_each(|disk| disk.set_full(true));
     (0..3).for_each(|member| drop(trio.fill(member)));
     (0..3).for_each(|member| trio.wait_for_problem(member, "the log is full: "));
-    // Leadership may have moved while one member still had some room.
+    // Leadership may have moved while one member still had some space.
     let leader = trio.leader();
     for member in 0..3 {
         let why = trio.fill(member);
@@ -80,16 +80,16 @@ fn if_too_few_members_have_room_only_deletes_are_accepted() {
         trio.stores[member].delete(format!("/n/{member}")).unwrap();
         trio.wait_for_problem(member, "only deletes are accepted: ");
     }
-    assert!(trio.leads(leader), "no other member has room");
+    assert!(trio.leads(leader), "no other member has space");
 
     // The leader alone is no majority.
     trio.disks[leader].set_full(false);
     for member in 0..3 {
-        trio.wait_for_problem(member, "only deletes are accepted: too few members have room");
+        trio.wait_for_problem(member, "only deletes are accepted: too few members have space");
         trio.stores[member].delete(format!("/n/{}", 3 + member)).unwrap();
     }
     trio.disks[(leader + 1) % 3].set_full(false);
-    wait_until("a majority has room again", || trio.write(leader, 1).is_ok());
+    wait_until("a majority has space again", || trio.write(leader, 1).is_ok());
     trio.disks.iter().for_each(|disk| disk.set_full(false));
     trio.wait_until_healthy();
     (0..3).for_each(|member| trio.write(member, 2).unwrap());
