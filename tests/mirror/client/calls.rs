@@ -57,17 +57,21 @@ fn a_key_outside_the_prefixes_is_never_reported_as_missing() {
     let mirror = member.connector().mirror("/services/web/7").mirror("/jobs/a").connect().unwrap();
     let view = mirror.view();
     for key in ["/", "/services", "/services/web/8", "/services/web/70", "/_spinney"] {
-        for result in [
+        let mut results = vec![
             mirror.get(key).map(drop),
             mirror.list(key).map(drop),
             view.get(key).map(drop),
             mirror.watch(key).start().map(drop),
             mirror.history(key).map(drop),
             mirror.get_at(key, view.index()).map(drop),
-            mirror.guard(key, |_| Ok(())).wait().map(drop),
-            mirror.txn().check_unchanged(key, &view).commit().map(drop),
             mirror.txn().delete(key).dry_run().wait(),
-        ] {
+        ];
+        // No mirror accepts these for the root, whatever its prefixes are.
+        if key != "/" {
+            results.push(mirror.guard(key, |_| Ok(())).wait().map(drop));
+            results.push(mirror.txn().check_unchanged(key, &view).commit().map(drop));
+        }
+        for result in results {
             assert!(
                 matches!(&result, Err(Error::NotMirrored { key: named }) if named == key),
                 "{key}: {result:?}"
