@@ -164,7 +164,12 @@ fn a_release_that_finds_the_queue_full_is_repeated() {
     let directory = crate::support::directory();
     let store = Store::builder().dir(directory.path()).queue_bytes(1_000).open().unwrap();
     for _ in 0..3 {
-        let lock = store.lock("/jobs/a").ttl(Duration::from_secs(900)).acquire().wait().unwrap();
+        // The last release is visible before its writes have left the small queue.
+        let mut lock = None;
+        wait_until("the queue has space", || {
+            lock = store.lock("/jobs/a").ttl(Duration::from_secs(900)).acquire().wait().ok();
+            lock.is_some()
+        });
         let writes: Vec<_> = (0..1_000).map(|n| store.put("/n").value(n).submit()).collect();
         drop(lock);
         writes.into_iter().for_each(|write| drop(write.wait()));
