@@ -1,6 +1,8 @@
 //! Leases, locks and semaphores of one store: order, fencing, losses, cancellation and bad input.
 
 mod leases;
+// Some of its views are those of a mirror.
+#[cfg(feature = "connect")]
 mod model;
 mod revert;
 
