@@ -32,7 +32,9 @@
 //!
 //! The other types here are details inside an [`Error`], and the errors of the channel in a [`Watch`](crate::Watch).
 
-use std::borrow::Cow;
+mod kind;
+mod message;
+
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -49,9 +51,8 @@ use crate::node::Node;
 pub use crate::raft::LeaderError;
 use crate::tree::TreeError;
 pub use crate::wal::WalError;
-
-/// Maximum number of characters of a value in a message.
-const EXCERPT_CHARS_MAX: usize = 200;
+pub use kind::ErrorKind;
+pub(crate) use message::{excerpt, explain};
 
 /// Error of a call.
 ///
@@ -324,95 +325,7 @@ pub enum Error {
     },
 }
 
-/// Group of errors with the same remedy, from [`Error::kind`]. Later versions add errors to these groups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ErrorKind {
-    /// The key does not exist.
-    NotFound,
-    /// The tree differs from what the request needs: a condition does not hold, the key exists, a node has the wrong
-    /// type, or a directory is not empty. Read it, and decide again.
-    Conflict,
-    /// A request, a setting or a stored value is invalid, or a guard has refused it. The same call fails again.
-    Invalid,
-    /// A member has refused the user of this mirror. Check its password and its roles.
-    PermissionDenied,
-    /// A lease or a lock has ended. Stop the work that it protected, and acquire a new one.
-    LeaseLost,
-    /// The store cannot serve the call now: it is busy, or has no leader. See [`Error::is_retryable`].
-    Unavailable,
-    /// The tree or the disk is full. Delete keys, or add space.
-    NoSpace,
-    /// This handle cannot write, and never will: the store is closed or read-only, or the member has stopped.
-    Stopped,
-    /// The data directory, a snapshot or a backup cannot be used.
-    Storage,
-    /// Another failure, such as a thread or socket that the operating system has refused. The message has the cause.
-    Other,
-}
-
 impl Error {
-    /// Group of this error. For [`Error::Unavailable`], it is that of the [`root_cause`](Error::root_cause).
-    ///
-    /// ```
-    /// use spinney::error::ErrorKind;
-    ///
-    /// let store = spinney::Store::in_memory();
-    /// assert_eq!(store.get("/missing").unwrap_err().kind(), ErrorKind::NotFound);
-    /// store.close();
-    /// assert_eq!(store.set("/a", 1).unwrap_err().kind(), ErrorKind::Stopped);
-    /// ```
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            Self::Unavailable { cause, .. } => cause.kind(),
-            Self::KeyNotFound { .. } => ErrorKind::NotFound,
-            Self::CompareFailed { .. }
-            | Self::NotAFile { .. }
-            | Self::NotADirectory { .. }
-            | Self::KeyExists { .. }
-            | Self::DirectoryNotEmpty { .. } => ErrorKind::Conflict,
-            Self::Denied { .. } if self.is_retryable() => ErrorKind::Unavailable,
-            Self::RootReadOnly { .. }
-            | Self::InvalidKey { .. }
-            | Self::TooLarge { .. }
-            | Self::InvalidRequest { .. }
-            | Self::HistoryGone { .. }
-            | Self::Refused { .. }
-            | Self::Unreadable { .. }
-            | Self::InvalidLock { .. }
-            | Self::InvalidSetting { .. }
-            | Self::Denied { .. }
-            | Self::Alone
-            | Self::NotMirrored { .. }
-            | Self::NothingToRecover { .. } => ErrorKind::Invalid,
-            Self::Busy
-            | Self::NoLeader
-            | Self::TimedOut
-            | Self::NotConnected { .. }
-            | Self::NotUpgraded { .. }
-            | Self::NotJoined { .. }
-            | Self::NoDataYet { .. } => ErrorKind::Unavailable,
-            Self::Unauthorized { .. } => ErrorKind::PermissionDenied,
-            Self::NoSpace { .. } => ErrorKind::NoSpace,
-            Self::Closed
-            | Self::LeaseLost { loss: Loss::Closed, .. }
-            | Self::ReadOnly { .. }
-            | Self::Forked
-            | Self::Forgotten { .. }
-            | Self::Stopped { .. } => ErrorKind::Stopped,
-            Self::LeaseLost { .. } => ErrorKind::LeaseLost,
-            Self::NotSaved { .. } | Self::Log(_) | Self::Backup { .. } => ErrorKind::Storage,
-            Self::NoThread { .. } | Self::Remote { .. } => ErrorKind::Other,
-            #[cfg(feature = "cluster")]
-            Self::Net(error) => match error {
-                NetError::Io { .. } => ErrorKind::Other,
-                NetError::TimedOut | NetError::Unanswered | NetError::Broken { .. } => ErrorKind::Unavailable,
-                _ => ErrorKind::Invalid,
-            },
-        }
-    }
-
     /// Whether the outcome of the write is unknown. Read the key before you repeat such a write, or give the write a
     /// condition. After any other error, a put, delete or transaction has changed nothing.
     #[must_use]
@@ -595,128 +508,6 @@ impl From<NetError> for Error {
     fn from(error: NetError) -> Self {
         Self::Net(error)
     }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if f.alternate() {
-            return f.write_str(&explain(self));
-        }
-        match self {
-            Self::KeyNotFound { key, .. } => write!(f, "key not found: {key}"),
-            Self::CompareFailed { key, cause, .. } if cause.is_empty() => write!(f, "compare failed: {key}"),
-            Self::CompareFailed { key, cause, .. } => write!(f, "compare failed: {key} {}", excerpt(cause)),
-            Self::NotAFile { key, .. } => write!(f, "not a file: {key}"),
-            Self::NotADirectory { key, .. } => write!(f, "not a directory: {key}"),
-            Self::KeyExists { key, .. } => write!(f, "key already exists: {key}"),
-            Self::RootReadOnly { .. } => f.write_str("the root is read only"),
-            Self::DirectoryNotEmpty { key, .. } => write!(f, "directory not empty: {key}"),
-            Self::InvalidKey { text, reason } if text.is_empty() => write!(f, "the key {reason}"),
-            Self::InvalidKey { text, reason } => write!(f, "key {:?} {reason}", excerpt(text)),
-            Self::TooLarge { what, actual, limit, setting } => {
-                write!(f, "{what} of {actual} bytes exceeds the limit of {limit} (setting `{setting}`)")
-            }
-            Self::InvalidRequest { reason } => f.write_str(reason),
-            Self::HistoryGone { oldest } => {
-                write!(f, "the history reaches back only to index {oldest} (setting `history` or setting `history_bytes`)")
-            }
-            Self::Refused { key, reason } => write!(f, "refused: {key}: {reason}"),
-            Self::Unreadable { key, reason } => write!(f, "cannot read {key}: {reason}"),
-            Self::InvalidLock { key: Some(key), reason } => write!(f, "lock {key}: {reason}"),
-            Self::InvalidLock { key: None, reason } => write!(f, "lease: {reason}"),
-            Self::InvalidSetting { setting, reason } => write!(f, "setting `{setting}` {reason}"),
-            Self::NotMirrored { key } => {
-                write!(f, "{key} is not mirrored: add it to the prefixes with `Connector::mirror`")
-            }
-            Self::Unauthorized { reason } => write!(f, "not authorized: {reason}"),
-            Self::NotConnected { why } => write!(f, "not connected to a member: {why}"),
-            Self::Remote { message, .. } => f.write_str(message),
-            Self::Busy => f.write_str("too many writes are waiting: try again later"),
-            Self::NoSpace { what } => write!(f, "no space: {what}"),
-            Self::Unavailable { may_have_applied: true, cause } => {
-                write!(f, "the outcome of the write is unknown: it may have been applied: {cause}")
-            }
-            Self::Unavailable { cause, .. } => write!(f, "the store is unavailable: {cause}"),
-            Self::Closed => f.write_str("the store is closed"),
-            Self::ReadOnly { path } => write!(f, "{} was opened read-only", path.display()),
-            Self::Forked => f.write_str(
-                "this process is a fork of the one that opened the store: write in that process, or open the store after the fork",
-            ),
-            Self::NoLeader => f.write_str("the cluster has no leader"),
-            Self::TimedOut => f.write_str("the cluster did not answer in time"),
-            Self::LeaseLost { key, loss } => write!(f, "the lease of {key} is lost: {loss}"),
-            Self::NotUpgraded { member } => write!(
-                f,
-                "member {member} runs an earlier version, which cannot do this, or has not been reached yet: upgrade or start it first"
-            ),
-            Self::Denied { reason } => write!(f, "the leader refuses: {reason}"),
-            Self::NoDataYet { peer_addresses } => write!(
-                f,
-                "this member has joined the cluster, but no leader has sent it data: check that the other members can reach it at {}",
-                peer_addresses.join(" or ")
-            ),
-            Self::NotJoined { why } => write!(f, "no member of the cluster has accepted this one: {why}"),
-            Self::Forgotten { member, known_at } => {
-                write!(
-                    f,
-                    "{member} has an empty directory, but {known_at} reports that it was a member before, or that the members have changed: empty the directory and join as a new member"
-                )
-            }
-            Self::Stopped { why } => f.write_str(why),
-            Self::Alone => f.write_str("this store is not a member of a cluster"),
-            #[cfg(feature = "cluster")]
-            Self::Net(error) => error.fmt(f),
-            Self::NotSaved { why } => write!(f, "the snapshot failed: {why}"),
-            Self::NoThread { .. } => f.write_str("cannot start a thread"),
-            Self::Log(error) => error.fmt(f),
-            Self::NothingToRecover { path, is_alone: true } => {
-                write!(f, "there is nothing to recover in {}: the member is a cluster of one already", path.display())
-            }
-            Self::NothingToRecover { path, is_alone: false } => {
-                write!(
-                    f,
-                    "there is nothing to recover in {}: the member has never heard from its cluster",
-                    path.display()
-                )
-            }
-            Self::Backup { what, .. } => f.write_str(what),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::NoThread { source } => Some(source),
-            Self::Log(error) => error.source(),
-            #[cfg(feature = "cluster")]
-            Self::Net(error) => error.source(),
-            Self::Backup { source: Some(source), .. } => Some(source),
-            // The message contains that of the cause.
-            Self::Unavailable { cause, .. } => cause.source(),
-            _ => None,
-        }
-    }
-}
-
-/// Returns `text`, or its beginning if it is long. A value can have megabytes, and messages go to logs.
-pub(crate) fn excerpt(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(EXCERPT_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
-    }
-}
-
-/// Returns the message of an error, followed by those of its causes.
-pub(crate) fn explain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 const _: () = {

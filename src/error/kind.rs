@@ -1,0 +1,95 @@
+//! [`ErrorKind`]: the group of each error.
+
+#[cfg(feature = "cluster")]
+use super::NetError;
+use super::{Error, Loss};
+
+/// Group of errors with the same remedy, from [`Error::kind`]. Later versions add errors to these groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The key does not exist.
+    NotFound,
+    /// The tree differs from what the request needs: a condition does not hold, the key exists, a node has the wrong
+    /// type, or a directory is not empty. Read it, and decide again.
+    Conflict,
+    /// A request, a setting or a stored value is invalid, or a guard has refused it. The same call fails again.
+    Invalid,
+    /// A member has refused the user of this mirror. Check its password and its roles.
+    PermissionDenied,
+    /// A lease or a lock has ended. Stop the work that it protected, and acquire a new one.
+    LeaseLost,
+    /// The store cannot serve the call now: it is busy, or has no leader. See [`Error::is_retryable`].
+    Unavailable,
+    /// The tree or the disk is full. Delete keys, or add space.
+    NoSpace,
+    /// This handle cannot write, and never will: the store is closed or read-only, or the member has stopped.
+    Stopped,
+    /// The data directory, a snapshot or a backup cannot be used.
+    Storage,
+    /// Another failure, such as a thread or socket that the operating system has refused. The message has the cause.
+    Other,
+}
+
+impl Error {
+    /// Group of this error. For [`Error::Unavailable`], it is that of the [`root_cause`](Error::root_cause).
+    ///
+    /// ```
+    /// use spinney::error::ErrorKind;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// assert_eq!(store.get("/missing").unwrap_err().kind(), ErrorKind::NotFound);
+    /// store.close();
+    /// assert_eq!(store.set("/a", 1).unwrap_err().kind(), ErrorKind::Stopped);
+    /// ```
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Unavailable { cause, .. } => cause.kind(),
+            Self::KeyNotFound { .. } => ErrorKind::NotFound,
+            Self::CompareFailed { .. }
+            | Self::NotAFile { .. }
+            | Self::NotADirectory { .. }
+            | Self::KeyExists { .. }
+            | Self::DirectoryNotEmpty { .. } => ErrorKind::Conflict,
+            Self::Denied { .. } if self.is_retryable() => ErrorKind::Unavailable,
+            Self::RootReadOnly { .. }
+            | Self::InvalidKey { .. }
+            | Self::TooLarge { .. }
+            | Self::InvalidRequest { .. }
+            | Self::HistoryGone { .. }
+            | Self::Refused { .. }
+            | Self::Unreadable { .. }
+            | Self::InvalidLock { .. }
+            | Self::InvalidSetting { .. }
+            | Self::Denied { .. }
+            | Self::Alone
+            | Self::NotMirrored { .. }
+            | Self::NothingToRecover { .. } => ErrorKind::Invalid,
+            Self::Busy
+            | Self::NoLeader
+            | Self::TimedOut
+            | Self::NotConnected { .. }
+            | Self::NotUpgraded { .. }
+            | Self::NotJoined { .. }
+            | Self::NoDataYet { .. } => ErrorKind::Unavailable,
+            Self::Unauthorized { .. } => ErrorKind::PermissionDenied,
+            Self::NoSpace { .. } => ErrorKind::NoSpace,
+            Self::Closed
+            | Self::LeaseLost { loss: Loss::Closed, .. }
+            | Self::ReadOnly { .. }
+            | Self::Forked
+            | Self::Forgotten { .. }
+            | Self::Stopped { .. } => ErrorKind::Stopped,
+            Self::LeaseLost { .. } => ErrorKind::LeaseLost,
+            Self::NotSaved { .. } | Self::Log(_) | Self::Backup { .. } => ErrorKind::Storage,
+            Self::NoThread { .. } | Self::Remote { .. } => ErrorKind::Other,
+            #[cfg(feature = "cluster")]
+            Self::Net(error) => match error {
+                NetError::Io { .. } => ErrorKind::Other,
+                NetError::TimedOut | NetError::Unanswered | NetError::Broken { .. } => ErrorKind::Unavailable,
+                _ => ErrorKind::Invalid,
+            },
+        }
+    }
+}
