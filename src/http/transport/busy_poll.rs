@@ -5,7 +5,8 @@
 //! active, the thread of its connection executes writes itself, and polls for the next request before it
 //! sleeps. The first request of another client ends this.
 //!
-//! In `benches/http`, this gives a single client about a quarter more durable writes per second.
+//! To measure the gain, build `benches/http` with an `on_request` that returns `Load::Shared`, and pass that program
+//! to the normal build as `--earlier=`. Below a tenth for one connection, this module is not worth its lines.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
