@@ -11,7 +11,7 @@ use super::lease::Lease;
 use super::ledger::{Kind, Target};
 use super::{Loss, TTL_DEFAULT, leases, queue};
 use crate::error::Error;
-use crate::model::ids::Index;
+use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
 use crate::node::leased::{self, Mode};
 use crate::store::{IntoValue, Store, Transaction, View, Waiter};
@@ -137,7 +137,7 @@ impl LockBuilder {
     /// Adds a contender to the queue.
     async fn enter(&self, lock: &Key, mode: Mode) -> Result<Place, Error> {
         let lease = Lease::start(&self.store, self.ttl, Kind::Contender, Some(lock))?;
-        let value = leased::encode(mode, random_id(), &self.value);
+        let value = leased::encode(mode, new_id(self.store.now()), &self.value);
         let key = match lease.write(Target::InOrder(lock.clone()), value.clone()).await {
             Ok(change) => change.key().clone(),
             Err(error @ Error::Unavailable { may_have_applied: true, .. }) => {
@@ -151,10 +151,10 @@ impl LockBuilder {
     }
 }
 
-/// Returns a random number. The seed of each [`RandomState`] comes from the operating system.
-fn random_id() -> u128 {
-    let half = || u128::from(RandomState::new().hash_one(0));
-    half() << 64 | half()
+/// Returns the id of a contender. The seed of each [`RandomState`] comes from the operating system.
+fn new_id(now: Timestamp) -> u128 {
+    let random = RandomState::new().hash_one(0);
+    queue::ID_MARK << 108 | u128::from(now.get() & queue::ID_TIME_MASK) << 64 | u128::from(random)
 }
 
 /// Place of a contender in the queue. Dropping it removes the contender.

@@ -55,6 +55,8 @@ mod election;
 mod lease;
 mod leases;
 pub(crate) mod ledger;
+#[cfg(feature = "client")]
+pub(crate) mod listing;
 mod lock;
 mod queue;
 mod registration;

@@ -17,6 +17,11 @@ use crate::node::Node;
 use crate::node::leased::{Mode, decode};
 use crate::store::View;
 
+/// First 20 bits of an id whose next 44 bits are the time at which the contender has joined the queue, in milliseconds.
+/// The last 64 are random. The ids of older clients are random as a whole.
+pub(super) const ID_MARK: u128 = 0x5c9f0;
+pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
+
 /// Contender for a lock. The first ones of a queue hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Contender {
@@ -29,7 +34,7 @@ pub(super) struct Contender {
 
 impl Contender {
     /// Reads a contender. Returns `None` if `node` is something else, such as the copy of a former contender.
-    fn read(node: &Node) -> Option<Self> {
+    pub(super) fn read(node: &Node) -> Option<Self> {
         let (token, mode, value) = decode(node.name(), node.value())?;
         (token == node.created()).then(|| Self {
             key: node.key().clone(),
