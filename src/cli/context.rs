@@ -2,6 +2,8 @@
 
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
+use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::args::{Global, non_empty};
@@ -9,6 +11,8 @@ use super::client::{ClientError, Cluster, Credentials, Deadline, Endpoint, TlsFi
 use super::failure::{Failure, exit};
 use super::output::Format;
 use crate::model::redact::Redacted;
+use crate::store::{Connector, Store};
+use crate::tls::mirror::ClientTls;
 
 /// Default of `--endpoints`.
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -21,13 +25,15 @@ pub(crate) struct CommandContext {
     global: Global,
     /// Whether stdout is reserved for the result, so that the password prompt goes to the terminal.
     prompts_on_terminal: bool,
+    /// User of mirrors. It is kept, so that the password is asked for once.
+    user: OnceLock<Option<Credentials>>,
     pub(crate) format: Format,
 }
 
 impl CommandContext {
     pub(crate) fn new(global: Global) -> Self {
         let format = Format::from(global.output.as_str());
-        Self { global, prompts_on_terminal: false, format }
+        Self { global, prompts_on_terminal: false, user: OnceLock::new(), format }
     }
 
     /// Keeps the password prompt out of stdout. etcdctl's commands write it there.
@@ -66,6 +72,56 @@ impl CommandContext {
         Ok(cluster)
     }
 
+    /// Opens a mirror of `prefixes`. Without a leader, it may have old content.
+    pub(crate) fn mirror(&self, prefixes: &[&str]) -> Result<Store, Failure> {
+        Ok(prefixes.iter().fold(self.connector()?, Connector::mirror).connect()?)
+    }
+
+    /// Returns the options of a mirror with the endpoints, the user and the certificates in the flags.
+    pub(crate) fn connector(&self) -> Result<Connector, Failure> {
+        let Global { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
+        let urls = self.urls()?;
+        let mut connector = Store::connector(&urls).request_timeout(*total_timeout);
+        if urls.iter().any(|url| url.starts_with("https:")) {
+            // Reports missing and mismatched files as other commands do.
+            self.transport()?;
+            let own = non_empty(cert_file).zip(non_empty(key_file));
+            connector = connector.tls(ClientTls::of_program(non_empty(ca_file), own)?);
+        }
+        Ok(match self.user()? {
+            Some(Credentials { user, password }) => connector.user(user, &password.0),
+            None => connector,
+        })
+    }
+
+    /// Puts the endpoints and the certificate files into the environment of `command`, for a `spinney` in it. Removes the
+    /// password from all variables, and sets it only `with_password`.
+    pub(crate) fn share_connection(&self, command: &mut Command, with_password: bool) -> Result<(), Failure> {
+        command.env_remove("ETCDCTL_USERNAME").env_remove("ETCDCTL_ENDPOINT").env_remove("ETCDCTL_PEERS");
+        command.env("ETCDCTL_ENDPOINTS", self.urls()?.join(","));
+        let Global { ca_file, cert_file, key_file, .. } = &self.global;
+        for (name, file) in [("CA", ca_file), ("CERT", cert_file), ("KEY", key_file)] {
+            if let Some(file) = non_empty(file) {
+                command.env(format!("ETCDCTL_{name}_FILE"), std::path::absolute(file)?);
+            }
+        }
+        if let Some(Credentials { user, password }) = self.user()?.filter(|_| with_password) {
+            command.env("ETCDCTL_USERNAME", format!("{user}:{}", password.0));
+        }
+        Ok(())
+    }
+
+    fn urls(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.endpoints()?.iter().map(Endpoint::without_user).collect())
+    }
+
+    fn user(&self) -> Result<Option<&Credentials>, Failure> {
+        if self.user.get().is_none() {
+            let _ = self.user.set(self.credentials(&self.endpoints()?)?);
+        }
+        Ok(self.user.get().and_then(Option::as_ref))
+    }
+
     /// Returns the deadline of a command that starts now.
     pub(crate) fn deadline(&self) -> Deadline {
         Deadline::after(self.global.total_timeout)
@@ -86,10 +142,6 @@ impl CommandContext {
     }
 
     fn given_cluster(&self) -> Result<Cluster, Failure> {
-        if self.global.discovery_srv.as_ref().is_some_and(|domain| !domain.is_empty()) {
-            let what = "--discovery-srv is not supported; name the servers with --endpoints";
-            return Err(Failure::plain(what));
-        }
         let endpoints = self.endpoints()?;
         let mut transport = self.transport()?;
         if let Some(credentials) = self.credentials(&endpoints)? {
@@ -115,6 +167,10 @@ impl CommandContext {
     }
 
     fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+        if self.global.discovery_srv.as_ref().is_some_and(|domain| !domain.is_empty()) {
+            let what = "--discovery-srv is not supported; name the servers with --endpoints";
+            return Err(Failure::plain(what));
+        }
         let urls = self.named_endpoints().unwrap_or(ENDPOINTS);
         let endpoints: Result<_, _> = urls.split(',').map(Endpoint::parse_given).collect();
         endpoints.map_err(|why| match urls.contains('@') {

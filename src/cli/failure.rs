@@ -5,8 +5,9 @@ use std::io;
 
 use super::client::ClientError;
 pub(crate) use crate::error::explain;
+use crate::error::{Error, ErrorKind};
 
-/// Exit codes, which are those of etcdctl.
+/// Exit codes, which are those of etcdctl up to 5. The higher ones belong to commands that run another one.
 pub(crate) mod exit {
     /// Invalid arguments, and all failures without a code of their own.
     pub(crate) const BAD_ARGUMENTS: u8 = 1;
@@ -18,6 +19,14 @@ pub(crate) mod exit {
     pub(crate) const SERVER_ERROR: u8 = 4;
     /// A member of the cluster is not healthy.
     pub(crate) const NOT_HEALTHY: u8 = 5;
+    /// `lock --try` has not found the lock free.
+    pub(crate) const LOCK_BUSY: u8 = 123;
+    /// The command was stopped because the lock was lost.
+    pub(crate) const LOCK_LOST: u8 = 124;
+    /// Any failure of the wrapper itself. This and the next two are as in `env` and `timeout`.
+    pub(crate) const WRAPPER_FAILED: u8 = 125;
+    pub(crate) const CANNOT_RUN: u8 = 126;
+    pub(crate) const NOT_FOUND: u8 = 127;
 }
 
 /// Failure of a command.
@@ -60,12 +69,27 @@ impl Failure {
         Self { text: String::new(), code }
     }
 
+    /// Marks this as a failure of a wrapper, as opposed to one of its command.
+    pub(crate) fn of_wrapper(self) -> Self {
+        Self { text: format!("spinney: {}", self.text), code: exit::WRAPPER_FAILED }
+    }
+
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
     pub(crate) fn code(&self) -> u8 {
         self.code
+    }
+}
+
+/// Error of a mirror. Its message names options of the library, for which the program has flags.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let code =
+            if error.kind() == ErrorKind::Unavailable { exit::BAD_CONNECTION } else { exit::SERVER_ERROR };
+        let text = explain(&error).replace("`Connector::user`", "--username");
+        Self::with_code(text.replace("`ClientTls::with_client_auth`", "--cert-file and --key-file"), code)
     }
 }
 

@@ -3,14 +3,14 @@
 //! ```text
 //!   run ─► args/ ─┬─► commands/ ─┬─► context ─► client/ ─► a server, over HTTP
 //!                 │              ├─► transfer/ ─► files, for `import` and `export`
+//!                 │              ├─► wrap/ ─► other programs, for `run`, `lock` and `register`
 //!                 │              └─► output, terminal, failure (text and exit code)
 //!                 └─► serve/ ─► http ─► a store, or members for `proxy`
 //! ```
 //! A new command has its flags in `args/commands/`, its code in `commands/`, and an arm in `dispatch`.
 //!
 //! Commands that etcdctl has too behave as in etcdctl, byte for byte: requests, stdout, stderr and exit
-//! codes. The others (`serve`, `proxy`, `snapshot`, `recover`, `tree`, `edit`, `history`,
-//! `revert`, `settings`, `export`, `import`, `completions`) are Spinney's own.
+//! codes. The others, such as `serve`, `tree` and `lock`, are Spinney's own.
 
 // Macros are expanded before names are resolved, so this is the first error.
 #[cfg(not(unix))]
@@ -30,6 +30,7 @@ mod signals;
 mod terminal;
 mod transfer;
 mod variables;
+mod wrap;
 
 #[cfg(feature = "cli")]
 mod serve;
@@ -75,7 +76,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn execute(words: impl Iterator<Item = OsString>) -> Result<(), Failure> {
-    run_command(with_variables(program()), true, words, Vec::new())
+    let words: Vec<_> = words.collect();
+    if words.first().is_some_and(|word| word == wrap::supervisor::FLAG) {
+        return Ok(wrap::supervisor::run(&words[1..])?);
+    }
+    run_command(with_variables(program()), true, words.into_iter(), Vec::new())
 }
 
 /// Returns all commands with their flags.
@@ -104,13 +109,13 @@ fn run_command(
         }
         ParsedArguments::Wrong { path, what } => {
             print_notes(&notes);
-            Err(wrong_usage(&mut program, &path, &what))
+            Err(failure_of(&path, wrong_usage(&mut program, &path, &what)))
         }
         ParsedArguments::Run { path, words, switched_off } => {
             let mut program = variables::switch_off(program, &switched_off);
             let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
                 print_notes(&notes);
-                parse_failure(&mut program, &path, &error)
+                failure_of(&path, parse_failure(&mut program, &path, &error))
             })?;
             if let Some(flags) = matches.subcommand_matches("serve") {
                 if let Some(file) =
@@ -132,7 +137,16 @@ fn run_command(
             }
             let arguments = Arguments::from_arg_matches(&matches);
             dispatch(arguments.map_err(|error| Failure::plain(error.render()))?, &notes)
+                .map_err(|failure| failure_of(&path, failure))
         }
+    }
+}
+
+/// Returns the failure of the command at `path`. That of a wrapper must not look like one of the program that it runs.
+fn failure_of(path: &[String], failure: Failure) -> Failure {
+    match path.first().map(String::as_str) {
+        Some("run" | "lock" | "register") => failure.of_wrapper(),
+        _ => failure,
     }
 }
 
@@ -214,6 +228,12 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
         Command::Updatedir(directory) => commands::write::updatedir(&context, &directory),
         Command::Watch(watch) => commands::watch::run(&context, &watch),
         Command::ExecWatch(watch) => commands::exec_watch::run(&context, &watch),
+        Command::Run(run) => wrap::exit_as(commands::run::run(&context.prompting_on_terminal(), &run)?),
+        Command::Lock(lock) => wrap::exit_as(commands::lock::run(&context.prompting_on_terminal(), &lock)?),
+        Command::Register(key) => {
+            wrap::exit_as(commands::register::run(&context.prompting_on_terminal(), &key)?)
+        }
+        Command::Locks(locks) => commands::lock::list(&context.prompting_on_terminal(), &locks),
         Command::Edit(edit) => commands::edit::run(&context.prompting_on_terminal(), &edit),
         Command::History(history) => commands::history::history(&context.prompting_on_terminal(), &history),
         Command::Revert(revert) => commands::history::revert(&context.prompting_on_terminal(), &revert),
@@ -241,6 +261,7 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure
         | Command::History(_)
         | Command::Revert(_)
         | Command::Settings(_)
+        | Command::Locks(_)
         | Command::Snapshot(SnapshotCommand::Status { .. }) => (true, "use simple or json"),
         Command::Export(export) => {
             let is_json = export.format == TextFormat::Json;

@@ -4,6 +4,7 @@
 //! - [`MappedFile`]: a file that is written with system calls and read through a memory map
 //! - [`Folder`]: an open directory whose files stay reachable if its path changes
 //! - [`Process`]: distinguishes a process from its forks
+//! - `unix`: signals and descriptors, for the commands of the program that run another one
 
 #![allow(unsafe_code)]
 
@@ -512,6 +513,56 @@ impl Process {
 #[cfg(unix)]
 extern "C" fn count_fork() {
     FORKS.fetch_add(1, Ordering::Relaxed);
+}
+
+#[cfg(all(unix, feature = "client"))]
+pub(crate) mod unix {
+    use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
+    use std::process::Command;
+
+    /// Takes over a descriptor that the parent has left open, and closes it for later programs. Call this once, at the
+    /// start of the process.
+    pub(crate) fn inherited(number: RawFd) -> Option<OwnedFd> {
+        // SAFETY: `fcntl` only succeeds for an open descriptor. Those that this process opens have `FD_CLOEXEC`, so one
+        // without it, other than the standard streams, has no owner.
+        unsafe {
+            let is_inherited = number > 2 && libc::fcntl(number, libc::F_GETFD) == 0;
+            (is_inherited && libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0)
+                .then(|| OwnedFd::from_raw_fd(number))
+        }
+    }
+
+    /// Returns the group and the session of this process. Each is 0 if its leader is outside of the PID namespace.
+    pub(crate) fn group_and_session() -> (i32, i32) {
+        // SAFETY: The calls take no pointers.
+        unsafe { (libc::getpgrp(), libc::getsid(0)) }
+    }
+
+    pub(crate) fn ignore(signal: i32) {
+        // SAFETY: No handler is installed.
+        unsafe { libc::signal(signal, libc::SIG_IGN) };
+    }
+
+    pub(crate) fn is_ignored(signal: i32) -> bool {
+        // SAFETY: Zeros are a valid `sigaction`, and without a new action the call only fills it.
+        unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            libc::sigaction(signal, std::ptr::null(), &raw mut action) == 0
+                && action.sa_sigaction == libc::SIG_IGN
+        }
+    }
+
+    /// Makes Linux kill the process of `command` when the thread that starts it ends.
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
+    pub(crate) fn die_with_parent(command: &mut Command) {
+        #[cfg(target_os = "linux")]
+        // SAFETY: The closure makes one system call, which is allowed between a fork and an exec.
+        unsafe {
+            use rustix::process::{Signal, set_parent_process_death_signal};
+            let set = || Ok(set_parent_process_death_signal(Some(Signal::KILL))?);
+            std::os::unix::process::CommandExt::pre_exec(command, set);
+        }
+    }
 }
 
 #[cfg(all(test, target_os = "linux"))]

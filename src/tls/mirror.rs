@@ -35,7 +35,8 @@ pub struct ClientTls {
 
 /// The paths are absolute, so that they stay valid if the program changes its working directory.
 struct Files {
-    ca: PathBuf,
+    /// `None` for the CAs of the system.
+    ca: Option<PathBuf>,
     /// The client's certificate and its key.
     own: Option<(PathBuf, PathBuf)>,
 }
@@ -48,7 +49,7 @@ impl ClientTls {
     ///
     /// When the file cannot be read, or has no certificate.
     pub fn new(ca_file: impl AsRef<Path>) -> io::Result<Self> {
-        Self::from_files(Files { ca: path::absolute(ca_file)?, own: None })
+        Self::from_files(Files { ca: Some(path::absolute(ca_file)?), own: None })
     }
 
     /// The same as [`ClientTls::new`], with a certificate for servers that require one. With `--client-cert-auth`, its
@@ -63,7 +64,13 @@ impl ClientTls {
         ca_file: impl AsRef<Path>,
     ) -> io::Result<Self> {
         let own = Some((path::absolute(cert_file)?, path::absolute(key_file)?));
-        Self::from_files(Files { ca: path::absolute(ca_file)?, own })
+        Self::from_files(Files { ca: Some(path::absolute(ca_file)?), own })
+    }
+
+    /// Returns the settings for the flags of the program, which never changes its working directory.
+    #[cfg(feature = "client")]
+    pub(crate) fn of_program(ca: Option<PathBuf>, own: Option<(PathBuf, PathBuf)>) -> io::Result<Self> {
+        Self::from_files(Files { ca, own })
     }
 
     fn from_files(files: Files) -> io::Result<Self> {
@@ -98,7 +105,10 @@ impl fmt::Debug for ClientTls {
 
 impl Files {
     fn read(&self) -> io::Result<TlsClient> {
-        TlsClient::new(Some(&self.ca), self.own.as_ref().map(|(certificate, key)| (&**certificate, &**key)))
+        TlsClient::new(
+            self.ca.as_deref(),
+            self.own.as_ref().map(|(certificate, key)| (&**certificate, &**key)),
+        )
     }
 
     /// Adds the cause and the way out to an error of TLS. Errors of the socket stay as they are.
@@ -114,7 +124,8 @@ impl Files {
                 Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature),
                 _,
             ) => {
-                format!("no CA in {} has signed the server's certificate", shown(&self.ca))
+                let place = self.ca.as_deref().map_or_else(|| "the system".to_owned(), shown);
+                format!("no CA in {place} has signed the server's certificate")
             }
             (Error::InvalidCertificate(_), _) => {
                 format!("the server's certificate cannot be used: {}", verifier::explain(cause))

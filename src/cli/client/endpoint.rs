@@ -109,6 +109,14 @@ impl Endpoint {
         (!self.text.contains("://")).then(|| with_scheme(&self.text))
     }
 
+    /// Returns the URL without the user and the password.
+    pub(crate) fn without_user(&self) -> String {
+        match self.user {
+            Some(_) => format!("{}://{}{}", self.scheme, self.address, self.path),
+            None => self.text.clone(),
+        }
+    }
+
     /// Returns the user and the password in the URL.
     pub(crate) fn user(&self) -> Option<&Credentials> {
         self.user.as_ref()

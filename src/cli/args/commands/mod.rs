@@ -7,6 +7,7 @@ mod extra;
 mod keys;
 mod snapshot;
 mod watches;
+mod wrappers;
 
 use clap::{Args, Subcommand};
 
@@ -19,6 +20,7 @@ pub(crate) use extra::{
 pub(crate) use keys::{Directory, Get, Key, Ls, Mk, Rm, Set, Update};
 pub(crate) use snapshot::{SnapshotCommand, SnapshotRestore};
 pub(crate) use watches::{ExecWatch, Watch};
+pub(crate) use wrappers::{Lock, Locks, OnChange, Register, Run, Supervision};
 
 use super::serve::Serve;
 
@@ -56,6 +58,14 @@ pub(crate) enum Command {
     Watch(Watch),
     /// Run a program for each change of a key
     ExecWatch(ExecWatch),
+    /// Run a program with the keys of a directory as environment variables
+    Run(Run),
+    /// Run a program while holding a lock
+    Lock(Lock),
+    /// Keep a key while a program runs and a check passes
+    Register(Register),
+    /// List the holders and waiters of locks, and registered keys
+    Locks(Locks),
     /// Edit a value in an editor
     Edit(Edit),
     /// List the changes of a key or directory

@@ -1,0 +1,165 @@
+//! The supervisor: the process `spinney --supervise SOCKET PROGRAM…`, which is the parent of a wrapper's command.
+//!
+//! It reads a plan and then orders from the socket, as JSON. The end of the socket means that the wrapper is gone.
+
+pub(super) mod machine;
+mod terminal;
+
+use std::ffi::OsString;
+use std::io::{self, BufReader};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde::{Deserialize, Serialize};
+use serde_json::Deserializer;
+use signal_hook::consts::SIGINT;
+
+use super::events::{Event, Events};
+use super::family::{self, Family};
+use super::{cannot_run, now};
+use crate::os::calls::unix::{die_with_parent, inherited};
+use crate::os::threads::spawn;
+use machine::{Ending, Machine, Order, Plan, Step};
+use terminal::Terminal;
+
+/// First argument of a supervisor.
+pub(crate) const FLAG: &str = "--supervise";
+
+/// Interval between searches for processes that have to end. Only the end of a child causes a signal.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Message to the wrapper.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Report {
+    /// The command runs in the group with this number.
+    Started(i32),
+    Ended(Ending),
+}
+
+/// Runs a supervisor with the arguments after [`FLAG`].
+pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
+    let misuse = || io::Error::other(format!("{FLAG} is internal; use run, lock or register"));
+    let [socket, program, arguments @ ..] = words else { return Err(misuse()) };
+    let socket = socket.to_str().and_then(|number| inherited(number.parse().ok()?)).ok_or_else(misuse)?;
+    let socket = UnixStream::from(socket);
+    let mut orders = Deserializer::from_reader(BufReader::new(socket.try_clone()?));
+    let (plan, wrapper) = <(Plan, i32)>::deserialize(&mut orders)?;
+
+    // If an outer supervisor cannot find this command, it does not wait for it either.
+    let last_order = if family::adopt_orphans() { Order::Stop } else { Order::Kill };
+    let events = Events::new()?;
+    let queue = events.sender.clone();
+    spawn("spinney-orders", move || {
+        let mut orders = orders.into_iter().map_while(Result::ok).chain([last_order]);
+        let _ = orders.try_for_each(|order| queue.send(Event::Order(order)));
+    })?;
+
+    let mut command = Command::new(program);
+    die_with_parent(command.args(arguments).process_group(0));
+    let machine = Machine::new(plan);
+    let supervisor =
+        Supervisor { machine, events, socket, wrapper, child: None, terminal: None, has_interrupted: false };
+    supervisor.run(&mut command);
+    Ok(())
+}
+
+/// Carries out the steps of a [`Machine`].
+struct Supervisor {
+    machine: Machine,
+    events: Events,
+    socket: UnixStream,
+    /// Process group of the wrapper.
+    wrapper: i32,
+    /// The command's first process and its group, until it is reaped.
+    child: Option<Pid>,
+    terminal: Option<Terminal>,
+    /// Whether the wrapper has forwarded SIGINT.
+    has_interrupted: bool,
+}
+
+impl Supervisor {
+    fn run(mut self, command: &mut Command) {
+        let mut family = Family::new(None, self.wrapper);
+        let ending = loop {
+            self.reap();
+            match self.machine.next(now()) {
+                Step::Start => family = Family::new(self.start(command), self.wrapper),
+                Step::Wait(until) => self.wait(until),
+                Step::Terminate(until) if family.end(false) => {
+                    self.wait(Some(until.min(now() + SEARCH_INTERVAL)))
+                }
+                Step::Kill if family.end(true) => self.wait(Some(now() + SEARCH_INTERVAL)),
+                // The first process has left its group and the session.
+                Step::Terminate(_) | Step::Kill if self.child.is_some() => {
+                    self.forward(Signal::KILL);
+                    self.wait(Some(now() + SEARCH_INTERVAL));
+                }
+                Step::Terminate(_) | Step::Kill => self.machine.emptied(),
+                Step::Finish(ending) => break ending,
+            }
+        };
+        let terminal = self.terminal.take().filter(Terminal::take_back);
+        if let Some(terminal) = terminal.filter(|_| ending == Ending::Signal(SIGINT) && !self.has_interrupted)
+        {
+            // Ctrl-C was meant for the script around the wrapper, too.
+            terminal.signal_wrapper(Signal::INT);
+        }
+        self.report(&Report::Ended(ending));
+    }
+
+    fn start(&mut self, command: &mut Command) -> Option<Pid> {
+        let started = command.spawn().map_err(|error| cannot_run(command.get_program(), &error));
+        let child = Pid::from_child(&started.map_err(|ending| self.machine.exited(now(), ending)).ok()?);
+        self.report(&Report::Started(child.as_raw_pid()));
+        self.terminal = Terminal::open(self.wrapper, child).inspect(Terminal::offer);
+        self.child = Some(child);
+        self.child
+    }
+
+    fn reap(&mut self) {
+        while let Some((process, status)) = family::reap() {
+            match (status.stopping_signal(), status.terminating_signal()) {
+                _ if Some(process) != self.child => {}
+                (Some(signal), _) => self.terminal.iter().for_each(|terminal| terminal.stopped(signal)),
+                (None, signal) => {
+                    let code = Ending::Code(status.exit_status().unwrap_or_default() as u8);
+                    self.machine.exited(now(), signal.map_or(code, Ending::Signal));
+                    self.child = None;
+                }
+            }
+        }
+    }
+
+    /// Waits for an event. Signals to this process have no effect: the wrapper gets them too, and forwards them.
+    fn wait(&mut self, until: Option<Duration>) {
+        match self.events.next(until) {
+            Event::Order(Order::Signal(signal)) => {
+                Signal::from_named_raw(signal).into_iter().for_each(|signal| self.forward(signal));
+            }
+            Event::Order(order) => self.machine.order(now(), order),
+            Event::Signal(_) | Event::Wake => {}
+        }
+    }
+
+    /// Forwards a signal. Those that end or continue a command go to its group, and others to its first process.
+    fn forward(&mut self, signal: Signal) {
+        let Some(child) = self.child else { return };
+        self.has_interrupted |= signal == Signal::INT;
+        match signal {
+            Signal::INT | Signal::TERM => family::signal_and_continue(child, signal),
+            Signal::CONT => {
+                self.terminal.iter().for_each(Terminal::offer);
+                kill_process_group(child, signal).unwrap_or_default();
+            }
+            _ => kill_process(child, signal).unwrap_or_default(),
+        }
+    }
+
+    fn report(&self, report: &Report) {
+        // A wrapper that is gone needs no report.
+        let _ = serde_json::to_writer(&self.socket, report);
+    }
+}
