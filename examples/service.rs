@@ -1,12 +1,13 @@
 //! A service with typed settings, one nightly job at a time, and replicas that know each other. Its argument chooses
-//! how it opens the store, as in `cargo run --release --features http --example service 1/3`:
+//! how it opens the store, as in `cargo run --release --features ui --example service 1/3`:
 //!
 //! - none: one process.
 //! - `1/3`, `2/3`, `3/3`: three replicas, in any order. They keep the data of the one process.
 //! - `4/3`, `5/3` and so on: a new replica. When it is up, an older one can go for good.
 //! - `http://127.0.0.1:2379`: one of any number of mirrors of `spinney serve`.
 //!
-//! Replica N serves the HTTP API at port 8000 + N. Its data is in `service-N` in the directory for temporary files.
+//! Replica N serves the HTTP API at port 8000 + N, and the web page at `/ui/` there. Its data is in `service-N` in the
+//! directory for temporary files.
 
 use std::error::Error;
 use std::net::TcpListener;
@@ -65,8 +66,10 @@ fn open(argument: &str, host: &str) -> Result<(Store, String, Option<u16>), Box<
 pub(crate) fn run(argument: &str, host: &str) -> Result<(), Box<dyn Error>> {
     let (store, name, port) = open(argument, host)?;
     let app = store.settings::<App>("/app").check(check).guard().start().wait()?;
-    let serve = |port| Server::new(store.clone()).listen(TcpListener::bind((host, port))?).start();
-    let _server = port.map(serve).transpose()?;
+    let server = Server::new(store.clone());
+    #[cfg(feature = "ui")]
+    let server = server.ui(true);
+    let _server = port.map(|port| server.listen(TcpListener::bind((host, port))?).start()).transpose()?;
     let _here = store.register(format!("/services/{name}"), host, Duration::from_secs(5)).wait()?;
     println!("{name} is up");
 

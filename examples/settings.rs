@@ -41,7 +41,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     if let Some(address) = std::env::args().nth(1) {
         let service = Router::new().route("/greet/{client}", get(greet)).with_state(app);
-        let service = service.merge(Server::new(store).router());
+        let server = Server::new(store);
+        #[cfg(feature = "ui")]
+        let server = server.ui(true); // The web page, at /ui/.
+        let service = service.merge(server.router());
         let listener = tokio::net::TcpListener::bind(address).await?;
         loop {
             let socket = hyper_util::rt::TokioIo::new(listener.accept().await?.0); // Or `axum::serve`.

@@ -157,6 +157,7 @@
 //! | `connect-tls` | TLS for mirrors, without an async runtime |
 //! | `http` | the `http` module: etcd's v2 API over a store, on axum and tokio |
 //! | `tls` | TLS for that API, and between members |
+//! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
 //! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
 //! | `stream` | `Watch`, `Updates` and `Leaders` as streams of `futures_core` |
 //! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your program |

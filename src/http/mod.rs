@@ -23,7 +23,7 @@
 //   Server ─► transport/ ─► Handler ─┬─► api/ ─► Store       `Server`, and `startup` for `spinney serve`
 //             sockets                └─► proxy/ ─► members   `spinney proxy`
 //
-// `transport/` calls its `Handler`, and imports none of the others. `metrics/` serves both handlers.
+// `transport/` calls its `Handler`, and imports none of the others. `metrics/` and `ui/` serve both handlers.
 
 mod api;
 mod metrics;
@@ -33,6 +33,8 @@ mod server;
 #[cfg(feature = "cli")]
 mod startup;
 mod transport;
+#[cfg(feature = "ui")]
+mod ui;
 
 pub use api::cors::Cors;
 #[cfg(feature = "cli")]

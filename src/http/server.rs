@@ -63,6 +63,8 @@ pub struct Server {
     limits: Limits,
     listeners: Vec<Listener>,
     name_settings: Option<fn(&str) -> String>,
+    #[cfg(feature = "ui")]
+    has_ui: bool,
 }
 
 impl Server {
@@ -79,6 +81,8 @@ impl Server {
             limits: Limits::default(),
             listeners: Vec::new(),
             name_settings: None,
+            #[cfg(feature = "ui")]
+            has_ui: false,
         }
     }
 
@@ -186,6 +190,20 @@ impl Server {
         self
     }
 
+    /// Sets whether the server has the web page at `/ui/`, which shows and edits what the user's roles allow. Default:
+    /// `false`. The page also works in a [`router`](Self::router) that is nested below a path.
+    ///
+    /// ```
+    /// let server = spinney::http::Server::new(spinney::Store::in_memory()).ui(true);
+    /// let application = axum::Router::new().nest("/admin", server.router()); // The page is at /admin/ui/.
+    /// # let _: axum::Router = application;
+    /// ```
+    #[cfg(feature = "ui")]
+    pub fn ui(mut self, is_served: bool) -> Self {
+        self.has_ui = is_served;
+        self
+    }
+
     /// Sets the limits for connections and requests.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
@@ -278,8 +296,7 @@ impl Server {
     /// Creates the router for listeners with these protocols.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     pub(super) fn api_router(self, protocols: &[Protocol]) -> ApiRouter {
-        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, listeners: _ } =
-            self;
+        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, .. } = self;
         #[cfg(feature = "cluster")]
         if let Some(cluster) = store.cluster() {
             cluster.offer_client_urls(&client_urls);
@@ -289,6 +306,8 @@ impl Server {
             client_urls,
             peer_urls,
             name_settings,
+            #[cfg(feature = "ui")]
+            has_ui: self.has_ui,
             #[cfg(feature = "tls")]
             tls: protocols.iter().filter_map(|protocol| protocol.tls().cloned()).collect(),
         };

@@ -42,8 +42,14 @@ const OCCASIONAL: [&str; 7] = [
 ];
 
 /// Lines of each start and stop of a member. The manual shows them once.
-const ROUTINE: [&str; 5] =
-    [" is open: ", "and serves members on", "serves clients on", "SIGINT: stopping", "stopped at index"];
+const ROUTINE: [&str; 6] = [
+    " is open: ",
+    "and serves members on",
+    "the web page is at",
+    "serves clients on",
+    "SIGINT: stopping",
+    "stopped at index",
+];
 
 /// Returns `log` without routine lines, unless the page shows them.
 fn as_shown(log: &str, printed: &str) -> String {

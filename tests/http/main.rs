@@ -6,6 +6,8 @@
 
 mod auth_differential;
 mod bad_clients;
+#[cfg(feature = "ui")]
+mod browsing;
 mod buffers;
 mod conformance;
 mod connections;

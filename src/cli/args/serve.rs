@@ -128,6 +128,9 @@ pub(crate) struct Serve {
         help_heading = "Clients"
     )]
     pub(crate) host_whitelist: String,
+    /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
+    #[arg(long, env = "ETCD_UI", value_parser = values::switch, default_value = "true", help_heading = "Clients")]
+    pub(crate) ui: bool,
     #[command(flatten)]
     pub(crate) tls: ServerTls,
 

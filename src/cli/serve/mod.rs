@@ -44,7 +44,7 @@ use crate::store::{Cluster, Status, Store};
 use crate::wal::WalError;
 use config::ServeConfig;
 use descriptors::Descriptors;
-use listen::Listener;
+use listen::{Listener, Url};
 use service_manager::MoreTime;
 
 /// Runs the server until SIGTERM or SIGINT. Returns after the requests in progress. `notes` are logged first.
@@ -111,7 +111,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     }
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone());
-    let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags);
+    let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags).ui(serve.ui);
     startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
     // The server's own threads handle connections. This thread waits for the end.
     let runtime = runtime(Builder::new_current_thread())?;
@@ -134,9 +134,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
             }
         });
         if is_ready {
-            for url in urls {
-                log(&format!("member {} serves clients on {url}", config.name));
-            }
+            log_addresses(&format!("member {}", config.name), &urls, serve.ui);
             startup.ready();
             drop(more_time);
             service_manager::ready();
@@ -189,6 +187,14 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         config.data_dir.display()
     ));
     Ok(())
+}
+
+/// Logs the address of the web page, then the URLs at which `server` serves clients: scripts wait for those lines.
+fn log_addresses(server: &str, urls: &[Url], has_ui: bool) {
+    if let Some(url) = urls.iter().find(|url| has_ui && matches!(url, Url::Tcp { .. })) {
+        log(&format!("the web page is at {url}/ui/"));
+    }
+    urls.iter().for_each(|url| log(&format!("{server} serves clients on {url}")));
 }
 
 /// Makes writes beyond the system's limit for the size of a file (`ulimit -f`) fail like those on a full disk.

@@ -8,7 +8,7 @@ use tokio::runtime::Builder;
 use super::config::{tls, urls};
 use super::descriptors::Descriptors;
 use super::listen::{self, Url};
-use super::{cannot_serve, log, runtime, service_manager, until_signal};
+use super::{cannot_serve, log, log_addresses, runtime, service_manager, until_signal};
 use crate::cli::args::{Proxy, non_empty};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
@@ -27,11 +27,10 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure
     let tls = if is_tls { tls(&proxy.tls, &listen).map_err(Failure::plain)?.0 } else { None };
     let listeners = listen::bind(&listen).map_err(Failure::plain)?;
     let kind = if proxy.readonly { "a read-only proxy" } else { "a proxy" };
-    let urls = listeners.iter().flat_map(|listener| &listener.urls);
-    let lines: Vec<_> = urls.map(|url| format!("{kind} serves clients on {url}")).collect();
+    let urls: Vec<_> = listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
     let listeners = listeners.into_iter().map(|listener| listener.into_http(tls.as_ref()));
     let listeners = listeners.collect::<io::Result<Vec<_>>>().map_err(|error| cannot_serve(&error))?;
-    lines.iter().for_each(|line| log(line));
+    log_addresses(kind, &urls, proxy.ui);
     service_manager::ready();
     runtime(Builder::new_multi_thread())?.block_on(async {
         let served = run_proxy(settings, limits, listeners, log, until_signal()?).await;
@@ -65,6 +64,7 @@ fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<P
         hosts: HostWhitelist::parse(&proxy.host_whitelist)
             .map_err(|why| Failure::plain(format_args!("--host-whitelist: {why}")))?,
         is_read_only: readonly,
+        has_ui: proxy.ui,
         refresh_interval: Duration::from_millis(proxy_refresh_interval),
         failure_wait: Duration::from_millis(proxy_failure_wait),
         dial_timeout: Duration::from_millis(proxy_dial_timeout),

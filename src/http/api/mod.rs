@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   router ─► route ─┬─► keys/, transaction/, settings, snapshot ─► encode, error
-//!   (cors)           ├─► auth/, members/
+//!   (cors)           ├─► auth/, members/, browse/
 //!                    └─► status, store_metrics ─► stats/
 //! ```
 //! A handler is a function of the [`ApiContext`](context::ApiContext), which holds the shared state.
@@ -14,6 +14,8 @@
 //! 3. an arm in `dispatch` of [`router`].
 
 mod auth;
+#[cfg(feature = "ui")]
+mod browse;
 pub(super) mod context;
 pub(super) mod cors;
 mod encode;

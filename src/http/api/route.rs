@@ -21,6 +21,8 @@ pub(crate) enum Route<'a> {
     Mirror,
     Metrics,
     Status(Report),
+    #[cfg(feature = "ui")]
+    Browse(Browse<'a>),
     /// A path with `.`, `..` or `//`. The field is its clean form.
     Unclean(Vec<u8>),
     /// The target `*`.
@@ -40,6 +42,17 @@ pub(crate) enum Report {
     MemberStatus,
 }
 
+/// A resource of [`browse`](super::browse).
+#[cfg(feature = "ui")]
+#[derive(Debug)]
+pub(crate) enum Browse<'a> {
+    Nodes(&'a [u8]),
+    Search(&'a [u8]),
+    Changes,
+    Cluster,
+    Whoami,
+}
+
 impl<'a> Route<'a> {
     /// Finds the route of a decoded path.
     pub(crate) fn of(method: &Method, path: &'a [u8]) -> Self {
@@ -54,14 +67,18 @@ impl<'a> Route<'a> {
         let below = |prefix: &[u8]| {
             path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with(b"/"))
         };
-        below(b"/v2/keys")
+        let route = below(b"/v2/keys")
             .map(Self::Keys)
             .or_else(|| below(b"/v2/members").map(Self::Members))
             .or_else(|| path.strip_prefix(b"/v2/auth").map(Self::Auth))
             .or_else(|| below(b"/spinney/v1/history").map(Self::History))
             .or_else(|| below(b"/spinney/v1/revert").map(Self::Revert))
-            .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings))
-            .unwrap_or_else(|| Self::exactly(path))
+            .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings));
+        #[cfg(feature = "ui")]
+        let route = route
+            .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))
+            .or_else(|| below(b"/spinney/v1/search").map(Browse::Search).map(Self::Browse));
+        route.unwrap_or_else(|| Self::exactly(path))
     }
 
     fn exactly(path: &[u8]) -> Self {
@@ -78,6 +95,12 @@ impl<'a> Route<'a> {
             b"/version" => Self::Status(Report::Version),
             b"/health" => Self::Status(Report::Health),
             b"/metrics" => Self::Metrics,
+            #[cfg(feature = "ui")]
+            b"/spinney/v1/changes" => Self::Browse(Browse::Changes),
+            #[cfg(feature = "ui")]
+            b"/spinney/v1/cluster" => Self::Browse(Browse::Cluster),
+            #[cfg(feature = "ui")]
+            b"/spinney/v1/whoami" => Self::Browse(Browse::Whoami),
             _ => Self::Unknown,
         }
     }

@@ -19,6 +19,8 @@ use crate::http::transport::hosts::HostWhitelist;
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::request_body;
 use crate::http::transport::response::{self, ApiResponse};
+#[cfg(feature = "ui")]
+use crate::http::ui;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
@@ -114,8 +116,12 @@ async fn dispatch(
         // etcd serves its metrics to any method.
         Route::Metrics => store_metrics::handle(context).await,
         Route::Status(report) => status::handle(context, &parts.method, report).await,
+        #[cfg(feature = "ui")]
+        Route::Browse(resource) => Box::pin(super::browse::handle(context, parts, resource)).await,
         Route::Unclean(clean) => redirect(parts, &clean),
         Route::Asterisk => close_with_bad_request(Response::new(Body::empty())),
+        #[cfg(feature = "ui")]
+        Route::Unknown if context.info().has_ui && ui::is_page(parts.uri.path()) => ui::handle(parts),
         Route::Unknown => response::not_found(),
     }
 }

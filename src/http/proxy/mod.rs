@@ -48,6 +48,7 @@ use super::transport::memory::MemoryBudget;
 use super::transport::request_body::{self, BodyError};
 use super::transport::response::{self, ApiResponse};
 use super::transport::waiting::Waits;
+use super::ui;
 use crate::compat::form::Parameters;
 use crate::tls::member_tls::MemberTls;
 use certificates::Certificates;
@@ -73,6 +74,8 @@ pub(crate) struct ProxyConfig {
     pub(crate) hosts: HostWhitelist,
     /// Whether all methods but GET are refused.
     pub(crate) is_read_only: bool,
+    /// Whether the proxy serves the web page. It has its own copy, which loads while no member answers.
+    pub(crate) has_ui: bool,
     /// Interval between updates of the list of members. Zero: `endpoints` is the list.
     pub(crate) refresh_interval: Duration,
     /// Time for which a failed member gets no requests.
@@ -86,6 +89,7 @@ pub(crate) struct Proxy {
     members: Arc<Members>,
     shared_watches: Arc<SharedWatches>,
     is_read_only: bool,
+    has_ui: bool,
     limits: Limits,
     memory: MemoryBudget,
     hosts: HostWhitelist,
@@ -116,6 +120,7 @@ pub(crate) async fn run(
         shared_watches: Arc::new(SharedWatches::new(Arc::clone(&members), event_bytes)),
         members,
         is_read_only: config.is_read_only,
+        has_ui: config.has_ui,
         limits: limits.clone(),
         hosts: config.hosts,
         request_metrics: RequestMetrics::new(),
@@ -175,6 +180,8 @@ impl Proxy {
             "/v2/config/local/proxy" => self.endpoints(&parts.method),
             // The proxy's own metrics, as in etcd. Those of a member would change with the member.
             "/metrics" => self.metrics(&parts.method),
+            path if ui::is_page(path) && self.has_ui => ui::handle(parts),
+            path if ui::is_page(path) => response::not_found(),
             _ => match self.forward(parts, body, tunnel).await {
                 // The member has set the CORS headers.
                 Ok(response) => return response,
@@ -279,7 +286,8 @@ fn client_response(response: Response<Incoming>, is_watch: bool) -> ApiResponse 
 fn is_watch(parts: &Parts) -> bool {
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let parameters = Parameters::parse(b"", query).unwrap_or_default();
-    parts.method == Method::GET && parameters.first("wait").is_some_and(|wait| wait != b"false")
+    let waits = parameters.first("wait").is_some_and(|wait| wait != b"false");
+    parts.method == Method::GET && (waits || parts.uri.path() == "/spinney/v1/changes")
 }
 
 /// Converts a client's request to the one that a member gets.

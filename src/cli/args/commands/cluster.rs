@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::Names;
 use crate::cli::args::serve::ServerTls;
-use crate::cli::args::values::{number, size};
+use crate::cli::args::values::{number, size, switch};
 
 #[derive(Args, Debug)]
 #[command(
@@ -86,6 +86,9 @@ pub(crate) struct Proxy {
     /// Reject all requests but GET
     #[arg(long)]
     pub(crate) readonly: bool,
+    /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
+    #[arg(long, env = "ETCD_UI", value_parser = switch, default_value = "true")]
+    pub(crate) ui: bool,
     /// Interval between requests for the list of members, in milliseconds. 0: use only --endpoints, such as
     /// other proxies
     #[arg(long, env = "ETCD_PROXY_REFRESH_INTERVAL", value_name = "MS", value_parser = number::<u64>, default_value_t = 30_000)]

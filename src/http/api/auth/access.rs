@@ -136,10 +136,32 @@ impl KeyRights {
         self.0.iter().any(|role| role.allows(path, write, recursive))
     }
 
+    /// Iterates over the patterns of the keys that may be read or written.
+    #[cfg(feature = "ui")]
+    pub(in crate::http) fn patterns(&self, write: bool) -> impl Iterator<Item = &str> {
+        let all = self.0.iter().map(|role| &role.permissions.kv);
+        all.flat_map(move |kv| names(if write { &kv.write } else { &kv.read })).map(String::as_str)
+    }
+
     /// Whether any key may be written.
     pub(in crate::http) fn may_write(&self) -> bool {
         self.0.iter().any(|role| !names(&role.permissions.kv.write).is_empty())
     }
+}
+
+/// Describes the user of a request and its permissions. Returns `None` if the credentials are wrong.
+#[cfg(feature = "ui")]
+pub(in crate::http) async fn whoami(context: &ApiContext, parts: &Parts) -> Option<serde_json::Value> {
+    let (rights, is_enabled) = (KeyRights::of(context, parts).await?, Registry(context.store()).is_enabled());
+    let principal = if is_enabled { Principal::of(context, parts).await } else { Principal::Guest };
+    let user = if let Principal::User(user) = &principal { Some(user) } else { None };
+    Some(serde_json::json!({
+        "auth": is_enabled,
+        "user": user.map(|user| &user.user),
+        "root": !is_enabled || user.is_some_and(User::is_root),
+        "read": Vec::from_iter(rights.patterns(false)),
+        "write": Vec::from_iter(rights.patterns(true)),
+    }))
 }
 
 /// Returns the user that the client's certificate names. etcd also accepts the names of the CAs that have

@@ -25,6 +25,8 @@ use super::context::ApiContext;
 use crate::compat::json_reader::{FromJson, JsonValue};
 use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+#[cfg(feature = "ui")]
+pub(super) use access::whoami;
 pub(super) use access::{KeyRights, WriteRights, is_root, may_access};
 use failure::Failure;
 

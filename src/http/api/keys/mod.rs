@@ -34,6 +34,8 @@ use crate::model::event::Action;
 use crate::model::ids::Index;
 use crate::store::ReadResult;
 use crate::tree::{Command, Condition, PutMode};
+#[cfg(feature = "ui")]
+pub(super) use request::Reader;
 pub(super) use request::parse_key;
 use request::{KeysRequest, RequestParameters, WatchParams};
 use watch::WatchStart;

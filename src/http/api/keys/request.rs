@@ -158,11 +158,11 @@ pub(in crate::http) fn parse_key(path: &[u8]) -> Result<Key, ApiError> {
 }
 
 /// Reads parameters as numbers and flags.
-struct Reader<'a>(&'a Parameters<'a>);
+pub(in crate::http) struct Reader<'a>(pub(in crate::http) &'a Parameters<'a>);
 
 impl Reader<'_> {
     /// `code` is that of the error for an invalid number.
-    fn number(&self, name: &str, code: u16) -> Result<Option<u64>, ApiError> {
+    pub(in crate::http) fn number(&self, name: &str, code: u16) -> Result<Option<u64>, ApiError> {
         let parse = |value: &[u8]| {
             let digits = value.iter().all(u8::is_ascii_digit).then_some(value)?;
             str::from_utf8(digits).ok()?.parse().ok()
@@ -171,7 +171,7 @@ impl Reader<'_> {
             .map_err(|()| ApiError::bad_request(code, format!("invalid value for \"{name}\"")))
     }
 
-    fn flag(&self, name: &str) -> Result<bool, ApiError> {
+    pub(in crate::http) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         let flag = self.read(name, parse_bool);
         let flag = flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for \"{name}\"")))?;
         Ok(flag.unwrap_or(false))

@@ -18,6 +18,7 @@
 
 mod request;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,9 @@ use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::store::{Put, Store, Transaction};
 use request::{Action, Item, Options};
+
+/// Converts a key of the JSON, which is UTF-8, to the path that it has below `/v2/keys`.
+type ToPath = fn(&str) -> Cow<'_, [u8]>;
 
 /// Handles a request for a transaction.
 pub(super) async fn handle(context: &ApiContext, parts: &Parts, body: &mut Body) -> ApiResponse {
@@ -64,13 +68,15 @@ async fn transact(
     let rights = || async { WriteRights::of(context, parts).await.ok_or_else(ApiError::unauthorized) };
     rights().await?;
     let body = context.read_body(body).await?;
+    let is_stored = parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "keys=stored"));
+    let to_path: ToPath = if is_stored { key_encoding::to_wire } else { |key| key.as_bytes().into() };
     // The rights may have changed while the body arrived.
-    let options = authorize(&body, &rights().await?)?;
+    let options = authorize(&body, to_path, &rights().await?)?;
     if options.dry_run {
-        dry_run(context, body).await?;
+        dry_run(context, body, to_path).await?;
         return Ok((context.store().index(), Vec::new()));
     }
-    let pending = prepare(context.store(), &body)?.submit();
+    let pending = prepare(context.store(), &body, to_path)?.submit();
     let changes = pending.await;
     let changes =
         changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
@@ -79,15 +85,15 @@ async fn transact(
 }
 
 /// Checks a transaction of any size, so that clients can check changes that take several transactions.
-async fn dry_run(context: &ApiContext, body: Bytes) -> Result<(), ApiError> {
+async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(), ApiError> {
     let store = context.store().clone();
     // The check of a guard is code of the program that embeds the store, and may take long.
-    let check = move || prepare(&store, &body)?.dry_run_of_any_size().wait().map_err(to_api_error);
+    let check = move || prepare(&store, &body, to_path)?.dry_run_of_any_size().wait().map_err(to_api_error);
     context.threads().run(check).await?
 }
 
 /// Checks the JSON and the permission for each key. This pass keeps nothing, so a refusal needs no memory.
-fn authorize(body: &[u8], rights: &WriteRights) -> Result<Options, ApiError> {
+fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<Options, ApiError> {
     let mut is_allowed = true;
     let options = parse(body, |Item { mut key, action }| {
         // Patterns match the path after `/v2/keys`, which begins with a slash.
@@ -95,7 +101,7 @@ fn authorize(body: &[u8], rights: &WriteRights) -> Result<Options, ApiError> {
             key.insert(0, '/');
         }
         let is_recursive = matches!(action, Action::Remove { recursive: true, .. });
-        is_allowed = is_allowed && rights.allow(key.as_bytes(), is_recursive);
+        is_allowed = is_allowed && rights.allow(&to_path(&key), is_recursive);
     })?;
     // The index belongs to the whole store.
     if is_allowed && (options.index.is_none() || rights.allow(b"/", true)) {
@@ -106,11 +112,11 @@ fn authorize(body: &[u8], rights: &WriteRights) -> Result<Options, ApiError> {
 }
 
 /// Converts a request to a transaction of the store.
-fn prepare<'a>(store: &'a Store, body: &[u8]) -> Result<Transaction<'a>, ApiError> {
+fn prepare<'a>(store: &'a Store, body: &[u8], to_path: ToPath) -> Result<Transaction<'a>, ApiError> {
     let mut prepared = Ok(store.txn());
     let options = parse(body, |item| {
         if let Ok(transaction) = &mut prepared {
-            prepared = add(std::mem::replace(transaction, store.txn()), item);
+            prepared = add(std::mem::replace(transaction, store.txn()), item, to_path);
         }
     })?;
     Ok(options.index.into_iter().fold(prepared?, Transaction::advance_index))
@@ -120,8 +126,9 @@ fn parse(body: &[u8], on_item: impl FnMut(Item)) -> Result<Options, ApiError> {
     request::parse(body, on_item).map_err(|cause| ApiError::bad_request(210, cause))
 }
 
-fn add(transaction: Transaction<'_>, item: Item) -> Result<Transaction<'_>, ApiError> {
-    let key = key_encoding::to_tree(item.key.as_bytes());
+fn add(transaction: Transaction<'_>, item: Item, to_path: ToPath) -> Result<Transaction<'_>, ApiError> {
+    let path = to_path(&item.key);
+    let key = key_encoding::to_tree(&path);
     Ok(match item.action {
         Action::Check { index, value, absent } => match (index, value, absent) {
             (Some(index), None, None) => transaction.check(key).at(index),
@@ -133,7 +140,7 @@ fn add(transaction: Transaction<'_>, item: Item) -> Result<Transaction<'_>, ApiE
                 return Err(ApiError::bad_request(209, cause));
             }
         },
-        Action::Set { value, ttl } => transaction.put(key, |put| with_ttl(put.value(value.as_str()), ttl)),
+        Action::Set { value, ttl } => transaction.put(key, |put| with_ttl(put.value(value), ttl)),
         Action::Mkdir { ttl } => transaction.put(key, |put| with_ttl(put.dir().if_absent(), ttl)),
         Action::Remove { recursive: true, .. } => transaction.remove(key, |delete| delete.recursive()),
         Action::Remove { dir: true, .. } => transaction.remove(key, |delete| delete.dir()),

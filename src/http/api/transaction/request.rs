@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::de::{
     self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Unexpected, Visitor,
 };
@@ -28,7 +30,7 @@ pub(super) enum Action {
         absent: Option<bool>,
     },
     Set {
-        value: String,
+        value: Vec<u8>,
         ttl: Option<u64>,
     },
     Mkdir {
@@ -155,23 +157,29 @@ fn check<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
 
 fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
     let (mut set, mut mkdir, mut remove, mut value) = (None, None, None, None);
-    let (mut ttl, mut dir, mut recursive) = (None, None, None);
-    each_field(object, &["set", "mkdir", "remove", "value", "ttl", "dir", "recursive"], |name, object| {
-        match name {
-            "set" => set = text(object)?,
-            "mkdir" => mkdir = text(object)?,
-            "remove" => remove = text(object)?,
-            "value" => value = text(object)?,
-            "ttl" => ttl = number(object)?,
-            "dir" => dir = flag(object)?,
-            _ => recursive = flag(object)?,
-        }
-        Ok(())
-    })?;
+    let (mut base64, mut ttl, mut dir, mut recursive) = (None, None, None, None);
+    each_field(
+        object,
+        &["set", "mkdir", "remove", "value", "base64", "ttl", "dir", "recursive"],
+        |name, object| {
+            match name {
+                "set" => set = text(object)?,
+                "mkdir" => mkdir = text(object)?,
+                "remove" => remove = text(object)?,
+                "value" => value = text(object)?.map(String::into_bytes),
+                "base64" => base64 = bytes(object)?,
+                "ttl" => ttl = number(object)?,
+                "dir" => dir = flag(object)?,
+                _ => recursive = flag(object)?,
+            }
+            Ok(())
+        },
+    )?;
     // Each kind takes its fields. Those that are left belong to another kind.
     let (kind, key, action) = match (set, mkdir, remove) {
         (Some(key), None, None) => {
-            let value = value.take().ok_or_else(|| de::Error::missing_field("value"))?;
+            let value =
+                value.take().or_else(|| base64.take()).ok_or_else(|| de::Error::missing_field("value"))?;
             ("set", key, Action::Set { value, ttl: ttl.take() })
         }
         (None, Some(key), None) => ("mkdir", key, Action::Mkdir { ttl: ttl.take() }),
@@ -183,6 +191,7 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
     };
     let left = [
         ("value", value.is_some()),
+        ("base64", base64.is_some()),
         ("ttl", ttl.is_some()),
         ("dir", dir.is_some()),
         ("recursive", recursive.is_some()),
@@ -220,6 +229,12 @@ fn within<E: de::Error>(place: fmt::Arguments<'_>, error: E) -> E {
 
 fn text<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<String>, A::Error> {
     object.next_value()
+}
+
+fn bytes<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<Vec<u8>>, A::Error> {
+    text(object)?
+        .map(|text| STANDARD.decode(text).map_err(|_| de::Error::custom("expected Base64")))
+        .transpose()
 }
 
 fn number<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<u64>, A::Error> {
@@ -298,7 +313,7 @@ mod tests {
         let options = parse(body.as_bytes(), |Item { key, action }| items.push((key, action)));
         assert_eq!(options, Ok(Options { index: Some(7), dry_run: false }));
         let expected = [
-            ("/a", Action::Set { value: "A".to_owned(), ttl: None }),
+            ("/a", Action::Set { value: b"A".to_vec(), ttl: None }),
             ("/b", Action::Mkdir { ttl: Some(3) }),
             ("/c", Action::Remove { dir: true, recursive: false }),
             ("/d", Action::Check { index: None, value: None, absent: Some(false) }),

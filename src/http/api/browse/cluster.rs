@@ -1,0 +1,110 @@
+//! `GET /spinney/v1/cluster`: members, problems and counters, as this member sees them.
+
+use serde_json::{Value, json};
+
+use crate::http::api::context::ApiContext;
+use crate::http::api::members::{MemberEntry, Membership};
+use crate::model::ids::MemberId;
+use crate::problem::{Problem, ProblemKind};
+use crate::store::Store;
+
+/// Describes the cluster. A store without one is its only member.
+pub(super) async fn describe(context: &ApiContext) -> Value {
+    let (counters, problems) =
+        context.read_state(|store| (counters(store), store.engine().log_status().1)).await;
+    let problems = problems.into_iter();
+    #[cfg(feature = "tls")]
+    let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
+    let problem =
+        |Problem { kind, text, .. }| json!({"text": context.name_settings(&text), "remedy": remedy(kind)});
+    let (store, Membership { members, leader, .. }) = (context.store(), Membership::of(context));
+    json!({
+        "now": store.now().get(),
+        "cluster": store.identity().cluster.to_string(),
+        "member": context.member_id().to_string(),
+        "leader": leader.map(|leader| leader.to_string()),
+        "term": store.term().get(),
+        "members": Vec::from_iter(members.iter().map(|entry| member(context, entry))),
+        "problems": Vec::from_iter(problems.map(problem)),
+        "counters": counters,
+    })
+}
+
+fn member(context: &ApiContext, entry: &MemberEntry) -> Value {
+    let (role, is_reachable) = standing(context.store(), entry.id).unwrap_or(("voter", true));
+    json!({
+        "id": entry.id.to_string(),
+        "name": entry.name,
+        "role": role,
+        "reachable": is_reachable,
+        "lag": entry.lag,
+        "mirrors": (entry.id == context.member_id()).then(|| context.mirrors().connected()),
+        "client_urls": entry.client_urls,
+        "peer_urls": entry.peer_urls,
+    })
+}
+
+/// Returns the role of a member, and whether this one is connected to it. `None` without a cluster.
+#[cfg_attr(not(feature = "cluster"), allow(unused_variables))]
+fn standing(store: &Store, id: MemberId) -> Option<(&'static str, bool)> {
+    #[cfg(feature = "cluster")]
+    if let Some(engine) = store.engine().cluster() {
+        let status = engine.status().get();
+        let without_vote = if status.votes.count.is_some() { "standby" } else { "learner" };
+        let is_absent = status.peers.iter().any(|peer| peer.member == id && !peer.is_connected);
+        return Some((if status.membership.is_voter(id) { "voter" } else { without_vote }, !is_absent));
+    }
+    None
+}
+
+/// Reads the counters for charts. This may wait for a sync.
+fn counters(store: &Store) -> Value {
+    let (status, disk) = (store.status(), store.disk_space());
+    let commits = store.log_times().map(|(_, commits)| commits);
+    json!({
+        "index": status.index.get(),
+        "files": status.files,
+        "commits": commits.as_ref().map(|commits| commits.count),
+        "commit_seconds": commits.as_ref().map(|commits| commits.sum.as_secs_f64()),
+        "tree_bytes": status.tree_bytes,
+        "tree_bytes_max": store.tree_bytes_max(),
+        "log_bytes": status.log.as_ref().map(|log| log.bytes),
+        "log_bytes_max": status.log.as_ref().map(|_| store.log_bytes_max()),
+        "disk_free_bytes": disk.map(|(free, _)| free),
+        "disk_bytes": disk.map(|(_, size)| size),
+    })
+}
+
+/// Returns what an operator can do, in short. "Troubleshooting" in `docs/recovery.md` has more.
+fn remedy(kind: ProblemKind) -> &'static str {
+    use ProblemKind as Kind;
+    match kind {
+        Kind::LogFailed | Kind::Stopped => "Check the member's log and disk, then restart or replace it.",
+        Kind::LogFull | Kind::DiskFull | Kind::SnapshotFailed => {
+            "Free some space on the disk, and check that it works."
+        }
+        Kind::OnlyDeletes | Kind::TreeFull => "Delete keys, free some space, or raise the limit.",
+        Kind::SlowDisk | Kind::StalledSync | Kind::Stalled => "Give the data directory a disk of its own.",
+        Kind::NoLeader | Kind::Bootstrapping => {
+            "Start the other members. If they are lost, see `spinney help recover`."
+        }
+        Kind::PeerUnreachable | Kind::NoSpareVoter => {
+            "Start the absent member and check the network, or replace it."
+        }
+        Kind::PeerRefused | Kind::VotersDiffer => {
+            "Restart the members with matching settings, secrets and certificates."
+        }
+        Kind::NotCaughtUp | Kind::Learner | Kind::MembershipChange | Kind::Rejoining | Kind::PeerLags => {
+            "Wait. If it lasts, check the network and the disks of the members."
+        }
+        Kind::SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
+        Kind::ClockDiffers => "Correct the clock of the machine.",
+        Kind::LaterBoot => "Stop the other process of this member. If there is none, replace the member.",
+        Kind::CertificateExpires | Kind::CertificateExpired | Kind::CertificateRefused => {
+            "Replace the file. A running server reads it again."
+        }
+        Kind::NoDescriptors => "Raise the limit of open files.",
+        #[cfg(feature = "connect")]
+        Kind::CacheFailed => "Give the process a directory that it may write.",
+    }
+}

@@ -1,0 +1,73 @@
+//! The web page at `/ui/`: the files of `page/`, embedded as they are.
+//!
+//! The files have no data, so they need no permission. The page gets its data from the API, by relative URLs.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+
+use super::transport::response::{self, ApiResponse};
+
+/// Embeds the files with these paths below `page/`.
+macro_rules! files {
+    ($($path:literal),* $(,)?) => {
+        &[$(($path, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/ui/page/", $path)))),*]
+    };
+}
+
+const FILES: &[(&str, &[u8])] = include!("page/files.rs");
+
+/// The page may use only its own files and origin, cannot turn text into markup, and cannot be framed.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+const HEADERS: [(HeaderName, &str); 6] = [
+    (header::CONTENT_SECURITY_POLICY, POLICY),
+    (header::X_FRAME_OPTIONS, "DENY"),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::REFERRER_POLICY, "same-origin"),
+    (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
+    // The browser checks the `ETag` each time, so it mixes no files of two versions after an upgrade.
+    (header::CACHE_CONTROL, "no-cache"),
+];
+
+/// Whether `path` belongs to the page.
+pub(super) fn is_page(path: &str) -> bool {
+    path == "/ui" || path.starts_with("/ui/")
+}
+
+/// Responds to a request for a path that [`is_page`].
+pub(super) fn handle(parts: &Parts) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, "GET,HEAD") {
+        return response;
+    }
+    let Some(path) = parts.uri.path().strip_prefix("/ui/") else {
+        // The location is relative, because a program may serve all this below a path of its own.
+        let mut response = response::text(StatusCode::FOUND, "");
+        response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("ui/"));
+        return response;
+    };
+    let path = if path.is_empty() { "index.html" } else { path };
+    let Some((_, content)) = FILES.iter().find(|(name, _)| *name == path) else {
+        return response::not_found();
+    };
+    let tag = format!("\"{:.32}\"", blake3::hash(content).to_hex().as_str());
+    let is_cached = parts.headers.get(header::IF_NONE_MATCH).is_some_and(|known| *known == tag);
+    let mut response = ApiResponse::new(if is_cached { Body::empty() } else { Body::from(*content) });
+    *response.status_mut() = if is_cached { StatusCode::NOT_MODIFIED } else { StatusCode::OK };
+    let headers = response.headers_mut();
+    headers.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type(path)));
+    headers.insert(header::ETAG, tag.try_into().expect("hexadecimal digits are valid in a header"));
+    response
+}
+
+fn content_type(path: &str) -> &'static str {
+    match path.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "application/octet-stream",
+    }
+}
