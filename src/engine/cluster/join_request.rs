@@ -29,6 +29,14 @@ const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// must not use up the time for the members.
 const FIRST_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Timeouts of one request to join.
+#[derive(Clone, Copy)]
+struct Timeouts {
+    handshake: Duration,
+    /// Time that the member gets for its response, even if that is beyond the deadline.
+    response_min: Duration,
+}
+
 /// Reason why this server was not added.
 pub(super) struct JoinFailure {
     pub(super) why: String,
@@ -66,15 +74,18 @@ impl Applicant {
         let mut deadline = Clock::deadline(self.timeout);
         // A refusal is more useful than a connection error, also if the member does not respond later.
         let mut refusal = None;
-        let mut handshake_timeout = FIRST_HANDSHAKE_TIMEOUT;
+        // A member needs up to half of the timeout to refuse a name that is in use. Each gets more than that once.
+        let mut timeouts =
+            Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response_min: self.timeout / 4 * 3 };
         loop {
             let mut failures = Vec::new();
             for address in &asked {
-                match self.join_at(address, asked.len() == 1, deadline, handshake_timeout) {
+                match self.join_at(address, asked.len() == 1, deadline, timeouts) {
                     Ok(identity) => return Ok(identity),
                     Err(failure) => {
                         if failure.is_final {
                             refusal = Some(failure.why.clone());
+                            timeouts.response_min = RESPONSE_TIMEOUT_MIN;
                         }
                         failures.push(failure);
                     }
@@ -87,7 +98,8 @@ impl Applicant {
                 let all = || failures.into_iter().map(|failure| failure.why).collect::<Vec<_>>().join("; ");
                 return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
             }
-            handshake_timeout = self.config.handshake_timeout;
+            timeouts =
+                Timeouts { handshake: self.config.handshake_timeout, response_min: RESPONSE_TIMEOUT_MIN };
             thread::sleep(RETRY_PAUSE);
         }
     }
@@ -98,16 +110,19 @@ impl Applicant {
         address: &str,
         is_only: bool,
         deadline: Instant,
-        handshake_timeout: Duration,
+        timeouts: Timeouts,
     ) -> Result<Identity, JoinFailure> {
         let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(self.addresses.clone())));
         let mut candidates = self.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
         // A member without a leader does not respond, and must leave time for the others.
         let share = if is_only && candidates.len() == 1 { 1 } else { 2 };
         let join = |candidate| {
-            let join_timeout =
-                (Clock::until(deadline) / share).clamp(RESPONSE_TIMEOUT_MIN, self.config.join_timeout);
-            let config = net::NetConfig { join_timeout, handshake_timeout, ..self.config.clone() };
+            let join_timeout = (Clock::until(deadline) / share).max(timeouts.response_min);
+            let config = net::NetConfig {
+                join_timeout: join_timeout.clamp(RESPONSE_TIMEOUT_MIN, self.config.join_timeout),
+                handshake_timeout: timeouts.handshake,
+                ..self.config.clone()
+            };
             let asked =
                 net::ask_at(without_scheme(address), candidate, &|_| &request, self.secret.as_ref(), &config);
             asked
@@ -240,7 +255,8 @@ mod tests {
         let config = net::NetConfig { resolver, handshake_timeout, ..net::NetConfig::new(Clock::instant) };
         let addresses = MemberAddresses { name: "new".to_owned(), ..MemberAddresses::default() };
         let applicant = Applicant { addresses, secret: None, config, timeout: handshake_timeout };
-        let joined = applicant.join_at("all:1", true, Clock::deadline(handshake_timeout), handshake_timeout);
+        let timeouts = Timeouts { handshake: handshake_timeout, response_min: RESPONSE_TIMEOUT_MIN };
+        let joined = applicant.join_at("all:1", true, Clock::deadline(handshake_timeout), timeouts);
         assert_eq!(joined.ok().map(|identity| identity.cluster), Some(store.cluster().unwrap().id()));
     }
 }
