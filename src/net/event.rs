@@ -1,6 +1,8 @@
 //! Events that an endpoint sends to its owner.
 
 use std::fmt;
+use std::io::ErrorKind;
+use std::net::TcpStream;
 
 use crossbeam_channel::Sender;
 
@@ -114,6 +116,8 @@ pub struct JoinRequest {
     pub(super) bytes: Vec<u8>,
     pub(super) is_authenticated: bool,
     pub(super) response: Sender<Vec<u8>>,
+    /// The connection, which its thread does not use until there is a response.
+    pub(super) socket: TcpStream,
 }
 
 impl JoinRequest {
@@ -127,6 +131,14 @@ impl JoinRequest {
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
         self.is_authenticated
+    }
+
+    /// Whether the server has stopped waiting for the response. It sends nothing else after its request.
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
+        let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.socket.set_nonblocking(false).is_err() || !is_silent
     }
 
     /// Sends the response. This never blocks, and does not tell whether the response arrives.

@@ -72,6 +72,25 @@ fn the_leader_protects_a_running_member_that_the_asked_one_does_not_reach() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_request_that_its_server_has_given_up_replaces_no_member() {
+    let root = directory();
+    let first = member(root.path(), "n1").open().unwrap();
+    let second = member(root.path(), "n2").learner().join(address(&first)).open().unwrap();
+    let ids = || Vec::from_iter(first.cluster().unwrap().members().iter().map(|member| member.id));
+    wait_until("both are connected", || {
+        first.cluster().unwrap().members().iter().all(|one| one.is_reachable)
+    });
+    let before = ids();
+    let copy = member(root.path(), "n2").dir(root.path().join("copy")).learner().join(address(&first));
+    refusal(copy.request_timeout(Duration::from_millis(200)));
+    drop(second);
+    // For so long, a member keeps a request whose name is in use.
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(ids(), before);
+}
+
+#[test]
 fn a_server_with_the_address_of_another_member_is_refused() {
     let root = directory();
     let first = member(root.path(), "n1").open().unwrap();

@@ -180,6 +180,10 @@ impl JoinState {
 
     /// Requests the membership change that lets a server join.
     fn add_member(&mut self, local: &mut Local, (addresses, joiner, deadline): Joiner) {
+        // The server may have joined by way of another member since. This request would replace it when it stops.
+        if joiner.is_abandoned() {
+            return;
+        }
         if deadline <= local.clock.monotonic() {
             return refuse(joiner, "another membership change takes too long: try again later".to_owned());
         }
