@@ -18,11 +18,12 @@ mod starts;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use crossbeam_channel::{Receiver, Sender, bounded};
 use spinney::Store;
 use spinney::testing::Cluster;
 
@@ -47,6 +48,25 @@ const TTL: Duration = ELECTION_TIMEOUT_MAX.saturating_mul(3);
 /// With more clusters, two cores would not answer requests within their timeout.
 const RUNS_AT_ONCE: u64 = 3;
 
+/// Has a message for each run of any test, so further runs wait.
+static RUNNING: LazyLock<(Sender<()>, Receiver<()>)> = LazyLock::new(|| bounded(RUNS_AT_ONCE as usize));
+
+/// One of the [`RUNS_AT_ONCE`] turns, until it is dropped.
+struct Turn;
+
+impl Turn {
+    fn take() -> Self {
+        RUNNING.0.send(()).unwrap();
+        Self
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let _ = RUNNING.1.recv();
+    }
+}
+
 /// State that the threads of a run share.
 struct Run {
     seed: u64,
@@ -59,6 +79,7 @@ struct Run {
     /// Number of successful rounds of each client, by its name and member.
     rounds: Mutex<BTreeMap<(&'static str, usize), u64>>,
     is_over: AtomicBool,
+    _turn: Turn,
 }
 
 /// Ends the clients when it is dropped, also by a panic.
@@ -72,12 +93,13 @@ impl Drop for Ending<'_> {
 
 impl Run {
     fn start(seed: u64) -> Self {
+        let turn = Turn::take();
         let cluster = start_cluster(MEMBERS, |builder| {
             let builder = builder.election_timeout(ELECTION_TIMEOUT_MAX / 2, ELECTION_TIMEOUT_MAX);
             builder.request_timeout(REQUEST_TIMEOUT).history(1_000_000)
         });
         let (mirrors, restarts, records, rounds, is_over) = Default::default();
-        let run = Self { seed, cluster, mirrors, restarts, records, rounds, is_over };
+        let run = Self { seed, cluster, mirrors, restarts, records, rounds, is_over, _turn: turn };
         run.wait_until("the first keys are written", || clients::prepare(&run.cluster.store(0)).is_ok());
         run
     }
