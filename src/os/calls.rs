@@ -156,6 +156,20 @@ pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
     return Ok(false);
 }
 
+/// Connects to the socket at `path`, and sets its write timeout. On Linux, that timeout also ends the wait for a frozen
+/// listener whose queue is full, if it is set first. Other systems do not wait.
+#[cfg(all(unix, feature = "connect"))]
+pub(crate) fn connect_unix(
+    path: &std::path::Path,
+    timeout: std::time::Duration,
+) -> io::Result<std::os::unix::net::UnixStream> {
+    #[cfg(target_os = "linux")]
+    return linux::connect_unix(path, timeout);
+    #[cfg(not(target_os = "linux"))]
+    return std::os::unix::net::UnixStream::connect(path)
+        .and_then(|stream| stream.set_write_timeout(Some(timeout)).map(|()| stream));
+}
+
 /// Mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -394,6 +408,28 @@ mod linux {
         Ok(true)
     }
 
+    #[cfg(feature = "connect")]
+    pub(super) fn connect_unix(
+        path: &Path,
+        timeout: std::time::Duration,
+    ) -> io::Result<std::os::unix::net::UnixStream> {
+        let name = CString::new(path.as_os_str().as_encoded_bytes())?;
+        let mut address = libc::sockaddr_un { sun_family: libc::AF_UNIX as _, sun_path: [0; 108] };
+        if name.count_bytes() >= address.sun_path.len() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path is too long for a socket"));
+        }
+        address.sun_path.iter_mut().zip(name.as_bytes()).for_each(|(to, &byte)| *to = byte as _);
+        // SAFETY: The call has no pointers.
+        let socket =
+            retry(|| unsafe { libc::socket(libc::AF_UNIX, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) })?;
+        // SAFETY: The descriptor is new, and nothing else owns it.
+        let stream = unsafe { std::os::unix::net::UnixStream::from_raw_fd(socket) };
+        stream.set_write_timeout(Some(timeout))?;
+        // SAFETY: The address has the given size, and outlives the call.
+        retry(|| unsafe { libc::connect(socket, (&raw const address).cast(), size_of_val(&address) as _) })?;
+        Ok(stream)
+    }
+
     /// Repeats a system call that a signal has interrupted.
     fn retry(mut call: impl FnMut() -> c_int) -> io::Result<c_int> {
         loop {
@@ -576,6 +612,21 @@ mod tests {
         let file = MappedFile::new(file).unwrap();
         assert!(file.map.is_none());
         assert_eq!(*file.read(1).unwrap(), *b"0");
+    }
+
+    #[test]
+    #[cfg(feature = "connect")]
+    fn a_full_queue_of_a_unix_socket_ends_in_a_timeout() {
+        use socket2::{Domain, SockAddr, Socket, Type};
+
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
+        let listener = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+        listener.bind(&SockAddr::unix(&path).unwrap()).and_then(|()| listener.listen(1)).unwrap();
+        let connect = |_| connect_unix(&path, std::time::Duration::from_millis(10));
+        let results = Vec::from_iter((0..5).map(connect));
+        assert!(results[0].is_ok());
+        assert_eq!(results[4].as_ref().unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]

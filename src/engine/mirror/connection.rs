@@ -239,8 +239,7 @@ impl Socket {
             Address::Unix(_) => return Err(ErrorKind::Unsupported.into()),
             #[cfg(unix)]
             Address::Unix(path) => {
-                let stream = UnixStream::connect(path)?;
-                stream.set_write_timeout(Some(timeout))?;
+                let stream = crate::os::calls::connect_unix(path, timeout)?;
                 return Ok(Self::Unix(Arc::new(stream)));
             }
         };
