@@ -125,7 +125,12 @@ impl MirrorEngine {
     }
 
     fn take_changes(self: &Arc<Self>, mut frame: Changes, incoming: &mut Incoming) -> Result<(), Setback> {
+        let is_part = frame.position.is_none() && !frame.changes.is_empty();
         incoming.changes.append(&mut frame.changes);
+        // Connections share the frame of a large change, so its state of the member may be old.
+        if is_part {
+            return Ok(());
+        }
         if let Some(position) = frame.position {
             let _content = self.content.lock();
             let changes = std::mem::take(&mut incoming.changes);
