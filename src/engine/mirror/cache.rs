@@ -95,6 +95,9 @@ impl Cache {
     pub(super) fn load(path: &Path, own: &CacheHeader, bytes_max: usize) -> Result<Option<Self>, String> {
         let mut bytes = Vec::new();
         let read = fs::metadata(path).and_then(|metadata| match metadata.is_file() {
+            true if metadata.len() > bytes_max as u64 => {
+                Err(io::Error::other("it is too large (setting `tree_bytes`): raise that, or mirror less"))
+            }
             true => File::open(path)?.take(bytes_max as u64).read_to_end(&mut bytes),
             false => Err(io::Error::other("it is not a file")),
         });
@@ -117,9 +120,11 @@ impl Cache {
         }
         // A wrong path must not destroy a file of the user.
         let mut start = Vec::new();
-        if File::open(path).and_then(|file| file.take(NAME.len() as u64).read_to_end(&mut start)).is_ok()
-            && !NAME.starts_with(&start)
-        {
+        match File::open(path).and_then(|file| file.take(NAME.len() as u64).read_to_end(&mut start)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        if !NAME.starts_with(&start) {
             return Err(io::Error::other("the file is no cache: delete it, or choose another path"));
         }
         let mut temporary = PathBuf::from(path);

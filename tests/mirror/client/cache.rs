@@ -66,6 +66,8 @@ fn a_damaged_or_foreign_cache_is_ignored_with_a_warning() {
     let reason = |connector| offline(connector).unwrap_err().to_string();
     assert!(reason(with_cache(&member, &path).mirror("/jobs")).contains("other prefixes"));
     assert!(reason(with_cache(&member, &path).user("web", "word")).contains("another user"));
+    fs::File::create(&path).unwrap().set_len(1 << 30).unwrap();
+    assert!(reason(with_cache(&member, &path).tree_bytes(1 << 20)).contains("too large"));
     fs::write(&path, &good[..good.len() - 1]).unwrap();
     assert!(reason(with_cache(&member, &path)).contains("damaged"));
 
