@@ -1,4 +1,4 @@
-//! Outgoing HTTP connections, for commands and the proxy.
+//! Outgoing HTTP connections, for commands, the proxy and the view of the cluster.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};

@@ -172,7 +172,7 @@ pub mod cli;
 #[cfg(any(feature = "client", feature = "http"))]
 mod compat;
 mod deprecated;
-#[cfg(feature = "client")]
+#[cfg(any(feature = "client", feature = "ui"))]
 mod dial;
 mod engine;
 pub mod error;

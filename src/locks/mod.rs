@@ -55,7 +55,7 @@ mod election;
 mod lease;
 mod leases;
 pub(crate) mod ledger;
-#[cfg(feature = "client")]
+#[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) mod listing;
 mod lock;
 mod queue;

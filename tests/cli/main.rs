@@ -37,6 +37,7 @@ mod terminal;
 mod tls;
 mod unix_socket;
 mod watching;
+mod web_page;
 
 use servers::{Server, etcdctl, spinney};
 use session::play_all;

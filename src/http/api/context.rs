@@ -66,6 +66,8 @@ pub(crate) struct ApiContext {
     memory: MemoryBudget,
     threads: Threads,
     mirrors: Mirrors,
+    #[cfg(feature = "ui")]
+    pub(super) peers: super::browse::peers::Peers,
     event_cache: Arc<EncodedEventCache>,
     watch_permits: Arc<Semaphore>,
     backup_permits: Arc<Semaphore>,
@@ -90,6 +92,8 @@ impl ApiContext {
             memory: MemoryBudget::new(&limits),
             threads: Threads::new(),
             mirrors: Mirrors::new(),
+            #[cfg(feature = "ui")]
+            peers: Default::default(),
             event_cache: Arc::default(),
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),

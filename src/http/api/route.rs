@@ -48,6 +48,7 @@ pub(crate) enum Report {
 pub(crate) enum Browse<'a> {
     Nodes(&'a [u8]),
     Search(&'a [u8]),
+    Locks(&'a [u8]),
     Changes,
     Cluster,
     Whoami,
@@ -77,7 +78,8 @@ impl<'a> Route<'a> {
         #[cfg(feature = "ui")]
         let route = route
             .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))
-            .or_else(|| below(b"/spinney/v1/search").map(Browse::Search).map(Self::Browse));
+            .or_else(|| below(b"/spinney/v1/search").map(Browse::Search).map(Self::Browse))
+            .or_else(|| below(b"/spinney/v1/locks").map(Browse::Locks).map(Self::Browse));
         route.unwrap_or_else(|| Self::exactly(path))
     }
 

@@ -43,3 +43,22 @@ fn an_absent_learner_is_a_problem_with_a_remedy() {
     assert_eq!(members, [json!(["n1", "voter", true]), json!(["n2", "learner", false])]);
     assert!(cluster["counters"]["commits"].as_u64() > Some(0), "{cluster}");
 }
+
+#[cfg(feature = "cluster")]
+#[test]
+fn each_member_knows_the_lag_and_the_mirrors_of_all() {
+    let members = crate::support::members::Members::start(3);
+    let sites: Vec<_> = members.running().cloned().map(Site::of).collect();
+    for site in &sites {
+        crate::support::wait_until("the others have answered", || {
+            let is_known = |member: &serde_json::Value| member["lag"] == 0 && member["mirrors"] == 0;
+            site.get("cluster")["members"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter(|member| is_known(member))
+                .count()
+                == 3
+        });
+    }
+}

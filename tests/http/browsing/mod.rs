@@ -3,6 +3,7 @@
 mod changes;
 mod cluster;
 mod files;
+mod locks;
 mod nodes;
 mod rights;
 mod search;

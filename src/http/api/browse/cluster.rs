@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::peers::Progress;
 use crate::http::api::context::ApiContext;
 use crate::http::api::members::{MemberEntry, Membership};
 use crate::model::ids::MemberId;
@@ -18,27 +19,42 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let problem =
         |Problem { kind, text, .. }| json!({"text": context.name_settings(&text), "remedy": remedy(kind)});
     let (store, Membership { members, leader, .. }) = (context.store(), Membership::of(context));
+    let others = members.iter().filter(|entry| entry.id != context.member_id());
+    let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
+    let (cluster, mut answers) =
+        (store.identity().cluster.to_string(), context.peers.ask(urls.cloned().collect()).await);
+    // A URL such as `http://localhost:2379` can lead to any server.
+    answers.retain(|answer| answer.cluster == cluster);
+    let answer_of = |id: MemberId| answers.iter().find(|answer| answer.member == id.to_string());
+    let member =
+        |entry: &MemberEntry| member(context, entry, answer_of(entry.id), leader.and_then(answer_of));
     json!({
         "now": store.now().get(),
-        "cluster": store.identity().cluster.to_string(),
+        "cluster": cluster,
         "member": context.member_id().to_string(),
         "leader": leader.map(|leader| leader.to_string()),
         "term": store.term().get(),
-        "members": Vec::from_iter(members.iter().map(|entry| member(context, entry))),
+        "members": Vec::from_iter(members.iter().map(member)),
         "problems": Vec::from_iter(problems.map(problem)),
         "counters": counters,
     })
 }
 
-fn member(context: &ApiContext, entry: &MemberEntry) -> Value {
+/// Describes a member. The answers of that member and of the leader complete what this one knows.
+fn member(
+    context: &ApiContext,
+    entry: &MemberEntry,
+    own: Option<&Progress>,
+    leader: Option<&Progress>,
+) -> Value {
     let (role, is_reachable) = standing(context.store(), entry.id).unwrap_or(("voter", true));
     json!({
         "id": entry.id.to_string(),
         "name": entry.name,
         "role": role,
         "reachable": is_reachable,
-        "lag": entry.lag,
-        "mirrors": (entry.id == context.member_id()).then(|| context.mirrors().connected()),
+        "lag": entry.lag.or_else(|| Some(leader?.applied.saturating_sub(own?.applied))),
+        "mirrors": (entry.id == context.member_id()).then(|| context.mirrors().connected()).or_else(|| own?.mirrors),
         "client_urls": entry.client_urls,
         "peer_urls": entry.peer_urls,
     })

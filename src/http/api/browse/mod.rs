@@ -9,7 +9,9 @@
 
 mod changes;
 mod cluster;
+mod locks;
 mod nodes;
+pub(super) mod peers;
 mod search;
 mod visible;
 
@@ -60,6 +62,7 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, resource: Browse
     let result = match resource {
         Browse::Nodes(path) => read(context, parts, path, nodes::page).await,
         Browse::Search(path) => read(context, parts, path, search::search).await,
+        Browse::Locks(path) => read(context, parts, path, locks::list).await,
         Browse::Changes => changes::start(context, parts).await,
         Browse::Cluster => Ok(json(cluster::describe(context).await)),
         Browse::Whoami => auth::whoami(context, parts).await.map(json).ok_or_else(ApiError::unauthorized),
