@@ -1,0 +1,176 @@
+// The web page beside a large, busy store: how long it takes, how much memory its tab needs, and what writers lose.
+//
+//   cargo build --release --features cli && npm --prefix tests/ui ci
+//   SPINNEY_PROGRAM=target/release/spinney node benches/ui.mjs [--keys N] [--rounds N] [--seconds N] [--members N]
+//
+// One cluster has 100 keys and no writer. The other has `--keys`, a tenth of them in /big, and 1,000 writes per second.
+// The two sides of each row take turns; the ratio is the median of the rounds' ratios. Server, writers and browser share
+// the machine, so the writers' rows include the processor time that the browser takes from them.
+
+import { once } from "node:events";
+import { Agent, request } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+import { parseArgs } from "node:util";
+import { Worker, isMainThread, parentPort, workerData } from "node:worker_threads";
+
+const WRITES_PER_SECOND = 1_000;
+const CONNECTIONS = 8;
+
+/** A writer that is late makes up for this much, as its timers are coarse. Older writes are lost. */
+const BACKLOG_MS = 20;
+
+/** Returns the key with this number: each tenth is in /big, the others are in directories of 900. */
+function keyOf(number) {
+  const digits = (part, width) => String(Math.floor(part)).padStart(width, "0");
+  if (number % 10 === 0) return `/big/${digits(number / 10, 6)}`;
+  return `/data/${digits(number / 1_000, 4)}/${digits(number % 1_000, 3)}`;
+}
+
+function median(numbers) {
+  const sorted = numbers.toSorted((left, right) => left - right);
+  return (sorted[(sorted.length - 1) >> 1] + sorted[sorted.length >> 1]) / 2;
+}
+
+async function fill(url, keys) {
+  for (let first = 0; first < keys.length; first += 1_000) {
+    const operations = keys.slice(first, first + 1_000).map((set) => ({ set, value: `the value of ${set}` }));
+    const response = await fetch(`${url}/spinney/v1/txn`, { method: "POST", body: JSON.stringify({ operations }) });
+    const text = await response.text();
+    if (!response.ok) throw new Error(`cannot fill the store: ${text}`);
+  }
+}
+
+/** Writes at `rate` until the main thread sends a message, then reports. Each twentieth write is to a row on the screen. */
+async function write({ url, keys, rate }) {
+  const agent = new Agent({ keepAlive: true });
+  const latencies = [];
+  let isStopped = false;
+  parentPort.once("message", () => (isStopped = true));
+  const start = performance.now();
+  const connection = async () => {
+    for (let due = start; !isStopped; due += (1_000 * CONNECTIONS) / rate) {
+      due = Math.max(due, performance.now() - BACKLOG_MS);
+      if (due > performance.now()) await sleep(due - performance.now());
+      const number = Math.random() < 0.05 ? 10 * Math.floor(Math.random() * 20) : Math.floor(Math.random() * keys);
+      const sent = performance.now();
+      const put = request(`${url}/v2/keys${keyOf(number)}?value=${sent}`, { method: "PUT", agent });
+      const [response] = await once(put.end(), "response");
+      if (response.statusCode !== 200) throw new Error(`a write has got status ${response.statusCode}`);
+      await once(response.resume(), "end");
+      latencies.push(performance.now() - sent);
+    }
+  };
+  parentPort.postMessage("started");
+  await Promise.all(Array.from({ length: CONNECTIONS }, connection));
+  agent.destroy();
+  parentPort.postMessage({ rate: latencies.length / ((performance.now() - start) / 1_000), latency: median(latencies) });
+}
+
+/** Runs `work` while another thread writes. Returns its result, with the writers' rate and median latency. */
+async function whileWriting(load, work) {
+  const worker = new Worker(new URL(import.meta.url), { workerData: load });
+  await once(worker, "message");
+  // The first requests of a thread take processor time for its compiler.
+  await sleep(500);
+  const result = await work();
+  worker.postMessage("stop");
+  const [writers] = await once(worker, "message");
+  return { ...result, ...writers };
+}
+
+/** In the page: goes to `hash`, if there is one. Returns the milliseconds until a frame has a row that matches. */
+async function untilShown([hash, selector]) {
+  const start = hash ? performance.now() : 0;
+  if (hash) location.hash = hash;
+  do {
+    await new Promise(requestAnimationFrame);
+    if (performance.now() - start > 30_000) throw new Error(`the page does not show ${selector}`);
+  } while (!document.querySelector(selector));
+  return performance.now() - start;
+}
+
+/** Opens the page with an empty cache, then /big. Returns both times, and the result of `work` with the tab. */
+async function visit(browser, url, work = async () => ({})) {
+  const page = await browser.newPage();
+  await page.goto(`${url}/ui/#/keys/`, { waitUntil: "commit" });
+  const firstView = await page.evaluate(untilShown, ["", '[data-key="/big"]']);
+  await sleep(500);
+  const opening = await page.evaluate(untilShown, ["#/keys/big", '[data-key^="/big/"]']);
+  const result = await work(page);
+  await page.close();
+  return { firstView, opening, ...result };
+}
+
+/** Measures the tab's heap and DOM nodes after a garbage collection: `count` times, `seconds` apart. */
+async function sampleMemory(page, count, seconds) {
+  const session = await page.context().newCDPSession(page);
+  const samples = [];
+  for (let sample = 0; sample < count; sample++) {
+    await sleep(seconds * 1_000);
+    await session.send("HeapProfiler.collectGarbage");
+    const { usedSize } = await session.send("Runtime.getHeapUsage");
+    samples.push({ heap: usedSize / 1e6, nodes: (await session.send("Memory.getDOMCounters")).nodes });
+  }
+  return { samples };
+}
+
+/** Runs both sides `rounds` times, in changing order. Returns the pairs of results. */
+async function takeTurns(rounds, base, other) {
+  const pairs = [];
+  for (let round = 0; round < rounds; round++) {
+    pairs.push(round % 2 ? [await other(), await base()].reverse() : [await base(), await other()]);
+  }
+  return pairs;
+}
+
+function report(name, pairs, field, target = "") {
+  const side = (which) => median(pairs.map((pair) => pair[which][field])).toFixed(2);
+  const ratios = pairs.map(([base, other]) => other[field] / base[field]);
+  const [middle, least, most] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map((ratio) => ratio.toFixed(2));
+  console.log(`| ${name} | ${side(0)} | ${side(1)} | ${middle} (${least} to ${most}) | ${target} |`);
+}
+
+async function measure(browser, small, load, { rounds, seconds }) {
+  console.log("| row | base | measured | ratio | target |\n| --- | --- | --- | --- | --- |");
+  await visit(browser, small);
+  const inLarge = (work) => whileWriting(load, () => visit(browser, load.url, work));
+  const visits = await takeTurns(rounds, () => visit(browser, small), inLarge);
+  report("first view, ms: 100 keys, all keys", visits, "firstView", "at most 2");
+  report("opening /big, ms: 100 keys, all keys", visits, "opening", "at most 2");
+
+  const writeAt = (rate) => {
+    const writers = () => whileWriting({ ...load, rate }, () => sleep(seconds * 1_000));
+    return takeTurns(rounds, writers, () => visit(browser, load.url, writers));
+  };
+  const paced = await writeAt(WRITES_PER_SECOND);
+  report("writes per second: no tab, one tab", paced, "rate", "at least 0.95");
+  report("time of a write, ms: no tab, one tab", paced, "latency");
+  report("writes per second without a pause: no tab, one tab", await writeAt(Infinity), "rate");
+
+  // The first third is for the compiler and the caches of the tab.
+  const { samples } = await inLarge((page) => sampleMemory(page, 3 * rounds, seconds));
+  const thirds = samples.slice(rounds, 2 * rounds).map((earlier, i) => [earlier, samples[2 * rounds + i]]);
+  report(`heap of the tab, MB: ${rounds * seconds} s apart`, thirds, "heap", "about 1");
+  report(`DOM nodes of the tab: ${rounds * seconds} s apart`, thirds, "nodes", "about 1");
+}
+
+async function main() {
+  const { launch } = await import("../tests/ui/support/browser.js");
+  const { startCluster } = await import("../tests/ui/support/cluster.js");
+  const defaults = Object.entries({ keys: "1000000", rounds: "7", seconds: "4", members: "1" });
+  const { values } = parseArgs({ options: Object.fromEntries(defaults.map(([name, value]) => [name, { type: "string", default: value }])) });
+  const [keys, rounds, seconds, members] = defaults.map(([name]) => Number(values[name]));
+  if (!(keys >= 200 && rounds >= 1 && seconds > 0 && members >= 1)) throw new Error("the flags take numbers, and --keys at least 200");
+
+  const [small, large] = [await startCluster({ members }), await startCluster({ members })];
+  const browser = await launch();
+  try {
+    await fill(small.urls[0], [keyOf(1), ...Array.from({ length: 99 }, (_, i) => keyOf(10 * i))]);
+    await fill(large.urls[0], Array.from({ length: keys }, (_, i) => keyOf(i)));
+    await measure(browser, small.urls[0], { url: large.urls[0], keys, rate: WRITES_PER_SECOND }, { rounds, seconds });
+  } finally {
+    await Promise.all([browser.close(), small.stop(), large.stop()]);
+  }
+}
+
+await (isMainThread ? main() : write(workerData));
