@@ -22,7 +22,7 @@ const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The global flags, and what follows from them.
 pub(crate) struct CommandContext {
-    global: Global,
+    pub(super) global: Global,
     /// Whether stdout is reserved for the result, so that the password prompt goes to the terminal.
     prompts_on_terminal: bool,
     /// User of mirrors. It is kept, so that the password is asked for once.

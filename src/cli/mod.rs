@@ -26,6 +26,7 @@ mod context;
 mod failure;
 mod interrupt;
 mod output;
+mod secrets;
 mod signals;
 mod terminal;
 mod transfer;

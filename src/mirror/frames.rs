@@ -189,7 +189,7 @@ pub struct Report {
 }
 
 /// State of settings that a process follows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
     /// Index of the active value.
     pub index: Index,
@@ -197,6 +197,8 @@ pub struct Followed {
     pub problem: Option<SettingsProblem>,
     /// Whether the process refuses bad edits.
     pub has_guard: bool,
+    /// Encoded reports about the keys of the settings. A frame has them only if they are new on its connection.
+    pub keys: Vec<u8>,
 }
 
 /// Reason why an edit of settings is not active.

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::de;
 use super::environment::Environment;
 #[cfg(feature = "settings-file")]
 use super::file::{FileLayer, Parse};
@@ -18,6 +17,7 @@ use super::reader::Reader;
 #[cfg(feature = "settings-file")]
 use super::ser;
 use super::source::Layers;
+use super::{de, shape};
 use crate::error::Error;
 use crate::model::key::Key;
 use crate::store::{self, Store, Waiter};
@@ -62,6 +62,7 @@ impl Store {
         let read = |layers: Layers<'_>| de::read_layers(layers);
         let reader = Reader {
             read,
+            trace: shape::trace::<T>,
             checks: Vec::new(),
             environment: None,
             #[cfg(feature = "settings-file")]

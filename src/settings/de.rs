@@ -84,6 +84,8 @@ pub(super) struct Reading<T> {
     /// Keys in the store that the type has read as a single value, except each [`Secret`](super::Secret). Only
     /// their values may be recorded.
     pub(super) plain: HashSet<Key>,
+    /// Keys at which the type has read a secret, or a buffer with one.
+    pub(super) secrets: HashSet<Key>,
 }
 
 /// Reads `layers` as `T`. Names of variables match without regard to case, and `_` matches `-`.
@@ -91,17 +93,21 @@ pub(super) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
     let hints = Hints::new(layers.content, layers.variables);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
     let result = hints.search(false, || {
-        secret::take_unlocated();
-        T::deserialize(top)
+        hints.secrets.take();
+        top.pass()
     });
     let value = result.map_err(|error| {
         let ReadError { reason, key, .. } = error.at(layers.content.key());
         Error::Unreadable { key: key.unwrap_or_else(Key::root), reason }
     })?;
     // Values in a buffer of serde are never plain. But text such as embedded JSON can contain a secret, too.
-    let plain =
-        if secret::take_unlocated() { HashSet::new() } else { hints.plain.take().into_iter().collect() };
-    Ok(Reading { value, unknown: hints.unknown.take(), plain })
+    let secrets = hints.secrets.take();
+    let plain = if secrets.values().any(|is_unlocated| *is_unlocated) {
+        HashSet::new()
+    } else {
+        hints.plain.take().into_iter().collect()
+    };
+    Ok(Reading { value, unknown: hints.unknown.take(), plain, secrets: secrets.into_keys().collect() })
 }
 
 #[derive(Clone, Copy)]
@@ -114,13 +120,22 @@ struct NodeDeserializer<'de, 'h> {
 
 impl<'de, 'h> NodeDeserializer<'de, 'h> {
     fn node(self) -> &'de Node {
-        secret::locate();
+        if secret::locate() {
+            self.hints.secrets.borrow_mut().entry(self.source.node.key().clone()).or_default();
+        }
         self.source.node
+    }
+
+    /// Tries once to read the node as `V`.
+    fn pass<V: Deserialize<'de>>(self) -> Result<V, ReadError> {
+        let (result, has_unlocated) = secret::with_unlocated(|| V::deserialize(self));
+        self.hints.secrets.borrow_mut().extend(has_unlocated.then(|| (self.source.node.key().clone(), true)));
+        result
     }
 
     /// Reads the node as `V`, which is a part of the settings.
     fn read<V: Deserialize<'de>>(self) -> Result<V, ReadError> {
-        self.hints.search(true, || V::deserialize(self)).map_err(|error| error.at(self.node().key()))
+        self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
     }
 
     /// Returns the text of a file for a type that reads it as a single value.

@@ -60,6 +60,8 @@ pub(super) struct Hints<'de> {
     pub(super) unknown: RefCell<Vec<Key>>,
     /// Keys that the type has read as a single value in the current pass, without secrets.
     pub(super) plain: RefCell<Vec<Key>>,
+    /// Keys with a secret, and whether that is in a buffer or a text there, so that its own node is not known.
+    pub(super) secrets: RefCell<HashMap<Key, bool>>,
 }
 
 /// Choice for some addresses that can be revised.
@@ -94,6 +96,7 @@ impl<'de> Hints<'de> {
             probes: RefCell::default(),
             unknown: RefCell::default(),
             plain: RefCell::default(),
+            secrets: RefCell::default(),
         }
     }
 

@@ -17,6 +17,7 @@ use super::file::{self, Reload};
 #[cfg(feature = "settings-file")]
 use super::file_watcher::FileWatcher;
 use super::guard::Guard;
+use super::keys::KeyReport;
 use super::reader::{Origin, Problem, Reader, Snapshot, Version};
 use super::record::{self, OwnKey};
 use super::{directory, last_good};
@@ -95,6 +96,8 @@ struct Progress {
     /// Newest version that was read.
     seen: Version,
     problem: Option<Problem>,
+    /// Encoded [`KeyReport`].
+    keys: Vec<u8>,
     /// Reason why the current text of the file is not active.
     #[cfg(feature = "settings-file")]
     file_problem: Option<Problem>,
@@ -128,7 +131,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         let own = OwnKey::reserve(store, &dir);
         let view = store.view();
         let node = directory::find(view.root(), &dir);
-        let (snapshot, problem) = match reader.snapshot(node, view.index()) {
+        let (snapshot, problem) = match reader.snapshot(node.clone(), view.index()) {
             Ok(snapshot) => (snapshot, None),
             Err(problem) => match last_good::find(store, &dir, &reader, &own) {
                 Some(snapshot) => (snapshot, Some(problem)),
@@ -141,6 +144,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         let progress = Progress {
             seen: (view.index(), 0),
             problem,
+            keys: KeyReport::encode(&reader, &snapshot, &node),
             #[cfg(feature = "settings-file")]
             file_problem: None,
             wakers: BTreeMap::new(),
@@ -252,19 +256,22 @@ impl<T: Send + Sync + 'static> Shared<T> {
         if let Err(problem) = self.accept_file_edit(view) {
             self.progress.lock().file_problem = Some(problem);
         }
-        let (mut progress, version, result) = loop {
+        let node = self.node(view.root());
+        let (mut progress, version, result, keys) = loop {
             let version = (view.index(), self.file_changes.load(Ordering::Acquire));
-            let result = self.reader.snapshot(self.node(view.root()), view.index());
+            let result = self.reader.snapshot(node.clone(), view.index());
+            let keys =
+                KeyReport::encode(&self.reader, result.as_ref().unwrap_or(&self.current.load()), &node);
             let progress = self.progress.lock();
             // Otherwise, the file has changed meanwhile.
             if version.1 == self.file_changes.load(Ordering::Acquire) {
-                break (progress, version, result);
+                break (progress, version, result, keys);
             }
         };
         if version <= progress.seen {
             return;
         }
-        progress.seen = version;
+        (progress.seen, progress.keys) = (version, keys);
         let has_changed = result.is_ok();
         progress.problem = match result {
             Ok(mut snapshot) => {
@@ -295,14 +302,11 @@ impl<T: Send + Sync + 'static> Shared<T> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
             let (index, problem) = (current.version.0, problem.map(Into::into));
-            mirror.report(
-                &self.record_key.key(store),
-                &self.dir,
-                Some(Followed { index, problem, has_guard }),
-            );
+            let state = Followed { index, problem, has_guard, keys: progress.keys.clone() };
+            mirror.report(&self.record_key.key(store), &self.dir, Some(state));
             return None;
         }
-        Some(current.record(problem, has_guard).submit(store, &self.record_key))
+        Some(current.record(problem, has_guard).submit(store, &self.record_key, &progress.keys))
     }
 
     /// Submits the record again if `recorded` fails for lack of a leader. Otherwise, the other members would not
@@ -390,7 +394,8 @@ impl<T> Drop for Shared<T> {
         if let Some(mirror) = store.engine().mirror() {
             return mirror.report(&self.record_key.key(&store), &self.dir, None);
         }
-        drop(self.current.load().record(None, false).ended().submit(&store, &self.record_key));
+        let record = self.current.load().record(None, false).ended();
+        drop(record.submit(&store, &self.record_key, &self.progress.get_mut().keys));
     }
 }
 

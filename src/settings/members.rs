@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Problem;
 use super::live::Live;
@@ -16,14 +16,14 @@ use crate::node::Node;
 use crate::store::{Store, Waiter};
 
 /// State of settings on one member, or on all mirrors of one member, from [`Live::members`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Applied {
     /// Name of the member, or its id if it has none.
     pub member: String,
     /// Number of the member's mirrors that this row sums up; 0 in the row of the member itself. Such a row has their
     /// smallest index and their newest problem, and has a guard if all of them have one.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub mirrors: u64,
     /// Index of the member's active value. All changes up to it are included.
     pub index: Index,
@@ -36,7 +36,7 @@ pub struct Applied {
 }
 
 /// The rows of members stay as version 0.2 wrote them.
-fn is_zero(count: &u64) -> bool {
+pub(super) fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
@@ -204,7 +204,7 @@ pub(super) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
 }
 
 /// Returns the name of a member, and whether it is reachable. `None` if it is no member any more.
-fn name_of(store: &Store, id: MemberId) -> Option<(String, bool)> {
+pub(super) fn name_of(store: &Store, id: MemberId) -> Option<(String, bool)> {
     #[cfg(feature = "cluster")]
     if let Some(cluster) = store.cluster() {
         let member = cluster.members().into_iter().find(|member| member.id == id)?;

@@ -20,7 +20,7 @@ use {
 #[cfg(feature = "http")]
 pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
-        let state = Followed { index, problem: problem.map(Into::into), has_guard };
+        let state = Followed { index, problem: problem.map(Into::into), has_guard, keys: Vec::new() };
         MemberState { member, mirrors, state, is_reachable }
     };
     super::members(store, dir).into_iter().map(state).collect()
@@ -60,7 +60,7 @@ pub(super) async fn applied<T: Send + Sync + 'static>(
 
 impl From<MemberState> for Applied {
     fn from(MemberState { member, mirrors, state, is_reachable }: MemberState) -> Self {
-        let Followed { index, problem, has_guard } = state;
+        let Followed { index, problem, has_guard, .. } = state;
         Self { member, mirrors, index, problem: problem.map(Into::into), has_guard, is_reachable }
     }
 }

@@ -59,6 +59,7 @@
 //
 // The store keeps every value as text, so the type decides how a value is read: `de` has the rules. Each member keeps
 // its last good values in a `record`, so it can restart after a bad edit. An `edit` is read back before it is written.
+// Each replica also reports its `keys`, from the `shape` of its type. `overview` and `outline` sum these reports up.
 
 mod builder;
 mod content;
@@ -75,12 +76,17 @@ mod forward;
 mod guard;
 mod hints;
 mod json;
+mod keys;
 mod last_good;
 mod live;
 mod members;
 #[cfg(any(feature = "connect", feature = "http"))]
 mod mirrored;
 mod names;
+#[cfg(any(feature = "http", feature = "client"))]
+mod outline;
+#[cfg(any(feature = "http", feature = "client"))]
+mod overview;
 mod plan;
 mod probe;
 mod read_error;
@@ -92,6 +98,7 @@ mod reports;
 mod scalar;
 mod secret;
 mod ser;
+mod shape;
 mod source;
 mod summary;
 #[cfg(feature = "http")]
@@ -117,5 +124,7 @@ pub use reader::{Origin, Problem};
 #[cfg(feature = "http")]
 pub(crate) use reports::MirrorReporter;
 pub use secret::Secret;
+#[cfg(any(feature = "http", feature = "client"))]
+pub(crate) use {outline::Outline, overview::Overview};
 #[cfg(feature = "client")]
-pub(crate) use source::is_variable_for;
+pub(crate) use {secret::REDACTED, source::is_variable_for};

@@ -14,6 +14,7 @@ use super::environment::Environment;
 use super::file::{self, FileLayer};
 use super::guard::Guard;
 use super::record::Record;
+use super::shape::Shape;
 use super::source::Layers;
 use crate::engine::Refusal;
 use crate::error::Error;
@@ -72,6 +73,7 @@ impl fmt::Display for Origin {
 /// Reads and checks a directory.
 pub(super) struct Reader<T> {
     pub(super) read: Read<T>,
+    pub(super) trace: fn(&[&str]) -> Shape,
     pub(super) checks: Vec<Box<Check<T>>>,
     pub(super) environment: Option<Environment>,
     #[cfg(feature = "settings-file")]
@@ -96,6 +98,7 @@ pub(super) struct Snapshot<T> {
     pub(super) unknown: Vec<Key>,
     /// Keys whose values may be recorded.
     plain: HashSet<Key>,
+    pub(super) secrets: HashSet<Key>,
 }
 
 impl<T> Snapshot<T> {
@@ -119,7 +122,7 @@ impl<T> Reader<T> {
         index: Index,
     ) -> Result<Snapshot<T>, Problem> {
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
-        let Reading { value, mut unknown, plain } =
+        let Reading { value, mut unknown, plain, secrets } =
             self.read(&node, content).map_err(|Refusal { key, reason }| problem(&key, reason))?;
         for check in &self.checks {
             match catch_unwind(AssertUnwindSafe(|| check(&value))) {
@@ -133,7 +136,7 @@ impl<T> Reader<T> {
         let is_stored =
             |key: &Key| key::below(key, node.key()).is_some_and(|path| node.descendant(path).is_some());
         unknown.retain(is_stored);
-        Ok(Snapshot { value, version: (index, 0), node, unknown, plain })
+        Ok(Snapshot { value, version: (index, 0), node, unknown, plain, secrets })
     }
 
     /// Reads `content`, which is `node` with the values of the file, but does not check it.

@@ -31,7 +31,11 @@ use crate::store::Store;
 use crate::tree::Value;
 
 /// Directory of all records. HTTP clients cannot reach it.
-const RECORDS: &str = "/_spinney/settings";
+pub(super) const RECORDS: &str = "/_spinney/settings";
+
+/// Key of the last value in a record, which is the encoded [`KeyReport`](super::keys::KeyReport). Version 0.2 would skip
+/// a record of another format: it would neither await the member nor use its values. A hidden value it ignores.
+const KEYS: &str = "/_spinney/keys";
 
 /// Version of the encoding.
 const FORMAT: u8 = 1;
@@ -96,10 +100,20 @@ impl Record {
         Self { format: FORMAT_ENDED, ..self }
     }
 
-    /// Submits the record. If it is larger than a value may be, there is none.
-    pub(super) fn submit(&self, store: &Store, own: &OwnKey) -> Pending<Arc<Change>> {
-        let value = codec::encode(self);
-        if value.len() > store.engine().config().value_bytes {
+    /// Returns the report about keys. It is empty in a record of version 0.2.
+    #[cfg(any(feature = "http", feature = "client"))]
+    pub(super) fn keys(&self) -> &[u8] {
+        let last = self.values.last().filter(|(key, _)| *key == KEYS);
+        last.and_then(|(_, keys)| keys.as_ref()).map_or(&[], |keys| &keys.0)
+    }
+
+    /// Submits the record, with the report `keys` if that fits. If it is larger than a value may be, there is none.
+    pub(super) fn submit(mut self, store: &Store, own: &OwnKey, keys: &[u8]) -> Pending<Arc<Change>> {
+        let limit = store.engine().config().value_bytes;
+        self.values.push((Key::from_canonical(KEYS), Some(Value::new(keys))));
+        self.values.truncate(self.values.len() - usize::from(codec::encoded_len(&self) > limit));
+        let value = codec::encode(&self);
+        if value.len() > limit {
             // The previous record is not true any more.
             return store.remove(own.key(store)).submit();
         }
@@ -146,7 +160,7 @@ pub(super) struct StoredRecord {
 }
 
 impl StoredRecord {
-    fn decode(node: &Node) -> Option<Self> {
+    pub(super) fn decode(node: &Node) -> Option<Self> {
         let member = node.name().split('-').next()?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
         let record: Record = codec::decode(node.value()).ok()?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::summary::Summary;
+use super::summary::{self, Summary};
 use super::tally::{self, State, Tally, Write};
 use super::{Problem, members, record};
 use crate::engine::{Moment, Pending};
@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::mirror::{Followed, Report};
 use crate::model::event::Change;
 use crate::model::key::Key;
+use crate::node::Node;
 use crate::os::threads::spawn;
 use crate::store::{Service, Store};
 
@@ -56,14 +57,15 @@ impl MirrorReporter {
             self.writer = Some((Arc::clone(&reports.0), reports.0.next_connection()));
         }
         let Some((writer, connection)) = &self.writer else { return };
-        let state = state.map(|Followed { index, problem, has_guard }| {
+        let state = state.map(|Followed { index, problem, has_guard, mut keys }| {
+            keys.truncate(tally::KEYS_BYTES_MAX);
             let mut problem = problem.map(Problem::from);
             if let Some(problem) =
                 problem.as_mut().filter(|problem| problem.key.len() > PROBLEM_KEY_BYTES_MAX)
             {
                 problem.key = directory.clone();
             }
-            State { name: Arc::clone(&self.name), index, problem, has_guard }
+            State { name: Arc::clone(&self.name), index, problem, has_guard, keys: keys.into() }
         });
         match state {
             Some(_) => self.directories.insert(directory.clone()),
@@ -205,13 +207,32 @@ impl Writer {
     fn submit(&self, dir: &Key, write: Write) -> Pending<Arc<Change>> {
         let key = Summary::key(dir, self.store.engine().identity().member);
         match write {
-            Write::Put(summary) => self.store.put(key).value(summary.encode()).ttl(record::EXPIRY).submit(),
+            Write::Put(mut summary) => {
+                if summary.encode().len() > self.store.engine().config().value_bytes {
+                    summary.keys = vec![(summary.mirrors, Vec::new())];
+                }
+                self.keep_secrets(dir, &format!("{key}-kept"), summary.encode());
+                self.store.put(key).value(summary.encode()).ttl(record::EXPIRY).submit()
+            }
             Write::Renew => self.store.put(key).refresh().ttl(record::EXPIRY).submit(),
             Write::Delete => {
                 drop(self.store.remove(key).submit());
                 // This fails if other members have records or summaries there.
                 self.store.remove(record::directory_of(dir)).dir().submit()
             }
+        }
+    }
+
+    /// Copies `summary` to `key` if it has a secret that the last copy lacks, so that secrets stay masked while no mirror
+    /// runs. A copy has no TTL, so only few directories get one, and only those that exist.
+    fn keep_secrets(&self, dir: &Key, key: &str, summary: Vec<u8>) {
+        let kept = self.store.get(key).map(|node| summary::secrets(node.value())).unwrap_or_default();
+        let are_few = |all: Node| all.children().nth(DIRECTORIES_MAX).is_none();
+        if !summary::secrets(&summary).is_subset(&kept)
+            && self.store.get(dir).is_ok()
+            && self.store.get(record::RECORDS).ok().is_none_or(are_few)
+        {
+            drop(self.store.put(key).value(summary).submit());
         }
     }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// Text that `Debug` and serializers show instead of a secret.
-pub(super) const REDACTED: &str = "[secret]";
+pub(crate) const REDACTED: &str = "[secret]";
 
 /// Reason why [`REDACTED`] is neither read nor written.
 pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hidden: write the value itself";
@@ -90,9 +90,10 @@ pub(super) fn locate() -> bool {
     is_reading
 }
 
-/// Whether a secret was read on this thread since the last call whose node is not known.
-pub(super) fn take_unlocated() -> bool {
-    HAS_UNLOCATED.take()
+/// Runs `read`. Also returns whether it has read a secret whose node is not known, outside of a further call of this.
+pub(super) fn with_unlocated<R>(read: impl FnOnce() -> R) -> (R, bool) {
+    let outer = HAS_UNLOCATED.take();
+    (read(), HAS_UNLOCATED.replace(outer))
 }
 
 /// Runs `serialize` with the values of all secrets. Only the store itself calls this.

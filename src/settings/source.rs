@@ -27,7 +27,7 @@ pub(super) struct Source<'de> {
     /// Whether the node stands for environment variables.
     pub(super) is_variable: bool,
     /// Node at this key in the store alone.
-    stored: Option<&'de Node>,
+    pub(super) stored: Option<&'de Node>,
     /// Variables that replace values in the directory.
     variables: Option<&'de Node>,
 }

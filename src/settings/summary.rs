@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   /_spinney/settings/DIR/mirrors-MEMBER      beside the records of the members
+//!   /_spinney/settings/DIR/mirrors-MEMBER-kept the last one that had a new secret; it stays when the mirrors stop
 //! ```
 //! A mirror writes no record: one edit would cause 10,000 writes, and empty the history. Its member writes a summary
 //! instead. Version 0.2 skips this key, because the name does not begin with an id.
@@ -19,7 +20,7 @@ use crate::store::Store;
 const NAME_PREFIX: &str = "mirrors-";
 
 /// Version of the encoding. It is the first byte.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// State of the settings of one directory on the mirrors of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +32,8 @@ pub(super) struct Summary {
     pub(super) has_guard: bool,
     /// The newest few problems, newest first.
     pub(super) problems: Vec<MirrorProblem>,
+    /// Each distinct [`KeyReport`](super::keys::KeyReport) with the number of its mirrors. It is empty if it is left out.
+    pub(super) keys: Vec<(u64, Vec<u8>)>,
 }
 
 /// Reason why one mirror does not apply an edit.
@@ -88,6 +91,14 @@ impl Summary {
     }
 }
 
+/// Returns the secrets in `value`, if that is a summary.
+#[cfg(any(feature = "http", feature = "client"))]
+pub(super) fn secrets(value: &[u8]) -> std::collections::BTreeSet<Key> {
+    let summary = value.strip_prefix(&[FORMAT]).and_then(|bytes| codec::decode::<Summary>(bytes).ok());
+    let reports = summary.iter().flat_map(|summary| &summary.keys);
+    reports.flat_map(|(_, keys)| super::keys::KeyReport::secrets(keys)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,8 +108,9 @@ mod tests {
         let problem =
             Problem { key: Key::parse("/a").unwrap(), index: Index::new(9), reason: "x".to_owned() };
         let problems = vec![MirrorProblem { mirror: "w".to_owned(), active: Index::new(8), problem }];
-        let summary = Summary { mirrors: 2, index: Index::new(7), has_guard: true, problems };
-        let bytes = b"\x01\x02\x07\x01\x01\x01w\x08\x02/a\x09\x01x";
+        let summary =
+            Summary { mirrors: 2, index: Index::new(7), has_guard: true, problems, keys: vec![(2, vec![3])] };
+        let bytes = b"\x02\x02\x07\x01\x01\x01w\x08\x02/a\x09\x01x\x01\x02\x01\x03";
         assert_eq!(summary.encode(), bytes);
 
         let node = |name, bytes: &[u8]| {
@@ -106,7 +118,7 @@ mod tests {
         };
         assert_eq!(Summary::decode(&node("/mirrors-1f", bytes)), Some((MemberId::new(0x1f), summary)));
         assert_eq!(Summary::decode(&node("/1f", bytes)), None);
-        assert_eq!(Summary::decode(&node("/mirrors-1f", &[&[2], &bytes[1..]].concat())), None);
+        assert_eq!(Summary::decode(&node("/mirrors-1f", &[&[3], &bytes[1..]].concat())), None);
         assert!(
             u64::from_str_radix(NAME_PREFIX.split('-').next().unwrap(), 16).is_err(),
             "0.2 would read it"

@@ -2,7 +2,7 @@
 //! thread, clock or store: times are durations since any fixed moment.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,11 +23,16 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of problems in a summary. The mirrors of one program nearly always have the same.
 const PROBLEMS_MAX: usize = 3;
 
+/// Maximum size of the reports about keys from one mirror, and in a summary, which has the most frequent ones.
+pub(super) const KEYS_BYTES_MAX: usize = 64 << 10;
+
 /// Reports about one directory.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Last report of each mirror, by the number of its connection.
     mirrors: BTreeMap<u64, Mirror>,
+    /// Distinct reports about keys, which the mirrors share.
+    keys: BTreeSet<Arc<[u8]>>,
     /// Summary in the store. `None` if there is none, or if that is not known.
     stored: Option<Summary>,
     /// Whether the last write was the deletion.
@@ -47,6 +52,8 @@ pub(super) struct State {
     pub(super) index: Index,
     pub(super) problem: Option<Problem>,
     pub(super) has_guard: bool,
+    /// Encoded reports about keys. A mirror sends an empty one if they have not changed.
+    pub(super) keys: Arc<[u8]>,
 }
 
 #[derive(Debug)]
@@ -74,10 +81,20 @@ pub(super) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: u
 impl Tally {
     /// Records the report of a mirror. `None` stands for one that has left, or no longer follows the settings.
     pub(super) fn report(&mut self, connection: u64, state: Option<State>) {
-        match state {
-            Some(state) => self.mirrors.insert(connection, Mirror { state, behind_since: None }),
+        let previous = match state {
+            Some(mut state) => {
+                let previous = self.mirrors.get(&connection).filter(|_| state.keys.is_empty());
+                let keys = previous.map(|mirror| &mirror.state.keys).or_else(|| self.keys.get(&state.keys));
+                state.keys = keys.cloned().unwrap_or(state.keys);
+                self.keys.insert(Arc::clone(&state.keys));
+                self.mirrors.insert(connection, Mirror { state, behind_since: None })
+            }
             None => self.mirrors.remove(&connection),
         };
+        // The set has the other reference.
+        if let Some(unused) = previous.filter(|mirror| Arc::strong_count(&mirror.state.keys) == 2) {
+            self.keys.remove(&unused.state.keys);
+        }
         self.due = Duration::ZERO;
     }
 
@@ -131,7 +148,16 @@ impl Tally {
             active: state.index,
             problem: problem.clone(),
         });
+        let mut counts = BTreeMap::new();
+        states().for_each(|state| counts.entry(state.keys.as_ptr()).or_insert((0, &state.keys)).0 += 1);
+        let (mut counts, mut bytes) = (Vec::from_iter(counts.into_values()), 0);
+        counts.sort_by(|a, b| b.cmp(a));
+        let keys = counts.into_iter().map(|(count, keys)| {
+            bytes += keys.len();
+            (count, if bytes <= KEYS_BYTES_MAX { keys.to_vec() } else { Vec::new() })
+        });
         Some(Summary {
+            keys: keys.collect(),
             mirrors: states().count() as u64,
             index: states().map(|state| state.index).min()?,
             has_guard: states().all(|state| state.has_guard),
@@ -154,6 +180,7 @@ mod tests {
             index: index.into(),
             problem,
             has_guard: true,
+            keys: Arc::default(),
         })
     }
 

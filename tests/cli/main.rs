@@ -26,6 +26,7 @@ mod processes;
 #[cfg(target_os = "linux")]
 mod resources;
 mod runbook;
+mod secrets;
 mod servers;
 mod service;
 mod serving;

@@ -275,7 +275,7 @@ impl Mirror {
 
     fn report(&mut self) -> Result<()> {
         let index = self.position.ok_or("a mirror has no position")?.index;
-        let state = Some(Followed { index, problem: None, has_guard: true });
+        let state = Some(Followed { index, problem: None, has_guard: true, keys: Vec::new() });
         self.send(&ToMember::Report(Report { directory: Key::parse(SETTINGS)?, state }))
     }
 

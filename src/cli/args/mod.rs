@@ -74,6 +74,9 @@ pub(crate) struct Global {
     /// Output format: simple, extended or json
     #[arg(long, short, value_name = "FORMAT", default_value = "simple")]
     pub(crate) output: String,
+    /// Show the secrets of settings on a terminal: in tree, history, diff, revert and import
+    #[arg(long)]
+    pub(crate) reveal: bool,
     /// User and password; prompts for the password if none is given
     #[arg(long, short, value_name = "USER[:PASSWORD]", env = "ETCDCTL_USERNAME", hide_env_values = true)]
     pub(crate) username: Option<String>,

@@ -19,7 +19,7 @@ use crate::cli::transfer::current::{Content as CurrentContent, Current};
 use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Content, Doubt, Metadata, Selection};
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
-use crate::cli::transfer::report::{left_behind, show_left_behind, show_plan};
+use crate::cli::transfer::report::{left_behind, show_kept, show_left_behind};
 
 /// Content of a file, for [`import_source`].
 pub(super) struct Source<'a> {
@@ -98,12 +98,13 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failu
         renewed,
         adapts_names,
     };
-    import_source(&mut backend, &key, source, &import.mode)
+    import_source(context, &mut backend, &key, source, &import.mode)
 }
 
 /// Changes the keys below `key` to those in `source`: prints the changes, asks for confirmation and applies
 /// them.
 pub(super) fn import_source(
+    context: &CommandContext,
     backend: &mut Backend<'_>,
     key: &str,
     source: Source<'_>,
@@ -145,13 +146,15 @@ pub(super) fn import_source(
     let to = source_index.max(last_created_in_order(&wanted)).filter(|to| *to > index);
 
     let options = ApplyOptions { one_by_one, with_hidden: hidden };
+    let mask = backend.mask(context, key)?;
     let show = || {
         let mut out = io::BufWriter::new(anstream::stdout().lock());
         notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
         if let Some(scope) = scope.as_ref().filter(|_| prune) {
             writeln!(out, "--prune applies only to {}, which the dump covers", terminal::name(scope))?;
         }
-        show_plan(&mut out, &plan, key, prune)?;
+        plan.show(&mut out, &mask)?;
+        show_kept(&mut out, &plan, key, prune)?;
         show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,

@@ -1,4 +1,4 @@
-//! `settings`: shows on which members an edit of their settings is active.
+//! `settings`: shows on which members an edit of their settings is active, and where their values come from.
 
 use std::io::{self, Write as _};
 
@@ -7,6 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
+use crate::settings::Overview;
 
 pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), Failure> {
     let cluster = context.cluster()?;
@@ -24,21 +25,52 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
     for member in &found.members {
         let guard = if member.has_guard { "guard" } else { "no guard" };
         let lost = if member.is_reachable { "" } else { ", not reachable" };
-        let mirrors = match member.mirrors {
-            None => String::new(),
-            Some(1) => "1 mirror of ".to_owned(),
-            Some(count) => format!("{count} mirrors of "),
-        };
-        writeln!(
-            out,
-            "{mirrors}{}: index {} is in force, {guard}{lost}",
-            terminal::name(&member.member),
-            member.index
-        )?;
+        let name = replicas(&member.member, member.mirrors);
+        writeln!(out, "{name}: index {} is in force, {guard}{lost}", member.index)?;
         if let Some(problem) = &member.problem {
             let reason = terminal::lines(&problem.reason);
             writeln!(out, "  refuses index {}: {}: {reason}", problem.index, terminal::name(&problem.key))?;
         }
     }
+    show_keys(&mut out, &found)?;
     Ok(out.flush()?)
+}
+
+/// Prints each key with its origins, and the keys that no replica knows.
+fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
+    let total: u64 = found.members.iter().map(|row| row.mirrors.max(1)).sum();
+    let width = found.keys.keys().map(|key| terminal::name(key).chars().count()).max().unwrap_or(0).min(60);
+    writeln!(out)?;
+    for (key, origins) in &found.keys {
+        write!(out, "{:width$}", terminal::name(key))?;
+        for (origin, list) in origins {
+            write!(out, "  {}", terminal::name(origin))?;
+            if list.iter().map(|some| some.mirrors.max(1)).sum::<u64>() < total {
+                let names: Vec<_> = list.iter().map(|some| replicas(&some.member, some.mirrors)).collect();
+                write!(out, " ({})", names.join(", "))?;
+            }
+        }
+        writeln!(out)?;
+    }
+    for (key, nearest) in &found.unknown {
+        let hint = nearest.as_ref().map(|nearest| format!(": did you mean {}?", terminal::name(nearest)));
+        writeln!(out, "no replica knows {}{}", terminal::name(key), hint.unwrap_or_default())?;
+    }
+    for some in &found.unreported {
+        let name = replicas(&some.member, some.mirrors);
+        writeln!(out, "{name}: no keys are reported, so none counts as unknown")?;
+    }
+    if found.is_truncated {
+        writeln!(out, "further keys are left out: the list has reached its limit")?;
+    }
+    Ok(())
+}
+
+/// Returns the name of a member, or of that many of its mirrors.
+fn replicas(member: &str, mirrors: u64) -> String {
+    match mirrors {
+        0 => terminal::name(member).into_owned(),
+        1 => format!("1 mirror of {}", terminal::name(member)),
+        _ => format!("{mirrors} mirrors of {}", terminal::name(member)),
+    }
 }

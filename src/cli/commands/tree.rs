@@ -10,6 +10,7 @@ use crate::cli::client::{Get, Node};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, count};
+use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 
 /// Style of directories, which is that of `ls`.
@@ -23,16 +24,18 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
     let get = Get { key, recursive: true, sorted: true, at: tree.at, ..Get::default() };
     let answer = cluster.get(&get, context.deadline());
     let mut answer = answer.map_err(|error| at_index_failure(&error, &tree.key))?;
+    let mask = &Mask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
+        mask.node(&mut answer.node);
         prune(&mut answer.node, tree.depth, tree.keys_only);
         writeln!(out, "{}", output::json(&answer))?;
         return Ok(out.flush()?);
     }
     let root = &answer.node;
     let name = if root.key.is_empty() { "/" } else { &root.key };
-    describe(&mut out, root, name, tree)?;
-    let mut drawing = Drawing { out, tree, directories: 0, values: 0 };
+    describe(&mut out, root, name, tree, mask)?;
+    let mut drawing = Drawing { out, tree, mask, directories: 0, values: 0 };
     drawing.children(root, "", 1)?;
     let Drawing { mut out, directories, values, .. } = drawing;
     if root.dir {
@@ -63,6 +66,7 @@ fn prune(node: &mut Node, depth: Option<usize>, keys_only: bool) {
 struct Drawing<'a, W> {
     out: W,
     tree: &'a Tree,
+    mask: &'a Mask,
     directories: usize,
     values: usize,
 }
@@ -80,7 +84,8 @@ impl<W: Write> Drawing<'_, W> {
                 continue;
             }
             write!(self.out, "{DIMMED}{margin}{branch}{DIMMED:#}")?;
-            describe(&mut self.out, child, child.key.rsplit('/').next().unwrap_or_default(), self.tree)?;
+            let name = child.key.rsplit('/').next().unwrap_or_default();
+            describe(&mut self.out, child, name, self.tree, self.mask)?;
             self.children(child, &format!("{margin}{below}"), level + 1)?;
         }
         Ok(())
@@ -88,7 +93,7 @@ impl<W: Write> Drawing<'_, W> {
 }
 
 /// Prints the line of a node: its name, value and remaining TTL.
-fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree) -> io::Result<()> {
+fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree, mask: &Mask) -> io::Result<()> {
     let name = terminal::name(name);
     if node.dir {
         let slash = if name == "/" { "" } else { "/" };
@@ -96,7 +101,7 @@ fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree) -> io::R
     } else {
         write!(out, "{name}")?;
         if !tree.keys_only {
-            write!(out, " = {}", terminal::excerpt(node.value.as_bytes()))?;
+            write!(out, " = {}", mask.excerpt(&node.key, node.value.as_bytes()))?;
         }
     }
     if node.ttl > 0 {

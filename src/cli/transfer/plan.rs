@@ -7,6 +7,7 @@ use anstyle::{AnsiColor, Style};
 
 use super::current::{Content, Current};
 use super::document::{self, Document};
+use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::node::leased::is_contender;
 
@@ -287,12 +288,12 @@ impl ImportPlan {
     }
 
     /// Prints the changes as a diff.
-    pub(crate) fn show(&self, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn show(&self, out: &mut impl Write, mask: &Mask) -> io::Result<()> {
         let (red, green) =
             (Style::new().fg_color(Some(AnsiColor::Red.into())), AnsiColor::Green.on_default());
         let seconds = |ttl: &Option<u64>| ttl.map_or_else(String::new, |ttl| format!(" ({ttl} s left)"));
         for Step { key, is_dir, before, after, ttl_before, ttl, guard } in &self.steps {
-            let key = terminal::name(key);
+            let (excerpt, key) = (|value| mask.excerpt(key, value), terminal::name(key));
             let (left_before, left) = (seconds(ttl_before), seconds(ttl));
             if *is_dir {
                 if matches!(guard, Guard::Empty | Guard::Directory) {
@@ -304,10 +305,10 @@ impl ImportPlan {
                 continue;
             }
             if let Some(before) = before {
-                writeln!(out, "{red}- {key} = {}{left_before}{red:#}", terminal::excerpt(before))?;
+                writeln!(out, "{red}- {key} = {}{left_before}{red:#}", excerpt(before))?;
             }
             if let Some(after) = after {
-                writeln!(out, "{green}+ {key} = {}{left}{green:#}", terminal::excerpt(after))?;
+                writeln!(out, "{green}+ {key} = {}{left}{green:#}", excerpt(after))?;
             }
         }
         Ok(())
@@ -340,7 +341,7 @@ mod tests {
         let wanted = formats::read(wanted, TextFormat::Json, "/d").unwrap().document.unwrap();
         let plan = ImportPlan::new("/d", now, &wanted, ImportRules { prune, ..ImportRules::default() })?;
         let mut shown = Vec::new();
-        plan.show(&mut anstream::StripStream::new(&mut shown)).unwrap();
+        plan.show(&mut anstream::StripStream::new(&mut shown), &Mask::default()).unwrap();
         Ok(String::from_utf8(shown).unwrap().lines().map(str::to_owned).collect())
     }
 

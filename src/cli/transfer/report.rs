@@ -33,9 +33,8 @@ pub(crate) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Res
     )
 }
 
-/// Prints the changes, and the keys that stay though they are not in the file.
-pub(crate) fn show_plan(out: &mut impl Write, plan: &ImportPlan, key: &str, prune: bool) -> io::Result<()> {
-    plan.show(out)?;
+/// Prints the keys that stay though they are not in the file.
+pub(crate) fn show_kept(out: &mut impl Write, plan: &ImportPlan, key: &str, prune: bool) -> io::Result<()> {
     if !plan.kept.is_empty() {
         let why = if prune { "they have a TTL" } else { "use --prune to remove those without a TTL" };
         let (number, keys) = (count(plan.kept.len(), "key that is", "keys that are"), list(&plan.kept));

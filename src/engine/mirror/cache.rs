@@ -234,7 +234,7 @@ mod tests {
         let position = Position { index, ..Position::default() };
         let image =
             Image::new(&Prefixes::all(), Tree::new().root(), Vec::new(), index, position, Timestamp::new(0));
-        let at = |index| BTreeMap::from([(dir.clone(), Followed { index, problem: None, has_guard: false })]);
+        let at = |index| BTreeMap::from([(dir.clone(), Followed { index, ..Followed::default() })]);
         let (mut states, late) =
             (SettingsStates { image_index: index, ..Default::default() }, SETTINGS_GRACE * 2);
         states.update(Duration::ZERO, at(index));

@@ -155,11 +155,13 @@ impl<T> Session<T> {
     pub fn report(&mut self, id: &str, directory: &Key, state: Option<Followed>) {
         let state = state.map(|state| (directory.clone(), state));
         if self.reports.get(id) != state.as_ref() {
+            let has_new_keys =
+                self.reports.get(id).map(|old| &old.1.keys) != state.as_ref().map(|new| &new.1.keys);
             match state {
                 Some(state) => self.reports.insert(id.to_owned(), state),
                 None => self.reports.remove(id),
             };
-            self.send_report(directory.clone());
+            self.send_report(directory.clone(), has_new_keys);
         }
     }
 
@@ -294,7 +296,7 @@ impl<T> Session<T> {
             let is_first = !std::mem::replace(&mut link.is_ready, true);
             self.fence = self.fence.filter(|_| !link.welcome.is_fenced);
             if is_first {
-                self.followed().into_keys().for_each(|directory| self.send_report(directory));
+                self.followed().into_keys().for_each(|directory| self.send_report(directory, true));
             }
         }
         self.send(now);
@@ -412,8 +414,9 @@ impl<T> Session<T> {
         }
     }
 
-    fn send_report(&mut self, directory: Key) {
+    fn send_report(&mut self, directory: Key, with_keys: bool) {
         let mut state = self.followed().remove(&directory);
+        state.iter_mut().filter(|_| !with_keys).for_each(|state| state.keys.clear());
         if let Some(problem) = state.as_mut().and_then(|state| state.problem.as_mut()) {
             problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
         }
@@ -522,7 +525,9 @@ impl<T> Session<T> {
     pub(super) fn followed(&self) -> BTreeMap<Key, Followed> {
         let mut merged = BTreeMap::new();
         for (directory, state) in self.reports.values() {
-            let all = merged.entry(directory.clone()).or_insert_with(|| state.clone());
+            let first = || Followed { keys: Vec::new(), ..state.clone() };
+            let all = merged.entry(directory.clone()).or_insert_with(first);
+            all.keys.extend(&state.keys);
             all.index = all.index.min(state.index);
             all.problem = all.problem.take().or_else(|| state.problem.clone());
             all.has_guard &= state.has_guard;

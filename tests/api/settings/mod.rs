@@ -6,6 +6,8 @@ mod file_writers;
 mod files;
 mod guards;
 mod history;
+#[cfg(feature = "http")]
+mod keys;
 mod laws;
 mod live;
 mod round_trip;

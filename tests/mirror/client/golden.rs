@@ -68,7 +68,7 @@ fn frames_and_the_cache_keep_their_bytes() {
     let position = Position { cluster, index, newest: Some(Stamp { index, time }) };
     let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
     let problem = Some(SettingsProblem { key: key.clone(), index, reason: "r".to_owned() });
-    let state = Followed { index, problem, has_guard: true };
+    let state = Followed { index, problem, has_guard: true, keys: vec![3] };
     let image = Image::new(&prefixes, tree.root(), changes.clone(), index, position, time);
 
     let mut lines = frame(ToMember::Hello(Hello {

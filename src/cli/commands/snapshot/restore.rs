@@ -94,7 +94,7 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
     let mut backend = Backend::open(context, None)?;
     let source = Source::of_backup(path, wanted, saved.lifetimes);
     // `read_backup` has verified that the file is complete.
-    import_source(&mut backend, key, source, &ImportMode { complete: true, ..*mode })?;
+    import_source(context, &mut backend, key, source, &ImportMode { complete: true, ..*mode })?;
     if saved.not_utf8.is_empty() {
         return Ok(());
     }

@@ -12,6 +12,7 @@ use super::plan::{Guard, Step};
 use crate::cli::client::ClientError;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit, explain};
+use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
 use crate::error::Error;
@@ -73,6 +74,15 @@ impl<'a> Backend<'a> {
             return Ok(Self::Missing(path.to_owned()));
         }
         Self::open_by(context, data_dir, directory::open)
+    }
+
+    /// Returns the mask for the secrets at and below `key`.
+    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<Mask, Failure> {
+        match self {
+            Self::Server(server) => Mask::new(context, &server.cluster, key.as_bytes()),
+            Self::Directory(store) => Ok(Mask::of_store(context, store, key)),
+            Self::Missing(_) => Ok(Mask::default()),
+        }
     }
 
     /// Creates the data directory if it is missing.

@@ -4,11 +4,16 @@
 //! 2. The meaning of a key depends neither on its siblings nor on its layer.
 //! 3. An edit changes only the keys that it names.
 //! 4. No secret leaves its layer.
+//! 5. Each key that is read is reported with its layer, and no other one.
+//! 6. Exactly the keys that the type ignores are reported as unknown.
+//! 7. Each secret is masked, and outside of serde's buffers no other value is.
 //!
 //! `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the seeds. Each batch of seeds runs in a process of its own, which has
 //! their environment variables.
 
 mod layers;
+#[cfg(feature = "http")]
+mod reports;
 mod shapes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +114,11 @@ fn check<T: Settings>(seed: u64) {
     let live = settings.start().wait().unwrap_or_else(|error| panic!("law 2: {error}\n{layers:#?}"));
     assert_eq!(*live.load(), value, "law 2: the layers have another meaning\n{layers:#?}");
 
+    #[cfg(feature = "http")]
+    let api = super::keys::Api::start(&store);
     for _ in 0..EDITS_PER_SEED {
+        #[cfg(feature = "http")]
+        reports::check(&api, &store, &live, &layers, &mut Random(seed ^ store.index().get()));
         check_edit(&store, &live, &layers, random);
     }
     check_write(&T::random(random));

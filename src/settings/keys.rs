@@ -1,0 +1,209 @@
+//! [`KeyReport`]: the keys that the type of one replica reads, those that it does not know, and its secrets.
+//!
+//! A report has no values and no indexes. So an edit of a value leaves it as it is, and replicas of one program have
+//! equal ones. A member keeps it in its record, and a mirror sends it to its member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::reader::{Reader, Snapshot};
+use super::shape::{Kind, Shape};
+use super::source::{Layer, Layers, Source};
+use super::{directory, names};
+use crate::model::codec;
+use crate::model::key::Key;
+use crate::node::Node;
+
+/// Version of the encoding, and its first byte. 1 and 2 are those of the record around it.
+const FORMAT: u8 = 3;
+
+/// Maximum length of the keys in each list of a report, since a member writes them after each edit.
+const LISTED_BYTES_MAX: usize = 16 << 10;
+
+/// Maximum number of paths that are traced for a report.
+const TRACES_MAX: usize = 10_000;
+
+/// Maximum length of a name that is compared with the known ones.
+const NEAREST_BYTES_MAX: usize = 100;
+
+/// Name in a pattern that stands for each entry of a map or list.
+pub(super) const ANY: &str = "*";
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct KeyReport {
+    /// Name of the layer that each value comes from.
+    pub(super) origins: BTreeMap<Key, String>,
+    /// Keys of the store that the type ignores, with the nearest that it knows.
+    pub(super) unknown: BTreeMap<Key, Option<Key>>,
+    /// Patterns of the keys that are or would be read as a [`Secret`](super::Secret).
+    pub(super) secrets: BTreeSet<Key>,
+    pub(super) is_truncated: bool,
+}
+
+impl KeyReport {
+    /// Returns the encoded report about the `active` value. The unknown keys are those of the `newest` directory, since a
+    /// misspelt key can be the reason why that is refused.
+    pub(super) fn encode<T>(reader: &Reader<T>, active: &Snapshot<T>, newest: &Node) -> Vec<u8> {
+        let mut report = Walk::run(reader, active, &active.node);
+        if !newest.is_same(&active.node) {
+            report.unknown = Walk::run(reader, active, newest).unknown;
+        }
+        codec::encode(&(FORMAT, report))
+    }
+
+    /// Decodes reports that follow each other, up to one of a later format.
+    #[cfg(any(feature = "http", feature = "client"))]
+    pub(super) fn decode_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || {
+            let (report, length) = codec::decode_prefix(bytes.strip_prefix(&[FORMAT])?).ok()?;
+            bytes = &bytes[1 + length..];
+            Some(report)
+        })
+    }
+
+    /// Returns the secrets of all reports in `bytes`.
+    #[cfg(any(feature = "http", feature = "client"))]
+    pub(super) fn secrets(bytes: &[u8]) -> BTreeSet<Key> {
+        Self::decode_all(bytes).flat_map(|report| report.secrets).collect()
+    }
+}
+
+/// Walk over the keys of all layers, and over those that the type could read.
+struct Walk<'a, T> {
+    reader: &'a Reader<T>,
+    active: &'a Snapshot<T>,
+    /// Names from the directory down to the current key, and the visitors of the keys above it.
+    path: Vec<&'a str>,
+    visitors: Vec<&'static str>,
+    report: KeyReport,
+    /// Length of the keys with an origin, and of the unknown ones.
+    listed_bytes: [usize; 2],
+    traces: usize,
+}
+
+impl<'a, T> Walk<'a, T> {
+    fn run(reader: &Reader<T>, active: &Snapshot<T>, node: &Node) -> KeyReport {
+        let (content, variables) = (reader.with_file(node), reader.environment.as_ref().map(|all| &all.node));
+        let source = Source::new(Layers { content: &content, stored: Some(node), variables });
+        let source = Some(source).filter(|_| variables.is_some() || !directory::is_missing(&content));
+        let (path, visitors, report) = Default::default();
+        let mut walk = Walk { reader, active, path, visitors, report, listed_bytes: [0; 2], traces: 0 };
+        walk.visit(Some(node.key()), node.key(), (reader.trace)(&[]), source);
+        // The reading has found those in content that cannot be traced.
+        for key in &active.unknown {
+            if !walk.report.unknown.contains_key(key) && walk.reserve(key, true) {
+                walk.report.origins.remove(key);
+                walk.report.unknown.insert(key.clone(), None);
+            }
+        }
+        // It is better to mask too much than to miss a secret.
+        let has_secrets = !walk.report.secrets.is_empty() || !active.secrets.is_empty();
+        let are_many = codec::encoded_len(&walk.report.secrets) > LISTED_BYTES_MAX;
+        if are_many || (has_secrets && walk.traces >= TRACES_MAX) {
+            walk.report.secrets = BTreeSet::from([node.key().clone()]);
+        }
+        walk.report
+    }
+
+    /// Visits the current path. Without a `key`, nothing is listed there, and only secrets are searched for.
+    fn visit(&mut self, key: Option<&Key>, pattern: &Key, shape: Shape, source: Option<Source<'a>>) {
+        // The trace finds no secret in a buffer or in a text, but the reading has found the key around it.
+        let levels =
+            if shape.kind == Kind::Opaque { usize::MAX } else { usize::from(shape.kind == Kind::Value) };
+        let was_read = |source: Source<'_>| {
+            and_above(source.node.key()).take(levels).any(|key| self.active.secrets.contains(&key))
+        };
+        // The names below a secret are a part of it.
+        let is_secret = shape.kind == Kind::Secret || source.is_some_and(was_read);
+        self.report.secrets.extend(is_secret.then(|| pattern.clone()));
+
+        let is_endless = source.is_none() && self.visitors.contains(&shape.visitor);
+        // An option that is `None` is one key.
+        let parent = key.filter(|_| source.is_some() || !shape.is_optional);
+        self.visitors.push(shape.visitor);
+        let has_listed = !is_secret && !is_endless && self.descend(parent, pattern, shape.kind, source);
+        self.visitors.pop();
+        if let Some(key) = key.filter(|key| !has_listed && self.reserve(key, false)) {
+            let origin = source.map_or("default", |source| match source.layer() {
+                Layer::Environment => "environment",
+                Layer::Store => "store",
+                Layer::File => "file",
+            });
+            self.report.origins.insert(key.clone(), origin.to_owned());
+        }
+    }
+
+    /// Visits the children that exist, and then those that could. Returns whether one of them is listed.
+    fn descend(&mut self, key: Option<&Key>, pattern: &Key, kind: Kind, source: Option<Source<'a>>) -> bool {
+        let (known, existing) = match kind {
+            Kind::Value => return false,
+            Kind::Struct(fields) => (fields, source.map(|source| source.children(fields))),
+            Kind::Enum(variants) => (variants, source.map(|source| source.variants(variants))),
+            // Maps with text or numbers as keys accept this name.
+            Kind::Map => (&["0"][..], source.map(|source| source.children(&[]))),
+            Kind::List => (&["0"][..], source.map(Source::items)),
+            _ if source.is_some_and(Source::has_list_names) => (&[][..], source.map(Source::items)),
+            _ => (&[][..], source.map(|source| source.children(&[]))),
+        };
+        let (is_collection, mut read_fields) = (matches!(kind, Kind::Map | Kind::List), BTreeSet::new());
+        let existing = existing.into_iter().flatten().map(|(name, source)| (name, Some(source)));
+        let (mut has_listed, below) = (false, |name: &str| key?.join(name).ok());
+        for (name, source) in existing.chain(known.iter().map(|name| (*name, None))) {
+            self.report.is_truncated |= self.traces >= TRACES_MAX;
+            let is_entry = source.is_some() && (is_collection || kind == Kind::Opaque);
+            let node_name = if source.is_some() { name.into() } else { names::encode(name) };
+            let Ok(pattern) = pattern.join(if is_collection { ANY } else { &node_name }) else { continue };
+            if self.traces >= TRACES_MAX || (is_entry && self.report.is_truncated) {
+                continue;
+            }
+            self.traces += 1;
+            self.path.push(name);
+            let (shape, child) = ((self.reader.trace)(&self.path), below(&node_name));
+            let is_stored = source.is_some_and(|source| source.stored.is_some());
+            if shape.kind != Kind::Ignored {
+                // A field has no default if it exists, also under an alias.
+                let is_default = matches!(kind, Kind::Struct(_)) && !read_fields.contains(&shape.field);
+                read_fields.extend(source.map(|_| shape.field));
+                let child = child.filter(|_| source.is_some() || is_default);
+                has_listed |= child.is_some();
+                self.visit(child.as_ref(), &pattern, shape, source);
+            } else if let Some(child) = child.filter(|child| is_stored && self.reserve(child, true)) {
+                self.report.unknown.insert(child, nearest(name, known).and_then(below));
+            }
+            self.path.pop();
+        }
+        has_listed
+    }
+
+    /// Counts a key that is to be listed. Returns whether there is space for it.
+    fn reserve(&mut self, key: &Key, is_unknown: bool) -> bool {
+        let bytes = &mut self.listed_bytes[usize::from(is_unknown)];
+        *bytes += key.len();
+        self.report.is_truncated |= *bytes > LISTED_BYTES_MAX;
+        *bytes <= LISTED_BYTES_MAX
+    }
+}
+
+/// Returns `key` and the directories above it.
+pub(super) fn and_above(key: &Key) -> impl Iterator<Item = Key> {
+    std::iter::successors(Some(key.clone()), Key::parent)
+}
+
+/// Returns the one of `known` with the smallest edit distance from `name`, unless more than half of it differs.
+fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    let distance = |known: &str| {
+        let mut row: Vec<usize> = (0..=known.len()).collect();
+        for (done, byte) in name.bytes().take(NEAREST_BYTES_MAX).enumerate() {
+            let mut diagonal = std::mem::replace(&mut row[0], done + 1);
+            for (at, other) in known.bytes().enumerate() {
+                let replaced = diagonal + usize::from(!byte.eq_ignore_ascii_case(&other));
+                diagonal = row[at + 1];
+                row[at + 1] = replaced.min(row[at] + 1).min(diagonal + 1);
+            }
+        }
+        row[known.len()]
+    };
+    let (distance, nearest) = known.iter().map(|known| (distance(known), *known)).min()?;
+    (2 * distance <= name.len().max(nearest.len())).then_some(nearest)
+}

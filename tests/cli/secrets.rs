@@ -1,0 +1,82 @@
+//! Secrets of settings are masked on a terminal, and only there.
+
+use std::collections::BTreeMap;
+
+use spinney::{Secret, Store};
+
+use crate::history::serve;
+use crate::own::run;
+use crate::servers::spinney;
+use crate::skipped;
+use crate::support::directory;
+use crate::terminal::on_terminal;
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+#[allow(dead_code, reason = "the type is only read")]
+struct App {
+    user: String,
+    password: Option<Secret<String>>,
+    tokens: BTreeMap<String, Secret<String>>,
+    keys: Vec<Secret<String>>,
+}
+
+/// Writes values, of which the secrets begin with `hunter`. The settings have stopped when this returns. Returns the index
+/// before the last edit.
+fn fill(store: &Store) -> String {
+    let first = store.txn().set("/svc/app/user", "amy").set("/svc/app/password", "hunter1");
+    first.set("/svc/app/keys", r#"["hunter2"]"#).set("/svc/app/tokens/old", "hunter3").commit().unwrap();
+    drop(store.settings::<App>("/svc/app").start().wait().unwrap());
+    let index = store.index().to_string();
+    let edit = store.txn().set("/svc/app/user", "bob").set("/svc/app/password", "hunter4");
+    edit.delete("/svc/app/tokens/old").commit().unwrap();
+    index
+}
+
+/// Checks that the command shows secrets in a pipe and with `--reveal`, and else only `plain`.
+fn check(words: &[&str], plain: &str) {
+    let (_, piped, error) = run(spinney(), words, "");
+    assert!(piped.contains("hunter") && !piped.contains("[secret]"), "{words:?}: {piped}{error}");
+    let Some((shown, _)) = on_terminal(&spinney(), words, ("", "")) else { return skipped("script") };
+    assert!(
+        !shown.contains("hunter") && shown.contains("[secret]") && shown.contains(plain),
+        "{words:?}: {shown}"
+    );
+    let (revealed, _) = on_terminal(&spinney(), &[words, &["--reveal"]].concat(), ("", "")).unwrap();
+    assert_eq!(revealed.matches("hunter").count(), piped.matches("hunter").count(), "{words:?}: {revealed}");
+}
+
+#[test]
+fn a_terminal_shows_no_secret_unless_it_is_asked_for() {
+    let (store, scratch) = (Store::in_memory(), directory());
+    let index = fill(&store);
+    let (_server, url) = serve(&store);
+    let file = scratch.path().join("app.json");
+    std::fs::write(&file, r#"{"user": "cat", "password": "hunter5", "tokens": {"new": "hunter6"}}"#).unwrap();
+    let server = ["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s"];
+    for (words, plain) in [
+        (&["tree"][..], "bob"),
+        (&["tree", "/svc/app/password"], "password"),
+        (&["tree", "--at", &index, "/svc/app/tokens"], "old"),
+        (&["-o", "json", "tree", "svc//app/"], "bob"),
+        (&["import", "--dry-run", "/svc/app", file.to_str().unwrap()], "cat"),
+    ] {
+        check(&[&server, words].concat(), plain);
+    }
+    let get = [&server[..], &["get", "/svc/app/password"]].concat();
+    assert!(on_terminal(&spinney(), &get, ("", "")).is_none_or(|(shown, _)| shown == "hunter4\n"));
+}
+
+#[test]
+fn an_import_into_a_data_directory_shows_no_secret() {
+    let scratch = directory();
+    let (data, file) = (scratch.path().join("data"), scratch.path().join("app.json"));
+    let store = Store::open(&data).unwrap();
+    fill(&store);
+    store.close();
+    std::fs::write(&file, r#"{"user": "cat", "password": "hunter5"}"#).unwrap();
+    check(
+        &["import", "--dry-run", "--data-dir", data.to_str().unwrap(), "/svc/app", file.to_str().unwrap()],
+        "cat",
+    );
+}
