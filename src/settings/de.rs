@@ -13,7 +13,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use super::forward::{forward_scalars, forward_similar_types};
 use super::hints::{Choice, Hints, content};
 use super::probe::{self, Probe};
-use super::read_error::{MISSING, ReadError};
+use super::read_error::{MISSING, Name, Names, ReadError, Result};
 use super::refusal::Needed;
 use super::scalar::Scalar;
 use super::source::{Layer, Layers, Source};
@@ -127,19 +127,19 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 
     /// Tries once to read the node as `V`.
-    fn pass<V: Deserialize<'de>>(self) -> Result<V, ReadError> {
+    fn pass<V: Deserialize<'de>>(self) -> Result<V> {
         let (result, has_unlocated) = secret::with_unlocated(|| V::deserialize(self));
         self.hints.secrets.borrow_mut().extend(has_unlocated.then(|| (self.source.node.key().clone(), true)));
         result
     }
 
     /// Reads the node as `V`, which is a part of the settings.
-    fn read<V: Deserialize<'de>>(self) -> Result<V, ReadError> {
+    fn read<V: Deserialize<'de>>(self) -> Result<V> {
         self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
     }
 
     /// Returns the text of a file for a type that reads it as a single value.
-    fn scalar(self) -> Result<Scalar<'de>, ReadError> {
+    fn scalar(self) -> Result<Scalar<'de>> {
         let scalar = self.file()?;
         if !self.source.is_variable && !secret::locate() {
             self.hints.plain.borrow_mut().push(self.node().key().clone());
@@ -148,7 +148,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 
     /// Returns the text of a file.
-    fn file(self) -> Result<Scalar<'de>, ReadError> {
+    fn file(self) -> Result<Scalar<'de>> {
         if directory::is_missing(self.node()) {
             return Err(ReadError::custom(MISSING));
         }
@@ -166,7 +166,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 
     /// Returns access to `children` of the directory.
-    fn access(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>, ReadError> {
+    fn access(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
         if self.depth == DEPTH_MAX {
             return Err(ReadError::custom(format_args!("more than {DEPTH_MAX} directories are nested")));
         }
@@ -183,7 +183,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 
     /// Returns access to `children` for a type that can be a struct, but does not name its fields. A variable that no
     /// lower layer has is there in each spelling, until the type has refused the probe of one.
-    fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>, ReadError> {
+    fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
         if self.source.layer() != Layer::Environment {
             return self.access(children);
         }
@@ -209,7 +209,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 
     /// Visits the directory as a list. Items of the store behind the last one of a tuple count as unknown keys.
-    fn visit_items<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn visit_items<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let mut items = self.access(self.source.items())?;
         let count = items.rest.len();
         let value = visitor.visit_seq(&mut items)?;
@@ -249,27 +249,27 @@ struct Entry<'de, 'h> {
 impl<'de> MapAccess<'de> for Children<'de, '_> {
     type Error = ReadError;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, ReadError> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
         let Some(Entry { name, child, probe }) = self.rest.next() else { return Ok(None) };
         self.value = Some((child, probe));
         seed.deserialize(name).map(Some).map_err(|error| error.at(child.node().key()))
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ReadError> {
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         match self.value.take().expect("serde reads the key before the value") {
             (_, Some(probe)) => seed.deserialize(probe),
             (child, None) => seed.deserialize(child).map_err(|error| error.at(child.node().key())),
         }
     }
 
-    fn next_value<V: Deserialize<'de>>(&mut self) -> Result<V, ReadError> {
+    fn next_value<V: Deserialize<'de>>(&mut self) -> Result<V> {
         match self.value.take().expect("serde reads the key before the value") {
             (_, Some(probe)) => V::deserialize(probe),
             (child, None) => child.read(),
         }
     }
 
-    fn next_entry<K: Deserialize<'de>, V: Deserialize<'de>>(&mut self) -> Result<Option<(K, V)>, ReadError> {
+    fn next_entry<K: Deserialize<'de>, V: Deserialize<'de>>(&mut self) -> Result<Option<(K, V)>> {
         let Some(key) = self.next_key()? else { return Ok(None) };
         Ok(Some((key, self.next_value()?)))
     }
@@ -282,12 +282,12 @@ impl<'de> MapAccess<'de> for Children<'de, '_> {
 impl<'de> SeqAccess<'de> for Children<'de, '_> {
     type Error = ReadError;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         let Some(Entry { child, .. }) = self.rest.next() else { return Ok(None) };
         seed.deserialize(child).map(Some).map_err(|error| error.at(child.node().key()))
     }
 
-    fn next_element<T: Deserialize<'de>>(&mut self) -> Result<Option<T>, ReadError> {
+    fn next_element<T: Deserialize<'de>>(&mut self) -> Result<Option<T>> {
         self.rest.next().map(|entry| entry.child.read()).transpose()
     }
 
@@ -302,7 +302,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     forward_similar_types!();
     forward_scalars!();
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let (source, content) = (self.source, content(self.node()));
         if !self.node().is_dir() {
             return match self.node().text() {
@@ -323,26 +323,26 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         visitor.visit_map(self.access_fields(source.children(&[]))?)
     }
 
-    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.node().is_dir() {
             return self.scalar().map(|_| unreachable!("a directory is no value"));
         }
         visitor.visit_borrowed_bytes(self.node().value())
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if directory::is_missing(self.node()) && self.source.layer() != Layer::Environment {
             return visitor.visit_none();
         }
         visitor.visit_some(self)
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let is_empty_directory = self.node().is_dir() && self.node().children().next().is_none();
         if is_empty_directory { visitor.visit_unit() } else { self.scalar()?.deserialize_unit(visitor) }
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.node().is_dir() {
             self.visit_items(visitor)
         } else {
@@ -351,7 +351,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if !self.node().is_dir() {
             return self.scalar()?.deserialize_map(visitor);
         }
@@ -364,12 +364,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         visitor.visit_map(self.access_fields(children)?)
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, ReadError> {
+    fn deserialize_struct<V: Visitor<'de>>(self, name: Name, fields: Names, visitor: V) -> Result<V::Value> {
         if self.node().is_dir() {
             visitor.visit_map(self.access(self.source.children(fields))?)
         } else {
@@ -378,12 +373,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     }
 
     /// A value is the name of a variant without content. Any other variant is a directory with one child.
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, ReadError> {
+    fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
         if !self.node().is_dir() {
             return self.scalar()?.deserialize_enum(name, variants, visitor);
         }
@@ -399,7 +389,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     }
 
     /// A type asks for this if it does not know the key.
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.ignore();
         visitor.visit_unit()
     }

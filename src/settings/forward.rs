@@ -3,44 +3,36 @@
 /// Methods that read a type like a similar one, such as a tuple like a list.
 macro_rules! forward_similar_types {
     () => {
-        fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.deserialize_str(visitor)
         }
 
-        fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.deserialize_str(visitor)
         }
 
-        fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.deserialize_bytes(visitor)
         }
 
-        fn deserialize_unit_struct<V: Visitor<'de>>(
-            self,
-            _: &'static str,
-            visitor: V,
-        ) -> Result<V::Value, ReadError> {
+        fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value> {
             self.deserialize_unit(visitor)
         }
 
-        fn deserialize_newtype_struct<V: Visitor<'de>>(
-            self,
-            _: &'static str,
-            visitor: V,
-        ) -> Result<V::Value, ReadError> {
+        fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value> {
             visitor.visit_newtype_struct(self)
         }
 
-        fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, ReadError> {
+        fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
             self.deserialize_seq(visitor)
         }
 
         fn deserialize_tuple_struct<V: Visitor<'de>>(
             self,
-            _: &'static str,
+            _: &str,
             _: usize,
             visitor: V,
-        ) -> Result<V::Value, ReadError> {
+        ) -> Result<V::Value> {
             self.deserialize_seq(visitor)
         }
     };
@@ -57,7 +49,7 @@ macro_rules! forward_scalars {
         }
     };
     ($($method:ident)+) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.scalar()?.$method(visitor)
         }
     )+};

@@ -11,7 +11,7 @@ use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 use super::content::Content;
 use super::forward::{forward_scalars, forward_similar_types};
 use super::names;
-use super::read_error::ReadError;
+use super::read_error::{Name, Names, ReadError, Result};
 use super::scalar::Scalar;
 
 /// Maximum depth of lists and objects.
@@ -27,7 +27,7 @@ pub(super) enum Json {
     Object(Vec<(String, Self)>),
 }
 
-pub(super) fn parse(text: &str) -> Result<Json, ReadError> {
+pub(super) fn parse(text: &str) -> Result<Json> {
     let mut parser = Parser { text, at: 0 };
     let value = parser.value(0).filter(|_| parser.peek().is_none());
     value.ok_or_else(|| {
@@ -183,7 +183,7 @@ impl Json {
         })
     }
 
-    fn scalar(self) -> Result<Scalar<'static>, ReadError> {
+    fn scalar(self) -> Result<Scalar<'static>> {
         let found = match self {
             Self::Scalar(scalar) => return Ok(scalar),
             Self::Null => "null",
@@ -197,7 +197,7 @@ impl Json {
 impl<'de> Deserializer<'de> for Json {
     type Error = ReadError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self {
             Self::Null => visitor.visit_unit(),
             Self::Scalar(scalar) => scalar.deserialize_any(visitor),
@@ -209,28 +209,18 @@ impl<'de> Deserializer<'de> for Json {
     forward_similar_types!();
     forward_scalars!();
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if matches!(self, Self::Null) { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, ReadError> {
+    fn deserialize_struct<V: Visitor<'de>>(self, name: Name, fields: Names, visitor: V) -> Result<V::Value> {
         match self {
             Self::Scalar(scalar) => scalar.deserialize_struct(name, fields, visitor),
             other => other.deserialize_any(visitor),
         }
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, ReadError> {
+    fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
         match self {
             Self::Scalar(scalar) => scalar.deserialize_enum(name, variants, visitor),
             Self::Object(members) if members.len() == 1 => {

@@ -3,7 +3,7 @@
 use serde::de::{Deserializer, Error as _, Unexpected, Visitor};
 
 use super::forward::{forward_scalars, forward_similar_types};
-use super::read_error::ReadError;
+use super::read_error::{Names, ReadError, Result};
 use super::scalar::Scalar;
 use super::secret;
 
@@ -38,19 +38,19 @@ impl Probe {
     }
 
     /// Refuses the probe for a type that says what it needs. Text would accept a character.
-    fn refuse<T>(self) -> Result<T, ReadError> {
+    fn refuse<T>(self) -> Result<T> {
         secret::locate();
         Err(ReadError::invalid_type(Unexpected::Char(self.0), &"a value"))
     }
 
-    fn scalar(self) -> Result<Scalar<'static>, ReadError> {
+    fn scalar(self) -> Result<Scalar<'static>> {
         self.refuse()
     }
 }
 
 macro_rules! refused {
     ($($method:ident($($argument:ty),*))*) => {$(
-        fn $method<V: Visitor<'de>>(self, $(_: $argument,)* _: V) -> Result<V::Value, ReadError> {
+        fn $method<V: Visitor<'de>>(self, $(_: $argument,)* _: V) -> Result<V::Value> {
             self.refuse()
         }
     )*};
@@ -64,15 +64,15 @@ impl<'de> Deserializer<'de> for Probe {
 
     refused! {
         deserialize_bytes() deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
-        deserialize_struct(&'static str, &'static [&'static str])
-        deserialize_enum(&'static str, &'static [&'static str])
+        deserialize_struct(&'static str, Names)
+        deserialize_enum(&'static str, Names)
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_char(self.0)
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_unit()
     }
 }

@@ -15,6 +15,12 @@ pub(super) const MISSING: &str = "the key is missing, and has no default";
 /// Reason for a field that is there under two names.
 const DUPLICATE: &str = "the field is there twice: delete the key with its former name";
 
+pub(super) type Result<T, E = ReadError> = std::result::Result<T, E>;
+
+/// Name of a type, and names of its fields or variants.
+pub(super) type Name = &'static str;
+pub(super) type Names = &'static [&'static str];
+
 #[derive(Debug)]
 pub(crate) struct ReadError {
     pub(super) reason: String,
@@ -87,7 +93,7 @@ impl serde::de::Error for ReadError {
     }
 
     /// The default message contains the value, which can be a secret of another variant.
-    fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+    fn unknown_variant(variant: &str, expected: Names) -> Self {
         match Probe::number(Unexpected::Str(variant)) {
             Some(number) => Refusal::Probe(number, Needed::Other).report(),
             None => Refusal::Name(address(variant), expected).report(),
@@ -95,7 +101,7 @@ impl serde::de::Error for ReadError {
         Self::custom(format_args!("the variant must be one of: {}", expected.join(", ")))
     }
 
-    fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
+    fn unknown_field(field: &str, expected: Names) -> Self {
         Refusal::Name(address(field), expected).report();
         Self::custom(serde::de::value::Error::unknown_field(field, expected))
     }

@@ -7,7 +7,7 @@ use serde::de::value::{BorrowedStrDeserializer, MapDeserializer, StringDeseriali
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 
 use super::forward::forward_similar_types;
-use super::read_error::ReadError;
+use super::read_error::{Names, ReadError, Result};
 use super::refusal::Needed;
 use super::secret::{REDACTED, REDACTED_ERROR};
 use super::{duration, json};
@@ -23,7 +23,7 @@ pub(super) struct Scalar<'de> {
 
 impl<'de> Scalar<'de> {
     /// Returns the error for a type that needs another single value.
-    fn is_not<T>(&self, expected: &str) -> Result<T, ReadError> {
+    fn is_not<T>(&self, expected: &str) -> Result<T> {
         let text = &self.text;
         Err(ReadError::custom(match text.trim() {
             "" => format!("the value is empty, not {expected}"),
@@ -32,7 +32,7 @@ impl<'de> Scalar<'de> {
     }
 
     /// Text is not trimmed, because spaces can be part of it.
-    fn visit_text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn visit_text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.text == REDACTED {
             return Err(ReadError::custom(REDACTED_ERROR));
         }
@@ -43,7 +43,7 @@ impl<'de> Scalar<'de> {
     }
 
     /// Visits the first type that the text can have, besides text.
-    fn visit_typed<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn visit_typed<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let text = self.text.trim();
         if text.is_empty() {
             visitor.visit_unit()
@@ -65,7 +65,7 @@ impl<'de> Scalar<'de> {
     }
 
     /// Visits a duration in the form in which `std::time::Duration` reads itself.
-    fn visit_duration<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn visit_duration<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let Some(duration) = duration::parse(self.text.trim()) else {
             return self.is_not("a duration such as 30s, 250ms or 1h30m");
         };
@@ -97,7 +97,7 @@ pub(super) fn is_duration(name: &str, fields: &[&str]) -> bool {
 
 macro_rules! integers {
     ($($method:ident $visit:ident $type:ty)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             match self.text.trim().parse() {
                 Ok(number) => visitor.$visit(number),
                 Err(_) => self.is_not(&format!("a whole number from {} to {}", <$type>::MIN, <$type>::MAX)),
@@ -108,7 +108,7 @@ macro_rules! integers {
 
 macro_rules! floats {
     ($($method:ident $visit:ident $type:ty)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             match float(self.text.trim()) {
                 Some(number) => visitor.$visit(number),
                 None if self.text.trim().parse::<$type>().is_err() => self.is_not("a number"),
@@ -141,29 +141,29 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         deserialize_f64 visit_f64 f64
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.text.trim().parse() {
             Ok(truth) => visitor.visit_bool(truth),
             Err(_) => self.is_not("true or false"),
         }
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.is_typed { self.visit_typed(visitor) } else { self.visit_text(visitor) }
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.visit_text(visitor)
     }
 
-    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.text.parse().or_else(|_| self.text.trim().parse()) {
             Ok(character) => visitor.visit_char(character),
             Err(_) => self.is_not("a single character"),
         }
     }
 
-    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.text {
             Cow::Borrowed(text) => visitor.visit_borrowed_bytes(text.as_bytes()),
             Cow::Owned(text) => visitor.visit_byte_buf(text.into_bytes()),
@@ -171,11 +171,11 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
     }
 
     /// A value that exists is `Some`, even if it is empty.
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_some(self)
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.text.trim().is_empty() {
             return visitor.visit_unit();
         }
@@ -183,7 +183,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         Err(ReadError::custom("a value is there, but an empty one is needed"))
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if !self.text.trim_start().starts_with('[') {
             // The items can be secrets.
             let reason = "the value is not a list: use a directory, or JSON such as [\"a\", \"b\"]";
@@ -192,26 +192,16 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         json::parse(&self.text)?.deserialize_any(visitor)
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, _: V) -> Result<V::Value, ReadError> {
+    fn deserialize_map<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
         Err(ReadError::custom("a value is there, but a directory is needed"))
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, ReadError> {
+    fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value> {
         if is_duration(name, fields) { self.visit_duration(visitor) } else { self.deserialize_map(visitor) }
     }
 
     /// Text is the name of a variant without content.
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        _: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, ReadError> {
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: Names, visitor: V) -> Result<V::Value> {
         match self.text {
             Cow::Borrowed(text) => visitor.visit_enum(BorrowedStrDeserializer::new(text.trim())),
             Cow::Owned(text) => {
@@ -221,7 +211,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         }
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_unit()
     }
 }

@@ -11,13 +11,10 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Err
 use serde::de::{SeqAccess, VariantAccess, Visitor};
 
 use super::forward::forward_scalars;
-use super::read_error::ReadError;
+use super::read_error::{Names, ReadError, Result};
 use super::refusal::Needed;
 use super::scalar::{self, Scalar};
 use super::{names, secret};
-
-type Names = &'static [&'static str];
-type Traced<T> = Result<T, ReadError>;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Shape {
@@ -58,17 +55,17 @@ struct Tracer<'de>(&'de [&'de str], &'de Cell<Shape>);
 
 impl<'de> Tracer<'de> {
     /// Ends the trace at the visitor `V`.
-    fn end<V, T>(self, kind: Kind) -> Traced<T> {
+    fn end<V, T>(self, kind: Kind) -> Result<T> {
         let kind = if secret::locate() { Kind::Secret } else { kind };
         self.1.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.1.get() });
         Err(ReadError::custom("no value is there: the type is only asked for its keys"))
     }
 
-    fn scalar(self) -> Traced<Scalar<'static>> {
+    fn scalar(self) -> Result<Scalar<'static>> {
         self.end::<(), _>(Kind::Value)
     }
 
-    fn visit_map<V: Visitor<'de>>(self, kind: Kind, visitor: V) -> Traced<V::Value> {
+    fn visit_map<V: Visitor<'de>>(self, kind: Kind, visitor: V) -> Result<V::Value> {
         if self.0.is_empty() { self.end::<V, _>(kind) } else { visitor.visit_map(self) }
     }
 }
@@ -80,42 +77,42 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     forward_scalars!(deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit);
     serde::forward_to_deserialize_any!(unit_struct tuple tuple_struct identifier);
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Traced<V::Value> {
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
         self.end::<V, _>(Kind::Opaque)
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Traced<V::Value> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
         self.end::<V, _>(Kind::Ignored)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Traced<V::Value> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.1.set(Shape { is_optional: self.0.is_empty(), ..self.1.get() });
         visitor.visit_some(self)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Traced<V::Value> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Traced<V::Value> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.0.is_empty() { self.end::<V, _>(Kind::List) } else { visitor.visit_seq(self) }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Traced<V::Value> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.visit_map(
             if Needed::new(&visitor) == Needed::Struct { Kind::Flattened } else { Kind::Map },
             visitor,
         )
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Traced<V::Value> {
+    fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value> {
         self.visit_map(
             if scalar::is_duration(name, fields) { Kind::Value } else { Kind::Struct(fields) },
             visitor,
         )
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, variants: Names, visitor: V) -> Traced<V::Value> {
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, variants: Names, visitor: V) -> Result<V::Value> {
         if self.0.is_empty() { self.end::<V, _>(Kind::Enum(variants)) } else { visitor.visit_enum(self) }
     }
 }
@@ -123,7 +120,7 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
 impl<'de> MapAccess<'de> for Tracer<'de> {
     type Error = ReadError;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Traced<Option<S::Value>> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         let Some(name) = self.0.split_off_first() else { return Ok(None) };
         let key = seed.deserialize(Scalar { text: names::decode(name), is_typed: false })?;
         // A derived struct reads the name as an enum with one variant for each field.
@@ -132,7 +129,7 @@ impl<'de> MapAccess<'de> for Tracer<'de> {
         Ok(Some(key))
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Traced<S::Value> {
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         seed.deserialize(Self(take(&mut self.0), self.1))
     }
 }
@@ -140,7 +137,7 @@ impl<'de> MapAccess<'de> for Tracer<'de> {
 impl<'de> SeqAccess<'de> for Tracer<'de> {
     type Error = ReadError;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Traced<Option<S::Value>> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         self.0.split_off_first().map(|_| self.next_value_seed(seed)).transpose()
     }
 }
@@ -149,7 +146,7 @@ impl<'de> EnumAccess<'de> for Tracer<'de> {
     type Error = ReadError;
     type Variant = Self;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Traced<(S::Value, Self)> {
+    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<(S::Value, Self)> {
         Ok((self.next_key_seed(seed)?.expect("the path goes on below an enum that is visited"), self))
     }
 }
@@ -157,19 +154,19 @@ impl<'de> EnumAccess<'de> for Tracer<'de> {
 impl<'de> VariantAccess<'de> for Tracer<'de> {
     type Error = ReadError;
 
-    fn unit_variant(self) -> Traced<()> {
+    fn unit_variant(self) -> Result<()> {
         self.end::<(), _>(Kind::Value)
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Traced<S::Value> {
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
         seed.deserialize(self)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Traced<V::Value> {
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
         self.deserialize_any(visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Traced<V::Value> {
+    fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value> {
         self.visit_map(Kind::Struct(fields), visitor)
     }
 }
