@@ -15,7 +15,7 @@ use crate::support::members::Members;
 use crate::support::wait_until;
 
 /// Replaces each number, because indexes and times differ from run to run.
-fn without_numbers(text: &str) -> String {
+pub(crate) fn without_numbers(text: &str) -> String {
     let mut masked = String::new();
     for character in text.chars() {
         if !character.is_ascii_digit() {

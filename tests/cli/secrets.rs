@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use spinney::{Secret, Store};
 
-use crate::history::serve;
+use crate::history::{serve, without_numbers};
 use crate::own::run;
 use crate::servers::spinney;
 use crate::skipped;
-use crate::support::directory;
+use crate::support::manual::transcript;
+use crate::support::members::Members;
+use crate::support::run::Run as _;
+use crate::support::{directory, wait_until};
 use crate::terminal::on_terminal;
 
 #[derive(Default, serde::Deserialize)]
@@ -79,4 +82,50 @@ fn an_import_into_a_data_directory_shows_no_secret() {
         &["import", "--dry-run", "--data-dir", data.to_str().unwrap(), "/svc/app", file.to_str().unwrap()],
         "cat",
     );
+}
+
+#[test]
+fn the_transcript_about_origins_is_correct() {
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    #[allow(dead_code, reason = "the type is only read")]
+    struct App {
+        db: Db,
+        workers: u32,
+    }
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    #[allow(dead_code, reason = "the type is only read")]
+    struct Db {
+        url: String,
+        timeout: std::time::Duration,
+        password: Secret<String>,
+    }
+    // The variable needs a process of its own.
+    if std::env::var_os("WEB2__DB__URL").is_none() {
+        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        test.args(["--exact", std::thread::current().name().unwrap()])
+            .env("WEB2__DB__URL", "postgres://near");
+        let text = String::from_utf8(test.run().stdout).unwrap();
+        return assert!(text.contains("ok. 1 passed"), "{text}");
+    }
+    let members = Members::start(2);
+    for (name, value) in [("url", "postgres://db"), ("timout", "5s"), ("password", "hunter2")] {
+        crate::support::patiently(|| members.store(0).set(format!("/app/db/{name}"), value)).unwrap();
+    }
+    let start =
+        |n: usize| members.store(n).settings::<App>("/app").environment(&format!("WEB{}", n + 1)).start();
+    let apps = [start(0).wait().unwrap(), start(1).wait().unwrap()];
+    let (_server, url) = serve(members.store(0));
+    let mut terminal = spinney();
+    terminal.env("NO_COLOR", "1");
+    let plain = |text: &str| without_numbers(&text.replace("web-", "n"));
+    for (command, printed) in transcript("docs/settings-admin.md", "Origins and unknown keys") {
+        let words: Vec<_> =
+            ["--no-sync", "--endpoints", &url].into_iter().chain(command.split(' ').skip(1)).collect();
+        wait_until(format!("`{command}` prints\n{printed}"), || {
+            on_terminal(&terminal, &words, ("", "")).is_none_or(|(shown, _)| plain(&shown) == plain(&printed))
+        });
+    }
+    drop(apps);
 }
