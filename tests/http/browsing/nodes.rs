@@ -88,3 +88,27 @@ fn bad_requests_get_the_errors_of_keys() {
     }
     assert_eq!(call_as(site.address, "", "PUT", "/spinney/v1/nodes/a", None).0, 405);
 }
+
+#[test]
+fn a_secret_is_neither_shown_nor_searched_until_it_is_asked_for() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        #[serde(rename = "password")]
+        _password: spinney::settings::Secret<String>,
+    }
+    let site = Site::with(&[]);
+    let first = site.store.set("/app/password", "hunter1").unwrap().index();
+    site.store.set("/app/password", "hunter2").unwrap();
+    let _app = site.store.settings::<App>("/app").start().wait().unwrap();
+    crate::support::wait_until("the secret is known", || {
+        site.get("nodes/app/password")["node"]["secret"] == true
+    });
+    let earlier = format!("nodes/app/password?index={first}");
+    for route in ["nodes/app/password", &earlier, "nodes/app?reveal=true", "search?q=pass", "search/app?q=r"]
+    {
+        let body = site.get(route).to_string();
+        assert!(body.contains(r#""secret":true"#) && !body.contains("hunter"), "{route}: {body}");
+    }
+    assert_eq!(site.get("search?q=hunter")["matches"], json!([]));
+    assert_eq!(site.get("nodes/app/password?reveal=true")["node"]["value"], "hunter2");
+}

@@ -11,7 +11,7 @@ use crate::locks::listing::{self, Entry, State};
 
 /// Lists the leased keys at and below the node of `request` that the user may read.
 pub(super) fn list(request: &Request<'_>) -> Result<Value, ApiError> {
-    let (now, top) = (request.store.now(), request.node);
+    let &Request { node: top, now, .. } = request;
     let mut readable = listing::list(top, now).into_iter().filter_map(|entry| {
         let listed = top.descendant(&entry.key[top.key().len()..])?;
         let node = entry.token.map_or(Some(listed), |token| listed.child(&format!("{:020}", token.get())))?;

@@ -27,9 +27,10 @@ use super::keys::{Reader, parse_key};
 use super::route::Browse;
 use crate::compat::form::Parameters;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::model::ids::Index;
+use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
-use crate::store::{ReadResult, Store};
+use crate::settings::Outline;
+use crate::store::ReadResult;
 use visible::Visible;
 
 /// Number of nodes in a response unless the request asks for another: some screens full.
@@ -41,17 +42,12 @@ const LIMIT_MAX: u64 = 1_000;
 /// Request about one node and what is below it.
 struct Request<'a> {
     node: &'a Node,
-    store: &'a Store,
+    now: Timestamp,
+    /// Tells which values are secrets.
+    settings: &'a Outline,
     visible: &'a Visible,
     parameters: &'a Reader<'a>,
     limit: usize,
-}
-
-impl Request<'_> {
-    fn is_secret(&self, _: &Node) -> bool {
-        let _ = self.store;
-        false
-    }
 }
 
 /// Handles a request for `resource`.
@@ -101,8 +97,8 @@ async fn read(
         };
         let node =
             &node.filter(|node| visible.has(node)).ok_or_else(|| ApiError::new(100, key.as_str(), index))?;
-        let mut body =
-            describe(&Request { node, store: &store, visible: &visible, parameters, limit: limit as usize })?;
+        let (settings, visible, limit) = (&Outline::read(&store.view(), &key), &visible, limit as usize);
+        let mut body = describe(&Request { node, now, settings, visible, parameters, limit })?;
         (body["index"], body["now"]) = (index.get().into(), now.get().into());
         Ok(json(body))
     };

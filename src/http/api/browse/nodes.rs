@@ -73,7 +73,7 @@ fn describe(request: &Request<'_>, node: &Node, value_bytes: usize, reveal: bool
         fields["count"] = (visible.may_read_below(key) && !key.is_root()).then(|| children.len()).into();
         return fields;
     }
-    let is_secret = request.is_secret(node);
+    let is_secret = request.settings.is_secret(node.key());
     fields["size"] = node.value().len().into();
     fields["leased"] = is_leased(node).then_some(true).into();
     fields["secret"] = is_secret.then_some(true).into();

@@ -31,7 +31,7 @@ pub(super) fn search(request: &Request<'_>) -> Result<Value, ApiError> {
         searched += 1;
         bytes += node.key().len() + node.value().len();
         // A match in a secret would let a client guess its value.
-        let excerpt = excerpt(node, &text).filter(|_| !request.is_secret(node));
+        let excerpt = excerpt(node, &text).filter(|_| !request.settings.is_secret(node.key()));
         if excerpt.is_none() && !ends_in_name(node, &text) {
             continue;
         }
