@@ -234,6 +234,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
         Command::Register(key) => {
             wrap::exit_as(commands::register::run(&context.prompting_on_terminal(), &key)?)
         }
+        Command::Render(render) => commands::render::run(&context.prompting_on_terminal(), &render),
         Command::Locks(locks) => commands::lock::list(&context.prompting_on_terminal(), &locks),
         Command::Edit(edit) => commands::edit::run(&context.prompting_on_terminal(), &edit),
         Command::History(history) => commands::history::history(&context.prompting_on_terminal(), &history),

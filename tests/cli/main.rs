@@ -23,6 +23,7 @@ mod operating;
 mod outgoing;
 mod own;
 mod processes;
+mod render;
 #[cfg(target_os = "linux")]
 mod resources;
 mod runbook;

@@ -19,7 +19,7 @@ pub(crate) use commands::{
     RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Update, UserCommand,
     Watch, env_prefix,
 };
-pub(crate) use commands::{Lock, Locks, OnChange, Register, Run, Supervision};
+pub(crate) use commands::{Lock, Locks, OnChange, Register, Render, Run, Supervision};
 pub(crate) use serve::Serve;
 #[cfg(feature = "cli")]
 pub(crate) use serve::{ClusterState, Durability, MemberTls, ServerTls, StoreLimits};

@@ -17,6 +17,7 @@ pub(super) mod read;
 pub(super) mod recover;
 pub(super) mod register;
 pub(super) mod remove;
+pub(super) mod render;
 pub(super) mod role;
 pub(super) mod run;
 pub(super) mod settings;

@@ -61,7 +61,7 @@ pub(super) fn adopt_orphans() -> bool {
 }
 
 /// Returns a child that has ended or stopped, without waiting.
-pub(super) fn reap() -> Option<(Pid, WaitStatus)> {
+pub(crate) fn reap() -> Option<(Pid, WaitStatus)> {
     wait(WaitOptions::NOHANG | WaitOptions::UNTRACED).ok()?
 }
 

@@ -33,6 +33,7 @@ use super::signals::{self, Signal};
 use crate::error::Error;
 use crate::store::Waiter;
 use events::{Event, Events};
+pub(super) use family::reap;
 pub(super) use job::Job;
 pub(super) use supervisor::machine::{Ending, Order, Plan};
 

@@ -5,6 +5,7 @@ mod cluster;
 mod directories;
 mod extra;
 mod keys;
+mod render;
 mod snapshot;
 mod watches;
 mod wrappers;
@@ -18,6 +19,7 @@ pub(crate) use extra::{
     Completions, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree, env_prefix,
 };
 pub(crate) use keys::{Directory, Get, Key, Ls, Mk, Rm, Set, Update};
+pub(crate) use render::Render;
 pub(crate) use snapshot::{SnapshotCommand, SnapshotRestore};
 pub(crate) use watches::{ExecWatch, Watch};
 pub(crate) use wrappers::{Lock, Locks, OnChange, Register, Run, Supervision};
@@ -64,6 +66,8 @@ pub(crate) enum Command {
     Lock(Lock),
     /// Keep a key while a program runs and a check passes
     Register(Register),
+    /// Write a file from a template and the keys that it reads
+    Render(Render),
     /// List the holders and waiters of locks, and registered keys
     Locks(Locks),
     /// Edit a value in an editor

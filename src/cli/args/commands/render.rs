@@ -1,0 +1,27 @@
+//! Arguments of `render`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use super::wrappers::Quiet;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:\n  spinney render app.conf.j2 app.conf\n  \
+    spinney render --watch --reload 'nginx -s reload' web.conf.j2 /etc/nginx/conf.d/web.conf")]
+pub(crate) struct Render {
+    /// Jinja template, with the functions get, list and tree, and the filters shell, json and yaml
+    pub(crate) template: PathBuf,
+    /// File to replace if its content differs
+    pub(crate) file: PathBuf,
+    /// Keep the file up to date, and try again after failures
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Shell command that must accept the new content; its path is in SPINNEY_FILE
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) check: Option<OsString>,
+    /// Shell command to run after the file was replaced
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) reload: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) quiet: Quiet,
+}

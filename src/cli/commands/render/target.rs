@@ -1,0 +1,114 @@
+//! [`Target`]: the file that `render` replaces.
+//!
+//! ```text
+//!   NAME                  the file, after following symbolic links
+//!   .spinney-new.NAME     its next content, during the check
+//!   .spinney-state.NAME   a `State`, as JSON; its lock orders the processes that write NAME
+//! ```
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::{self, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+
+use crate::os::calls::inherit_owner;
+
+/// Size of the state file. It is constant and less than a sector, so one write replaces it as a whole.
+const STATE_BYTES: usize = 64;
+
+/// Knowledge that has to survive a restart.
+#[derive(Clone, Copy, Default, PartialEq, Deserialize, Serialize)]
+pub(super) struct State {
+    /// Index of the newest view that was rendered.
+    pub(super) index: u64,
+    /// Whether the file has changed since the last successful reload.
+    pub(super) needs_reload: bool,
+}
+
+/// The file, locked against other processes of `render`.
+pub(super) struct Target {
+    path: PathBuf,
+    pub(super) state: State,
+    pub(super) state_path: PathBuf,
+    state_file: File,
+}
+
+impl Target {
+    pub(super) fn lock(path: &Path) -> io::Result<Self> {
+        // This also refuses a loop of links.
+        if metadata(path)?.is_some_and(|metadata| !metadata.is_file()) {
+            return Err(io::Error::other("exists, and is not a file"));
+        }
+        let mut path = path::absolute(path)?;
+        while let Ok(link) = fs::read_link(&path) {
+            path.set_file_name(link);
+        }
+        let state_path = path.with_file_name(format!(".spinney-state.{}", name(&path)));
+        let mut options = File::options();
+        options.read(true).write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+        let state_file = options.open(&state_path)?;
+        state_file.lock()?;
+        let damaged = |_| io::Error::other(format!("{} is damaged; remove it", state_path.display()));
+        let state = match state_file.metadata()?.len() {
+            0 => State::default(),
+            _ => serde_json::from_reader(&state_file).map_err(damaged)?,
+        };
+        inherit_owner(&state_file, &fs::metadata(directory(&path))?)?;
+        Ok(Self { path, state, state_path, state_file })
+    }
+
+    /// Writes `text` to a temporary file with the mode and owner of the target. Returns `None` if the target has it.
+    pub(super) fn stage(&self, text: &str) -> io::Result<Option<NamedTempFile>> {
+        let old = metadata(&self.path)?;
+        if old.is_some() && fs::read(&self.path)? == text.as_bytes() {
+            return Ok(None);
+        }
+        let (name, directory) = (format!(".spinney-new.{}", name(&self.path)), directory(&self.path));
+        // A process that was killed may have left it.
+        let _ = fs::remove_file(directory.join(&name));
+        // Only the owner can read a temporary file.
+        let mut new = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempfile_in(directory)?;
+        new.write_all(text.as_bytes())?;
+        if let Some(old) = old {
+            fchown(&new, Some(old.uid()), Some(old.gid()))
+                .map_err(|error| io::Error::other(format!("cannot keep its owner and group: {error}")))?;
+            new.as_file().set_permissions(old.permissions())?;
+        }
+        new.as_file().sync_all()?;
+        Ok(Some(new))
+    }
+
+    /// Records `state`, and then renames `new`. So a crash loses neither the index nor the need of a reload.
+    pub(super) fn replace(&mut self, new: NamedTempFile, state: State) -> io::Result<()> {
+        let previous = self.state;
+        self.record(state)?;
+        new.persist(&self.path).inspect_err(|_| drop(self.record(previous)))?;
+        // Some file systems cannot sync a directory, and need no sync.
+        let _ = File::open(directory(&self.path)).and_then(|directory| directory.sync_all());
+        Ok(())
+    }
+
+    pub(super) fn record(&mut self, state: State) -> io::Result<()> {
+        if std::mem::replace(&mut self.state, state) == state {
+            return Ok(());
+        }
+        self.state_file
+            .write_all_at(format!("{:STATE_BYTES$}", serde_json::to_string(&state)?).as_bytes(), 0)?;
+        self.state_file.sync_data()
+    }
+}
+
+fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
+    path.try_exists()?.then(|| fs::metadata(path)).transpose()
+}
+
+fn name(path: &Path) -> impl std::fmt::Display {
+    path.file_name().unwrap_or_default().display()
+}
+
+fn directory(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}

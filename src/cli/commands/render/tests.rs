@@ -1,0 +1,42 @@
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::source::extended;
+use crate::mirror::PREFIXES_MAX;
+use crate::model::key::Key;
+
+fn covers(prefixes: &[Key], key: &Key) -> bool {
+    prefixes.iter().any(|prefix| key == prefix || key.is_below(prefix))
+}
+
+/// Returns the prefixes after a template has read `keys`, and checks each step.
+fn after_reading(keys: impl IntoIterator<Item = String>) -> Vec<Key> {
+    let mut prefixes = Vec::new();
+    for key in keys.into_iter().map(|key| Key::parse(&key).unwrap()) {
+        if !covers(&prefixes, &key) {
+            let next = extended(&prefixes, &key);
+            assert!(next.len() <= PREFIXES_MAX);
+            assert!(prefixes.iter().chain([&key]).all(|key| covers(&next, key)), "{next:?}");
+            let is_exact = next.iter().all(|prefix| *prefix == key || prefixes.contains(prefix));
+            assert!(is_exact || prefixes.len() == PREFIXES_MAX, "{next:?} needs more rights than {key}");
+            prefixes = next;
+        }
+    }
+    prefixes
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_prefixes_cover_all_keys_and_grow_only_as_needed(keys in vec("(/[a-j]){2,4}|/[k-z]{1,2}", 0..200)) {
+        after_reading(keys);
+    }
+}
+
+#[test]
+fn only_the_directory_with_many_keys_replaces_them() {
+    let many = (0..100).map(|number| format!("/teams/oak/{number}/port"));
+    let prefixes = after_reading(["/app/a".to_owned(), "/app/b".to_owned()].into_iter().chain(many));
+    assert_eq!(prefixes, ["/app/a", "/app/b", "/teams/oak"].map(|key| Key::parse(key).unwrap()));
+}
