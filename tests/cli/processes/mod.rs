@@ -14,6 +14,8 @@ mod load;
 mod mirrors;
 mod moving;
 mod operations;
+#[cfg(target_os = "linux")]
+mod programs;
 mod proxy;
 mod recovery;
 mod refusals;
