@@ -1,0 +1,62 @@
+// Data that a view shows. It is read when the view first asks, and again when its keys change.
+
+import { asApiError, call } from "./api.js";
+import { redraw, remember, remembered } from "./frame.js";
+import { isWithin } from "./keys.js";
+
+/** Minimum pause between two reads of one query, however fast its keys change, unless the user waits. */
+const PAUSE_MS = 1000;
+
+class Query {
+  /** @type {Loaded<any>} */
+  result = {};
+  path = "";
+  /** Key whose changes, and those above and below it, make the data stale. */
+  follows = "";
+  /** @type {"fresh" | "stale" | "urgent"} */
+  state = "urgent";
+  /** End of the last read, or `undefined` during one. @type {number | undefined} */
+  readAt = 0;
+
+  async readIfDue() {
+    if (this.readAt === undefined || this.state === "fresh") return;
+    if (this.state === "stale" && performance.now() < this.readAt + PAUSE_MS) return;
+    [this.readAt, this.state] = [undefined, "fresh"];
+    this.result = await call(this.path).then((data) => ({ data }), (caught) => {
+      const error = asApiError(caught);
+      // The last data stays while the server is away. The banner says so.
+      return { data: error.isTemporary ? this.result.data : undefined, error };
+    });
+    this.readAt = performance.now();
+    redraw();
+  }
+}
+
+/**
+ * Returns the result of the query `id`. If its `path` is new, the old data stays until the new has arrived.
+ * @param {string} id @param {string} path
+ * @param {{follows?: string, isPolled?: boolean}} options Polling is for data that no key stands for.
+ */
+export function query(id, path, { follows = "", isPolled } = {}) {
+  const it = remember(`query ${id}`, () => new Query());
+  if (it.path !== path) it.state = "urgent";
+  if (it.state === "fresh" && (isPolled || it.result.error?.isTemporary)) it.state = "stale";
+  Object.assign(it, { path, follows }).readIfDue();
+  return it.result;
+}
+
+const queries = () => [...remembered()].filter((state) => state instanceof Query);
+
+/** Marks the queries as stale that follow one of `keys`. @param {string[]} keys */
+export function keysChanged(keys) {
+  for (const it of queries().filter(({ follows, state }) => follows && state === "fresh")) {
+    if (keys.some((key) => isWithin(key, it.follows) || isWithin(it.follows, key))) it.state = "stale";
+  }
+  queries().forEach((it) => it.readIfDue());
+}
+
+/** Reads all data again, as after a write of this page. */
+export function refreshAll() {
+  for (const it of queries()) it.state = "urgent";
+  redraw();
+}

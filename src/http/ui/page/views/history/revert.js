@@ -1,0 +1,56 @@
+// The preview of a revert. The revert writes exactly what the preview shows, or nothing.
+
+import { CODE, asApiError, call, change, count, h, path } from "../../lib/index.js";
+import { Mistake, announce, inline, keyText, loaded, notice, openDialog } from "../../parts/index.js";
+import { noteField } from "../saving.js";
+import { changeList } from "./changes.js";
+
+/** @typedef {{changes: Change[], since: number}} Preview */
+
+/** Offers to restore `key` as it was before an edit. @param {string} key @param {Edit} edit */
+export function previewRevert(key, { index, previous }) {
+  /** @type {Loaded<Preview>} */
+  const preview = {};
+
+  async function load() {
+    change(preview, { data: undefined, error: undefined });
+    try {
+      // The index is read first, so an edit during the dry run counts as a later one.
+      const since = (await call(path("nodes", "/", { limit: 1 }))).index;
+      const { changes } = await call(path("revert", key, { index: previous, dry_run: true }), "POST");
+      change(preview, { data: { changes, since } });
+    } catch (error) {
+      change(preview, { error: asApiError(error) });
+    }
+  }
+
+  /** @param {Record<string, string>} fields */
+  async function submit({ note }) {
+    const target = { index: previous, unchanged_since: preview.data?.since };
+    try {
+      await call(path("revert", key, { ...target, note: note || `Revert edit ${index}` }), "POST");
+    } catch (error) {
+      if (asApiError(error).code !== CODE.changed) throw error;
+      await load();
+      throw new Mistake("The keys changed meanwhile, so nothing was written. This is the new preview.");
+    }
+    announce("Reverted ", keyText(key), ".");
+  }
+
+  const show = (/** @type {Preview} */ { changes, since }) => changes.length === 0
+    ? notice("info", "Nothing to revert.", "The keys are as they were before this edit.")
+    : [h("p", `This makes ${count(changes.length, "change")}. It also undoes later edits of these keys.`),
+      changeList(`revert ${since}`, key, changes, [since, previous])];
+  openDialog(() => ({
+    title: ["Revert ", keyText(key), ` to before edit ${index}`],
+    body: preview.error
+      ? notice("bad", "The revert is not possible.", inline(preview.error.message))
+      : loaded(preview, show),
+    footer: noteField(),
+    action: "Revert",
+    isBlocked: !preview.data?.changes.length,
+    isWide: true,
+    submit,
+  }));
+  load();
+}

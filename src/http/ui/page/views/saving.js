@@ -1,0 +1,138 @@
+// Saving: the bar that counts unsaved edits, and their review with a dry run and conflicts.
+
+import {
+  CODE, asApiError, cached, call, change, count, discard, duration, h, mistakeIn, newContent, newTtl, path,
+  pendingDrafts, transactionOf,
+} from "../lib/index.js";
+import {
+  announce, badge, button, changeCard, closeDialog, difference, field, inline, notice, openDialog,
+} from "../parts/index.js";
+
+/**
+ * @typedef {{index: number, node?: KeyNode}} Stored A key as it is now. Without a node, it is gone.
+ * @typedef {{isPassed?: boolean, error?: ApiError, conflicts?: Map<string, Stored>}} Verdict Of a dry run.
+ */
+
+const TXN = path("txn", "", { keys: "stored" });
+const RETRY_MS = 5000;
+
+export function unsavedBar() {
+  const list = pendingDrafts();
+  return list.length > 0 && h("aside.unsaved", { "aria-label": "Unsaved edits" },
+    h("span.dot.warn"), h("strong.grow", count(list.length, "unsaved edit")),
+    button("Review", review, { look: "primary" }));
+}
+
+/** Opens the review of all unsaved edits. */
+export function review() {
+  const state = { verdict: /** @type {Verdict} */ ({}), checkedAt: 0 };
+
+  /** Starts a dry run. It fills a verdict of its own, so a late one cannot pass newer edits. */
+  async function check() {
+    const [list, verdict] = [pendingDrafts(), {}];
+    if (list.length === 0) return closeDialog();
+    change(state, { verdict, checkedAt: performance.now() });
+    if (!list.some(mistakeIn)) change(verdict, await dryRun(list));
+  }
+
+  /** @param {Record<string, string>} fields */
+  async function submit({ note }) {
+    const list = pendingDrafts();
+    try {
+      await call(TXN, "POST", { ...transactionOf(list), note: note || undefined });
+    } catch (error) {
+      if (asApiError(error).code !== CODE.changed) throw error;
+      await check();
+      return false;
+    }
+    discard(list);
+    announce(`Saved ${count(list.length, "edit")}.`);
+  }
+
+  openDialog(() => {
+    const [list, { verdict }] = [pendingDrafts(), state];
+    if (verdict.error?.isTemporary && performance.now() > state.checkedAt + RETRY_MS) check();
+    return {
+      title: `Review ${count(list.length, "edit")}`,
+      body: [summary(list, verdict, check), list.map((draft) => card(draft, verdict, check))],
+      footer: noteField(),
+      action: "Save",
+      isBlocked: !verdict.isPassed,
+      isWide: true,
+      submit,
+    };
+  });
+  check();
+}
+
+/** The note of an edit. 256 characters fit the server's limit of 1,024 bytes. */
+export const noteField = () =>
+  field("Note", { name: "note", maxlength: 256, placeholder: "Why, for the history", autofocus: true });
+
+/** @param {Draft[]} list @returns {Promise<Verdict>} */
+async function dryRun(list) {
+  try {
+    await call(TXN, "POST", { ...transactionOf(list), dry_run: true });
+    return { isPassed: true };
+  } catch (caught) {
+    const error = asApiError(caught);
+    return { error, conflicts: error.code === CODE.changed ? await findConflicts(list) : undefined };
+  }
+}
+
+/** Tests each condition alone, and reads the keys of those that fail. @param {Draft[]} list */
+async function findConflicts(list) {
+  /** @type {Map<string, Stored>} */
+  const conflicts = new Map();
+  for (const draft of list) {
+    const alone = { checks: transactionOf([draft]).checks, operations: [], dry_run: true };
+    if (await call(TXN, "POST", alone).then(() => true, (error) => error.code !== CODE.changed)) continue;
+    await call(path("nodes", draft.key, { limit: 1, reveal: true })).then(
+      (stored) => conflicts.set(draft.key, stored),
+      (error) => error.code === CODE.missing && conflicts.set(draft.key, { index: 0 }));
+  }
+  return conflicts;
+}
+
+/** @param {Draft[]} list @param {Verdict} verdict @param {() => void} check */
+function summary(list, { isPassed, error, conflicts }, check) {
+  if (isPassed) return notice("good", "The dry run has passed.", "All edits are written, or none.");
+  if (conflicts?.size) {
+    return notice("warn", `${count(conflicts.size, "key has", "keys have")} changed since you began.`,
+      "Nothing was written. Choose which version to keep.");
+  }
+  if (list.some(mistakeIn)) return notice("bad", "An edit needs a correction.", "Cancel, and edit it again.");
+  if (!error) return notice("info", "Checking the edits…", "Nothing is written yet.");
+  const title = error.isTemporary ? "The edits cannot be checked now." : "The edits are refused.";
+  return notice("bad", title, inline(error.message), button("Check again", check));
+}
+
+/** @param {Draft} draft @param {Verdict} verdict @param {() => void} check */
+function card(draft, { conflicts }, check) {
+  const { key, base, kind } = draft;
+  const [stored, mistake, ttl] = [conflicts?.get(key), mistakeIn(draft), newTtl(draft)];
+  const content = cached(`new ${key}`, [draft.text, draft.format], () => newContent(draft));
+  const after = { set: content ?? {}, mkdir: { dir: true }, remove: undefined }[kind];
+  const isSecret = base?.secret || stored?.node?.secret;
+  const mine = base?.secret && kind === "remove" ? h("p.muted", "A secret.")
+    : difference(`mine ${key}`, base, after, isSecret);
+  const drop = () => {
+    discard([draft]);
+    check();
+  };
+  if (!stored) {
+    const life = ttl ? `TTL ${duration(ttl * 1000)}` : base?.expires && "TTL removed";
+    const extra = [after && !mistake && life && badge("info", life), button("Discard", drop)];
+    return changeCard(key, base, after, extra, mistake ? h("p.mistake", mistake) : mine);
+  }
+  const keepMine = () => {
+    Object.assign(draft, { base: stored.node, index: stored.index });
+    return kind === "remove" && !stored.node ? drop() : check();
+  };
+  const theirs = stored.node?.dir ? h("p.muted", base?.dir ? "Keys in it have changed." : "A directory.")
+    : difference(`theirs ${key}`, base, stored.node, isSecret);
+  return changeCard(key, base, after, badge("warn", "conflict"), h("div.conflict",
+    h("section", h("header", h("h3", stored.node ? "In the store now" : "Deleted in the store"),
+      button("Keep theirs", drop)), theirs),
+    h("section", h("header", h("h3", "Your edit"), button("Keep mine", keepMine)), mine)));
+}

@@ -1,0 +1,84 @@
+// Typed settings: which replica has which edit, where its values come from, and keys that none knows.
+
+import { count, h, isWithin, mayRead, path, query, session } from "../lib/index.js";
+import {
+  badge, empty, heading, inline, keyLink, loaded, notice, pages, section, table,
+} from "../parts/index.js";
+
+/** Replicas report outside of the keys that the stream of changes has. */
+const POLLED = { isPolled: true };
+const KEYS_PER_PAGE = 50;
+
+/** @param {Route} route */
+export function settingsView({ key }) {
+  // A user who may not read `key` finds the settings at the start of each pattern of the roles.
+  const asked = mayRead(key) ? [key] : (session.me?.read ?? []).map((pattern) => pattern.replace(/\*$/, ""));
+  const outlines = asked.map((it) => query(`outline ${it}`, path("settings", it, { outline: true }), POLLED));
+  const dirs = [...new Set(outlines.flatMap(({ data }) => data?.directories ?? []))].sort();
+  const dir = dirs.findLast((it) => isWithin(key, it)) ?? (dirs.length === 1 && dirs[0]);
+  if (!dir) return [heading("settings", key), loaded(outlines[0], () => choice(dirs))];
+
+  const settings = query(`settings ${dir}`, path("settings", dir), POLLED);
+  const show = (/** @type {Settings} */ data) => [replicas(data), unknownKeys(data), origins(data)];
+  return [heading("settings", dir), loaded(settings, show)];
+}
+
+/** @param {string[]} dirs */
+function choice(dirs) {
+  const rows = dirs.map((dir) => ({ key: dir, cells: [keyLink(dir, "settings")] }));
+  return rows.length > 0 ? paged(["Directories with settings"], rows) : empty("settings", "No settings here",
+    ["A directory appears when a Rust program follows it with ", h("code", "Store::settings"), "."]);
+}
+
+/** @param {Replica[]} list */
+const names = (list) => list.map(({ member, mirrors }, i) =>
+  [i > 0 && ", ", mirrors ? `${count(mirrors, "mirror")} of ` : "", inline(member)]);
+
+/** @param {Settings} settings */
+function replicas({ members }) {
+  const newest = Math.max(...members.map(({ index }) => index));
+  const rows = members.map((replica) => {
+    const { member, mirrors, index, problem } = replica;
+    const state = !replica.is_reachable ? badge("warn", "unreachable")
+      : problem ? badge("bad", `refuses edit ${problem.index}`)
+      : index < newest ? badge("warn", "behind") : badge("good", "up to date");
+    const reason = problem && h("p.reason", keyLink(problem.key), ": ", inline(problem.reason));
+    const guard = replica.has_guard ? "Refuses bad edits" : h("span.muted", "None");
+    return { key: `${member} ${mirrors}`, cells: [h("b", names([replica])), [state, reason], guard, index] };
+  });
+  return section("Replicas", "A replica that refuses an edit keeps the settings from before it.",
+    rows.length > 0 ? paged(["Replica", "State.wide", "Guard", "Active edit.number"], rows)
+      : notice("info", "No replica follows these settings now.", "Start the program to see its state."));
+}
+
+/** @param {Settings} settings */
+function unknownKeys({ unknown, unreported }) {
+  if (unreported.length > 0) {
+    return notice("info", "Unknown keys cannot be found.", ["Upgrade ", names(unreported), " to see them."]);
+  }
+  const rows = Object.entries(unknown).map(([key, nearest]) =>
+    ({ key, cells: [keyLink(key), nearest ? ["Did you mean ", keyLink(nearest), "?"] : "No similar name"] }));
+  return rows.length > 0 && section("Unknown keys", "No replica reads these keys, so they have no effect.",
+    paged(["Unknown key", "Nearest name.wide"], rows));
+}
+
+/** @param {Settings} settings */
+function origins({ keys, is_truncated }) {
+  const rows = Object.entries(keys).map(([key, layers]) => {
+    const isMixed = Object.keys(layers).length > 1;
+    const lines = Object.entries(layers).map(([origin, users]) => h("p.origin",
+      badge(origin === "store" ? "good" : origin === "default" ? "plain" : "info", origin),
+      h("span.muted", isMixed ? names(users) : "all replicas")));
+    return { key, cells: [keyLink(key), lines] };
+  });
+  return rows.length > 0 && section("Origins",
+    ["The environment wins over the store, then come the file and the default.",
+      is_truncated && " The type has more keys than replicas report."],
+    paged(["Key", "Value comes from.wide"], rows));
+}
+
+/** @param {string[]} columns @param {Parameters<typeof table>[1]} rows */
+function paged(columns, rows) {
+  const { offset, buttons } = pages(columns[0], rows.length, KEYS_PER_PAGE);
+  return h("div.card.list", table(columns, rows.slice(offset, offset + KEYS_PER_PAGE)), buttons);
+}
