@@ -80,20 +80,21 @@ const usedPorts = new Set();
 
 /**
  * Starts the members `n1`, `n2` and so on, and waits until all are healthy.
- * @param {{members?: number, flags?: string[]}} [options]
+ * The long election timeout keeps a busy machine from causing elections. It needs TTLs of locks from 15 s.
+ * @param {{members?: number, electionMs?: number, flags?: string[]}} [options]
  */
-export async function startCluster({ members = 3, flags = [] } = {}) {
+export async function startCluster({ members = 3, electionMs = 2000, flags = [] } = {}) {
   const dir = mkdtempSync(join(tmpdir(), "spinney-page-"));
+  process.on("exit", () => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
   const names = Array.from({ length: members }, (_, i) => `n${i + 1}`);
   const freeUrls = () => Promise.all(names.map(async () => `http://127.0.0.1:${await freePort()}`));
   const [urls, peerUrls] = [await freeUrls(), await freeUrls()];
   const initial = names.map((name, i) => `${name}=${peerUrls[i]}`).join(",");
   const serve = (/** @type {number} */ i) =>
     start(PROGRAM, [
-      ...["serve", "--name", names[i], "--data-dir", join(dir, names[i]), "--durability", "process"],
+      ...["serve", "--name", names[i], "--data-dir", join(dir, names[i])],
       ...["--listen-client-urls", urls[i], "--listen-peer-urls", peerUrls[i], "--initial-cluster", initial],
-      // A busy machine must not cause elections.
-      ...["--election-timeout", "2000", "--heartbeat-interval", "100", ...flags],
+      ...["--election-timeout", `${electionMs}`, ...flags],
     ]);
   const processes = names.map((_, i) => serve(i));
   const cluster = {
@@ -121,10 +122,7 @@ export async function startCluster({ members = 3, flags = [] } = {}) {
         }
         throw new Error("the cluster has no leader");
       }),
-    async stop() {
-      await Promise.all(processes.map((member) => member.kill()));
-      rmSync(dir, { recursive: true, force: true });
-    },
+    stop: () => Promise.all(processes.map((member) => member.kill())),
   };
   await cluster.heal().catch(async (error) => {
     await cluster.stop();
