@@ -130,7 +130,7 @@
 //! | --- | --- |
 //! | [`Store::get`], [`Store::list`] | read from memory, without waiting |
 //! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`] value |
-//! | [`Store::history`], [`Store::get_at`], [`Store::revert`] | list changes, read earlier content, and restore it |
+//! | [`Store::edits`], [`Store::get_at`], [`Store::revert`] | list edits with their authors, read earlier content, and restore it |
 //! | [`Store::guard`] | refuses edits that would leave a bad directory |
 //! | [`Store::view`] | shows all keys at one index; [`View::diff`] compares two views |
 //! | [`Store::get_latest`], [`Store::latest`] | read with all acknowledged writes (linearizable) |
@@ -210,6 +210,7 @@ mod watch;
 pub use engine::{Durability, Outcome, Pending};
 #[doc(inline)]
 pub use error::Error;
+pub use model::edit::{Author, Edit, NOTE_BYTES_MAX};
 pub use model::event::{Action, Change, Event, Resync};
 pub use model::ids::{Index, Timestamp};
 pub use model::key::{KEY_PARTS_MAX, Key};
@@ -374,6 +375,8 @@ mod manual {
     #[cfg(feature = "testing")]
     #[doc = include_str!("../docs/library.md")]
     struct Library;
+    #[doc = include_str!("../docs/history.md")]
+    struct History;
     #[doc = include_str!("../docs/locks.md")]
     struct Locks;
     #[cfg(feature = "cluster")]

@@ -75,6 +75,12 @@ impl Store {
         Ok(())
     }
 
+    /// Writes a key with a TTL, and waits until the write is durable.
+    pub(crate) fn set_with_ttl(&self, key: &str, value: &[u8], ttl: Duration) -> Result<()> {
+        self.0.put(key).value(value).ttl(ttl).send()?;
+        Ok(())
+    }
+
     /// Writes keys in one transaction.
     pub(crate) fn set_together(&self, keys: &[String], value: &[u8]) -> Result<()> {
         keys.iter().fold(self.0.txn(), |txn, key| txn.set(key, value)).commit()?;

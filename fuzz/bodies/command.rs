@@ -14,7 +14,7 @@ pub(crate) fn run(mut bytes: &[u8]) {
         bytes = &bytes[read..];
 
         let before = tree.index().get();
-        let advances = matches!(command, Command::AdvanceIndex(_));
+        let advances = command.advances_index();
         effects.clear();
         // The tree may refuse a command.
         let _ = tree.apply(Timestamp::new(before * 1000), command, &mut effects);

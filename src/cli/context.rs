@@ -122,6 +122,11 @@ impl CommandContext {
         Ok(self.user.get().and_then(Option::as_ref))
     }
 
+    /// Returns the value of `--message`, unless it is empty.
+    pub(crate) fn message(&self) -> Option<String> {
+        self.global.message.clone().filter(|message| !message.is_empty())
+    }
+
     /// Returns the deadline of a command that starts now.
     pub(crate) fn deadline(&self) -> Deadline {
         Deadline::after(self.global.total_timeout)
@@ -150,7 +155,7 @@ impl CommandContext {
         if self.global.debug {
             transport.debug();
         }
-        Ok(Cluster::new(transport, endpoints))
+        Ok(Cluster::new(transport, endpoints, self.message()))
     }
 
     /// Returns the value of `--ca-file`, unless it is empty.

@@ -237,6 +237,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
         Command::Render(render) => commands::render::run(&context.prompting_on_terminal(), &render),
         Command::Locks(locks) => commands::lock::list(&context.prompting_on_terminal(), &locks),
         Command::Edit(edit) => commands::edit::run(&context.prompting_on_terminal(), &edit),
+        Command::Diff(diff) => commands::diff::run(&context.prompting_on_terminal(), &diff),
         Command::History(history) => commands::history::history(&context.prompting_on_terminal(), &history),
         Command::Revert(revert) => commands::history::revert(&context.prompting_on_terminal(), &revert),
         Command::Settings(settings) => commands::settings::run(&context.prompting_on_terminal(), &settings),
@@ -270,9 +271,11 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure
             (is_json, "use --format for the format, and > FILE to write to a file")
         }
         Command::Completions(_) => (false, "use > FILE to write to a file"),
-        Command::Edit(_) | Command::Import(_) | Command::Recover(_) | Command::Snapshot(_) => {
-            (false, "the command prints text; omit the flag")
-        }
+        Command::Diff(_)
+        | Command::Edit(_)
+        | Command::Import(_)
+        | Command::Recover(_)
+        | Command::Snapshot(_) => (false, "the command prints text; omit the flag"),
         _ => return Ok(()),
     };
     match format {

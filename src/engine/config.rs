@@ -1,6 +1,7 @@
 //! Config of a store, with its defaults and limits.
 
 use crate::error::Error;
+use crate::tree::EditLimits;
 use crate::watch::HistoryLimits;
 
 /// Options that a store has with or without a cluster.
@@ -11,6 +12,8 @@ pub(crate) struct StoreConfig {
     pub(crate) durability: Durability,
     /// Number and size of the changes that are kept for watches.
     pub(crate) history: HistoryLimits,
+    /// Number and size of the edits that are kept.
+    pub(crate) edits: EditLimits,
     /// Maximum length of a key.
     pub(crate) key_bytes: usize,
     /// Maximum size of a value.
@@ -47,6 +50,7 @@ impl Default for StoreConfig {
             name: None,
             durability: Durability::Disk,
             history: HistoryLimits::default(),
+            edits: EditLimits::default(),
             key_bytes: 4 << 10,
             value_bytes: 1 << 20,
             transaction_bytes: 4 << 20,

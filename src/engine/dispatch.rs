@@ -219,7 +219,7 @@ impl Engine {
         let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
         drop(tree);
         let memory = self.shared.admission.reserve_preview(&before, &transaction)?;
-        let after = tree::preview(before.clone(), index, time, transaction)?;
+        let after = tree::preview(before.clone(), index, time, transaction, drop)?;
         Ok(Preview { before, after, index, _memory: memory })
     }
 
@@ -366,6 +366,15 @@ impl Engine {
 
     pub(crate) fn is_mirror(&self) -> bool {
         dispatch!(self, _engine => false, _ => true)
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        matches!(self.kind, EngineKind::Standalone(_))
+    }
+
+    /// Whether this store has an edit log, or is a mirror that is connected to a member.
+    pub(crate) fn reaches_edits(&self) -> bool {
+        dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())
     }
 
     /// Checks that the tree has all there is at the canonical `path`. Only that of a mirror may not.

@@ -40,9 +40,7 @@ use crate::model::key::Key;
 use crate::node::Node;
 use crate::os::threads::spawn;
 use crate::replica::StateMachine;
-use crate::tree::{
-    AdvanceIndex, Check, Command, Expect, Operation, OperationRef, Transaction, newest_and_count,
-};
+use crate::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
 
 /// Maximum number of tries, if other members change the directory at the same time.
 const TRIES_MAX: usize = 100;
@@ -280,14 +278,7 @@ fn write(
         return engine.write_until(command, deadline);
     }
     let is_transaction = command.transaction().is_some();
-    let (transaction, index) = match command {
-        Command::Transaction(transaction) => (transaction, None),
-        Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
-        Command::Put(put) => (one(Operation::Put(put)), None),
-        Command::Delete(delete) => (one(Operation::Delete(delete)), None),
-        Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
-        Command::Expire => return engine.write_until(Command::Expire, deadline),
-    };
+    let Signed { transaction, advance_to, signature } = command.into();
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
         let view = match check(engine, transaction.clone(), &directories) {
@@ -313,10 +304,7 @@ fn write(
             };
             transaction.checks.extend(directories.iter().zip(&view.contents).map(unchanged));
         }
-        let command = match index {
-            Some(to) => Command::AdvanceIndex(AdvanceIndex { transaction, to }),
-            None => Command::Transaction(transaction),
-        };
+        let command = Signed { transaction, advance_to, signature: signature.clone() }.into();
         match engine.write_until(command, deadline) {
             // A condition of the caller can have the same key. The next try returns its error.
             Err(Error::CompareFailed { key, .. })
@@ -332,10 +320,6 @@ fn write(
         }
     }
     Err(Error::Busy)
-}
-
-fn one(operation: Operation) -> Transaction {
-    Transaction { checks: Vec::new(), operations: vec![operation] }
 }
 
 /// State that a write was checked against. It holds no nodes: the write would have to copy them.

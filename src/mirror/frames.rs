@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectionId, Failure, ImagePart, Prefixes, image};
+use crate::model::edit::{Author, Edit};
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
@@ -149,12 +150,16 @@ pub enum Ask {
     Latest,
     /// Runs `Store::get_latest`. The reply is [`Reply::Node`].
     Node(Key),
-    /// Runs `Store::revert`. The reply is [`Reply::Changes`].
-    Revert(Key, Index),
+    /// Runs `Store::revert_with_note`. The reply is [`Reply::Changes`].
+    Revert(Key, Index, String),
     /// Runs `Live::members` for the settings in this directory. The reply is [`Reply::Members`].
     Members(Key),
     /// Runs `Live::applied` for the settings in this directory. The reply is [`Reply::Done`].
     Applied(Key, Index),
+    /// Runs `Store::edits`. The reply is [`Reply::Edits`].
+    Edits(Key),
+    /// Runs `Store::get_at`. The reply is [`Reply::Node`], or [`Reply::Done`] if there was none.
+    NodeAt(Key, Index),
 }
 
 /// Result of a request.
@@ -177,6 +182,24 @@ pub enum Reply {
     Node(#[serde(with = "image::subtree")] Node),
     /// State of settings on the members and their mirrors.
     Members(Vec<MemberState>),
+    /// Edits, oldest first.
+    Edits(Vec<SentEdit>),
+}
+
+/// An [`Edit`] in a frame.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentEdit(#[serde(with = "EditFields")] pub Edit);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Edit")]
+struct EditFields {
+    index: Index,
+    previous: Index,
+    time: Timestamp,
+    author: Option<Author>,
+    note: Option<String>,
+    #[serde(with = "image::changes")]
+    changes: Vec<Arc<Change>>,
 }
 
 /// State of the settings of one directory in a mirror. A mirror repeats its reports on each connection.

@@ -106,7 +106,7 @@ impl Change {
 }
 
 /// Effect of one change on the tree.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
     /// Event for the caller and for watchers.
     pub change: Arc<Change>,

@@ -2,6 +2,7 @@
 
 pub(crate) mod codec;
 pub(crate) mod dedup;
+pub(crate) mod edit;
 pub(crate) mod entry;
 pub(crate) mod event;
 pub(crate) mod ids;

@@ -2,6 +2,7 @@
 //! learn of changes soon.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crossbeam_utils::sync::ShardedLockWriteGuard;
@@ -10,7 +11,7 @@ use super::state_machine::StateMachine;
 use crate::model::codec::{self, DecodeError};
 use crate::model::event::Action;
 use crate::model::ids::{Index, Timestamp};
-use crate::tree::{Command, Effect, Tree, TreeError};
+use crate::tree::{Command, Effect, Signature, Tree, TreeError, is_edit};
 use crate::watch::CatchUp;
 
 /// Number of commands that run before readers get the lock.
@@ -26,6 +27,8 @@ pub(super) struct CommittedCommand<'a> {
     pub(super) command: &'a [u8],
     /// Token of the caller that waits for the result.
     pub(super) caller: Option<u64>,
+    /// Signature of the member that has proposed the command.
+    pub(super) member: Arc<Signature>,
 }
 
 /// Command that is ready to run.
@@ -33,6 +36,7 @@ struct DecodedCommand {
     time: Timestamp,
     command: Command,
     caller: Option<u64>,
+    signature: Option<Arc<Signature>>,
 }
 
 /// Receiver of results, besides the watchers.
@@ -58,6 +62,8 @@ pub(super) struct Applier {
     batch: Vec<DecodedCommand>,
     effects: Vec<Effect>,
     ran: Vec<(u64, Result<Range<usize>, TreeError>)>,
+    /// Signature of each command, with the end of its effects.
+    signatures: Vec<(usize, Option<Arc<Signature>>)>,
     /// Index of the tree, if a command has ended the history after the last effect.
     advanced: Option<Index>,
 }
@@ -97,14 +103,15 @@ impl Applier {
         if batch.len() > 1 {
             tree.prefetch(batch.iter().map(|decoded| &decoded.command));
         }
-        for DecodedCommand { time, command, caller } in batch.drain(..) {
+        for DecodedCommand { time, command, caller, signature } in batch.drain(..) {
             // Many keys may expire before the command.
             while tree.expire_due(time, STEPS_PER_LOCK, &mut self.effects) {
                 tree = self.end_batch(state, tree, observer);
             }
-            let may_advance = matches!(command, Command::AdvanceIndex(_));
+            let may_advance = command.advances_index();
             let result = tree.apply_to_nodes(time, command, &mut self.effects);
             let has_advanced = may_advance && result.is_ok();
+            self.signatures.push((self.effects.len(), signature));
             // A large directory may have been deleted.
             while tree.process_edits(STEPS_PER_LOCK) == 0 {
                 drop(tree);
@@ -140,6 +147,7 @@ impl Applier {
         state.set_tree_bytes(tree.bytes());
         drop(tree);
         observer.changed(next_wake);
+        self.record_edits(state);
         if self.effects.len() > 1 {
             state.hub.prefetch_oldest(self.effects.len());
         }
@@ -157,6 +165,19 @@ impl Applier {
         }
         self.effects.clear();
     }
+
+    /// Adds the edits to their log. This comes before the hub gets the changes: readers of the log wait for the hub.
+    fn record_edits(&mut self, state: &StateMachine) {
+        let signatures = self.signatures.drain(..);
+        if self.effects.iter().any(is_edit) {
+            let (mut log, mut start) = (state.edits(), 0);
+            // Nodes may have expired after the last command.
+            for (end, signature) in signatures.chain([(self.effects.len(), None)]) {
+                log.record(&self.effects[start..end], signature);
+                start = end;
+            }
+        }
+    }
 }
 
 /// Adds the next commands to `batch`, up to [`COMMANDS_PER_LOCK`].
@@ -165,10 +186,11 @@ fn decode_batch<'a>(
     batch: &mut Vec<DecodedCommand>,
     observer: &mut dyn ApplyObserver,
 ) -> Result<(), DecodeError> {
-    for CommittedCommand { time, command, caller } in commands.take(COMMANDS_PER_LOCK) {
+    for CommittedCommand { time, command, caller, member } in commands.take(COMMANDS_PER_LOCK) {
         let in_memory = caller.and_then(|caller| observer.command(caller));
-        let command = in_memory.map_or_else(|| codec::decode(command), Ok)?;
-        batch.push(DecodedCommand { time, command, caller });
+        let mut command = in_memory.map_or_else(|| codec::decode(command), Ok)?;
+        let signature = command.take_signature(member);
+        batch.push(DecodedCommand { time, command, caller, signature });
     }
     Ok(())
 }

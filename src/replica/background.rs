@@ -66,8 +66,9 @@ impl SnapshotJob {
         };
         let mut written = write(&content);
         if matches!(written, Err(WalError::NoSpace { .. })) {
-            // The history has the values of deleted keys. With it, no delete would free space on a full disk.
+            // History and edits have the values of deleted keys. With them, no delete would free space on a full disk.
             content.history.clear();
+            content.edits = None;
             written = write(&content);
         }
         written.map(|_| header.last)

@@ -81,6 +81,7 @@ use crate::model::entry::{Entry, EntryId, LogAppend};
 use crate::model::event::Change;
 use crate::model::ids::{BootId, MemberId, Timestamp};
 use crate::raft::{self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason};
+use crate::tree::EditLimits;
 use crate::tree::TreeError;
 use crate::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError};
 use crate::watch::HistoryLimits;
@@ -96,6 +97,8 @@ pub struct ReplicaConfig {
     pub wal: WalConfig,
     /// Limits of the history for watchers.
     pub history: HistoryLimits,
+    /// Limits of the edit log.
+    pub edits: EditLimits,
     /// Size of the full log segments at which a snapshot is taken. Default: 64 MiB.
     pub log_bytes: u64,
     /// Whether the log may in addition grow by the size of the tree. A snapshot then never takes more space
@@ -119,6 +122,7 @@ impl Default for ReplicaConfig {
             raft: raft::RaftConfig::default(),
             wal: WalConfig::default(),
             history: HistoryLimits::default(),
+            edits: EditLimits::default(),
             log_bytes: 64 << 20,
             log_grows: false,
             log_entries: 1_000_000,

@@ -17,9 +17,9 @@ use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{Entry, EntryId, HardState, Membership};
 use crate::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::raft::{InitialState, Raft};
-use crate::tree::{Command, Effect, Tree};
+use crate::tree::{Command, EditLog, Effect, Tree};
 use crate::wal::{self, Disk, Identity, Recovery, ReplayError, SnapshotHeader, SnapshotKind, Wal, WalError};
-use crate::watch::{History, HistoryLimits};
+use crate::watch::History;
 
 /// Start of a member that has no log yet.
 #[derive(Clone, Debug)]
@@ -75,6 +75,7 @@ pub(crate) struct Recovered {
     pub(crate) known: InitialState,
     pub(crate) tree: Tree,
     history: History,
+    pub(crate) edits: EditLog,
     replicated: AppliedState,
     /// Last entry that the snapshot covers.
     pub(crate) snapshot: EntryId,
@@ -118,7 +119,7 @@ impl Replica {
         seed: u64,
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
-        let Recovered { known, tree, history, replicated, snapshot } = recovered;
+        let Recovered { known, tree, history, edits, replicated, snapshot } = recovered;
         let raft = Raft::new(identity.member, config.raft.clone(), known, seed);
         Self {
             identity,
@@ -132,7 +133,7 @@ impl Replica {
             clock: LogClock::default(),
             wal,
             writes: PendingSyncs::default(),
-            state: Arc::new(StateMachine::new(tree, history)),
+            state: Arc::new(StateMachine::new(tree, history, edits)),
             replicated,
             failure: None,
             raft_outputs: Vec::new(),
@@ -160,7 +161,7 @@ pub(crate) fn recover(
             return Err(damaged("the snapshot before the first log entry is missing"));
         }
         Some(mark) => Recovered::load(disk, recovery, mark, config)?,
-        None => Recovered::start(start, config.history),
+        None => Recovered::start(start, config),
     };
     let next = recovered.snapshot.index.next();
     if recovery.first_index() > next {
@@ -191,15 +192,16 @@ pub(crate) fn recover(
 
 impl Recovered {
     /// State of a member without a log.
-    pub(crate) fn start(known: InitialState, history: HistoryLimits) -> Self {
+    pub(crate) fn start(known: InitialState, config: &ReplicaConfig) -> Self {
         let replicated = AppliedState::new(
             AppliedProposals::default(),
             known.membership(),
             EntryId::default(),
             Timestamp::default(),
         );
-        let history = History::new(history, Index::default());
-        Self { known, tree: Tree::new(), history, replicated, snapshot: EntryId::default() }
+        let history = History::new(config.history, Index::default());
+        let edits = EditLog::new(config.edits, Index::default());
+        Self { known, tree: Tree::new(), history, edits, replicated, snapshot: EntryId::default() }
     }
 
     /// Makes `member` the only member, for data that is only read.
@@ -221,16 +223,19 @@ impl Recovered {
         let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
         let history = History::restore(config.history, meta.index, loaded.history);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time);
-        Ok(Self { known, tree: loaded.tree, history, replicated, snapshot: mark })
+        let edits = loaded.edits.with_limits(config.edits);
+        Ok(Self { known, tree: loaded.tree, history, edits, replicated, snapshot: mark })
     }
 
     /// Applies the next entry.
     fn apply(&mut self, entry: &Entry, effects: &mut Vec<Effect>) -> Result<(), DecodeError> {
         if let Some(command) = self.replicated.admit(entry) {
-            let command = codec::decode(command)?;
-            let may_advance = matches!(command, Command::AdvanceIndex(_));
+            let mut command: Command = codec::decode(command)?;
+            let signature = command.take_signature(self.replicated.proposer(entry));
+            let may_advance = command.advances_index();
             // A command that was refused before is refused again. That is its result, and no error here.
             let result = self.tree.apply(entry.time, command, effects);
+            self.edits.record(effects, signature);
             for effect in effects.drain(..) {
                 self.history.push(effect.change);
             }

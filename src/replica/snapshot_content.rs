@@ -1,12 +1,16 @@
-//! Content of snapshots and backups: the tree, the history and the applied proposals at one index.
+//! Content of snapshots and backups: the tree, the edits, the history and the applied proposals at one index.
 //!
 //! ```text
 //!   header   identity, last entry, membership │ meta: index, time
 //!   part     length u32 │ 3 │ applied proposals           left out if there are none
+//!   part     length u32 │ 1 │ block                       the next 64 KiB of the edit log
 //!   part     length u32 │ 1 │ change │ change │ …         history, oldest first
 //!   part     length u32 │ 2 │ nodes                       the tree's image
 //! ```
 //! The length is little-endian and counts the bytes after it. The next byte is the kind of the part.
+//!
+//! A block has the form of a change with an index that no tree reaches, and its key names the format of its value. Each
+//! version drops such changes from the history. So 0.1 and 0.2 read these snapshots, and only lose the edits.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -16,15 +20,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
-use crate::model::event::Change;
+use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
+use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{ImageError, Loader, NodeImages, Tree, decode_changes, encode_change};
+use crate::tree::{EditLimits, EditLog, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change};
 use crate::wal::{SnapshotHeader, SnapshotReader, WalError};
 
 const CHANGES: u8 = 1;
 const NODES: u8 = 2;
 const SESSIONS: u8 = 3;
+
+/// Index of all blocks, and the key of those with format 1 of the edit log.
+const BLOCK_INDEX: Index = Index::new(u64::MAX);
+const EDITS_KEY: &str = "/_spinney/edits/1";
 
 /// Size at which a part with changes is complete.
 const PART_BYTES: usize = 64 << 10;
@@ -45,6 +54,7 @@ pub(crate) struct SnapshotContent {
     /// Number of files below the root.
     pub(crate) files: usize,
     pub(crate) history: Vec<Arc<Change>>,
+    pub(crate) edits: Option<EditLog>,
     pub(crate) applied_proposals: AppliedProposals,
 }
 
@@ -54,6 +64,8 @@ pub(crate) struct LoadedSnapshot {
     pub(crate) tree: Tree,
     /// Oldest change first.
     pub(crate) history: Vec<Arc<Change>>,
+    /// The caller sets its limits.
+    pub(crate) edits: EditLog,
     pub(crate) applied_proposals: AppliedProposals,
 }
 
@@ -68,6 +80,13 @@ impl SnapshotContent {
             write_part(writer, &part)?;
         }
         let mut part = vec![CHANGES];
+        for block in self.edits.as_ref().map(EditLog::encode).unwrap_or_default().chunks(PART_BYTES) {
+            let file =
+                Node::file(Key::from_canonical(EDITS_KEY), BLOCK_INDEX, BLOCK_INDEX, None, block.into());
+            encode_change(&Change::new(Action::Set, file, None, Timestamp::default()), &mut part);
+            write_part(writer, &part)?;
+            part.truncate(1);
+        }
         for change in &self.history {
             encode_change(change, &mut part);
             if part.len() >= PART_BYTES {
@@ -116,26 +135,38 @@ fn read_part(reader: &mut impl Read, part: &mut Vec<u8>) -> io::Result<bool> {
 pub(crate) fn open<R: Read>(
     snapshot: SnapshotReader<R>,
 ) -> Result<(SnapshotHeader, SnapshotMeta, LoadedSnapshot), WalError> {
-    open_with(snapshot, |meta, reader| {
-        let (mut loader, mut loaded) = (Loader::new(), LoadedSnapshot::default());
-        read(reader, &mut loader, Some(&mut loaded))?;
-        loaded.tree = loader.finish(meta.index, meta.time);
-        Ok(loaded)
-    })
+    open_with(snapshot, |meta, reader| load(reader, Loader::new(), meta))
 }
 
-/// Reads the tree of a snapshot to continue it at time `now`. Each TTL has as much time left as in the
-/// snapshot. Also returns the time of the snapshot.
+/// Reads a snapshot to continue it at time `now`. Each TTL has as much time left as in the snapshot. Also returns the
+/// time of the snapshot.
 pub(crate) fn open_moved<R: Read>(
     snapshot: SnapshotReader<R>,
     now: Timestamp,
-) -> Result<(Tree, Timestamp), WalError> {
-    let (_, meta, tree) = open_with(snapshot, |meta, reader| {
-        let mut loader = Loader::moving(meta.time, now);
-        read(reader, &mut loader, None)?;
-        Ok(loader.finish(meta.index, now))
+) -> Result<(LoadedSnapshot, Timestamp), WalError> {
+    let (_, meta, loaded) = open_with(snapshot, |meta, reader| {
+        load(reader, Loader::moving(meta.time, now), SnapshotMeta { time: now, ..meta })
     })?;
-    Ok((tree, meta.time))
+    Ok((loaded, meta.time))
+}
+
+fn load(reader: &mut impl Read, mut loader: Loader, meta: SnapshotMeta) -> io::Result<LoadedSnapshot> {
+    let mut loaded = LoadedSnapshot::default();
+    read(reader, &mut loader, Some(&mut loaded))?;
+    loaded.tree = loader.finish(meta.index, meta.time);
+    let mut edits = Vec::new();
+    for block in loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX) {
+        if block.key() == EDITS_KEY {
+            edits.extend_from_slice(block.node.value());
+        }
+    }
+    // Without blocks, the edits begin after the snapshot.
+    loaded.edits = match edits.is_empty() {
+        true => EditLog::new(EditLimits::default(), meta.index),
+        false => EditLog::decode(&edits, meta.index)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
+    };
+    Ok(loaded)
 }
 
 /// Checks a whole snapshot as [`open`] does, without loading it into memory. Also returns the number of its

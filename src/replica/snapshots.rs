@@ -389,7 +389,8 @@ impl Replica {
         let CheckedSnapshot { header, meta, loaded } = *checked;
         let history = History::restore(self.config.history, meta.index, loaded.history);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time);
-        self.replicated.replace(&self.state, replicated, loaded.tree, history);
+        let edits = loaded.edits.with_limits(self.config.edits);
+        self.replicated.replace(&self.state, replicated, loaded.tree, history, edits);
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
             outputs.push(Output::Answer { token, answer: Answer::Unknown });
         }

@@ -1,32 +1,35 @@
 //! Replicated state machine: the tree, the applied proposals, and the watchers of this member.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::apply::{Applier, ApplyObserver, CommittedCommand, STEPS_PER_LOCK};
 use super::snapshot_content::{SnapshotContent, SnapshotMeta};
 use super::tree_lock::TreeLock;
 use crate::model::codec::DecodeError;
 use crate::model::dedup::{AppliedProposals, DedupResult};
+use crate::model::edit::{Author, Signature};
 use crate::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::model::event::Change;
-use crate::model::ids::{Index, Timestamp};
+use crate::model::ids::{Index, MemberId, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{Effect, Tree, TreeError};
+use crate::tree::{EditLog, Effect, Tree, TreeError};
 #[cfg(feature = "http")]
 use crate::watch::Past;
 use crate::watch::{CatchUp, History, Hub, Recorded, SlowWatchers, Watch, WatchRequest, WatchStats};
 
 /// Tree and watchers, shared with other threads.
 ///
-/// The locks of the tree and of the hub are never held together.
+/// The locks of the tree, the edits and the hub are never held together.
 pub struct StateMachine {
     pub(super) tree: TreeLock,
     pub(super) hub: Arc<Hub>,
+    edits: Mutex<EditLog>,
     /// Size of the tree after the last batch of commands. Each write checks it, and the lock of the tree would
     /// make that wait for the commands that run.
     tree_bytes: AtomicUsize,
@@ -37,11 +40,12 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    pub(crate) fn new(tree: Tree, history: History) -> Self {
+    pub(crate) fn new(tree: Tree, history: History, edits: EditLog) -> Self {
         Self {
             tree_bytes: AtomicUsize::new(tree.bytes()),
             tree: TreeLock::new(tree),
             hub: Hub::new(history),
+            edits: Mutex::new(edits),
             expired: AtomicU64::new(0),
             slow_watchers: Mutex::new(None),
         }
@@ -54,6 +58,11 @@ impl StateMachine {
     /// If a command has panicked in the tree.
     pub fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.tree.read()
+    }
+
+    /// Locks the edit log. Writes wait meanwhile.
+    pub fn edits(&self) -> MutexGuard<'_, EditLog> {
+        self.edits.lock()
     }
 
     /// Approximate size of all nodes in bytes, after the last batch of commands.
@@ -152,7 +161,8 @@ impl StateMachine {
         let meta = SnapshotMeta { index: tree.index(), time: tree.time().max(time) };
         let (root, files) = (tree.root().clone(), tree.file_count());
         drop(tree);
-        SnapshotContent { meta, root, files, history: self.hub.history(), applied_proposals }
+        let edits = Some(self.edits().clone());
+        SnapshotContent { meta, root, files, history: self.hub.history(), edits, applied_proposals }
     }
 
     /// Returns the node at `key`, and the index of the tree.
@@ -177,6 +187,8 @@ pub(super) struct AppliedState {
     /// Log time of the last applied entry.
     pub(super) time: Timestamp,
     applier: Applier,
+    /// Signature of each member of `membership` that has written. All its edits share it.
+    signatures: BTreeMap<Option<MemberId>, Arc<Signature>>,
 }
 
 /// Results of callers' commands, in order: the changes, or the error of the tree.
@@ -195,7 +207,14 @@ impl AppliedState {
         applied: EntryId,
         time: Timestamp,
     ) -> Self {
-        Self { applied_proposals, membership, applied, time, applier: Applier::default() }
+        Self {
+            applied_proposals,
+            membership,
+            applied,
+            time,
+            applier: Applier::default(),
+            signatures: BTreeMap::new(),
+        }
     }
 
     /// Runs committed entries, and notifies the watchers and the observer. `caller_of` returns the token of
@@ -212,7 +231,12 @@ impl AppliedState {
         let mut applier = std::mem::take(&mut self.applier);
         let commands = entries.iter().filter_map(|entry| {
             let command = self.admit(entry)?;
-            Some(CommittedCommand { time: entry.time, command, caller: caller_of(entry) })
+            Some(CommittedCommand {
+                time: entry.time,
+                command,
+                caller: caller_of(entry),
+                member: self.proposer(entry),
+            })
         });
         let applied = applier.apply_all(state, commands, observer);
         self.applier = applier;
@@ -229,6 +253,7 @@ impl AppliedState {
             Payload::Membership(membership) => {
                 self.applied_proposals.follow(membership);
                 self.membership = (**membership).clone();
+                self.signatures.clear();
                 None
             }
             Payload::Command(bytes) => {
@@ -237,15 +262,34 @@ impl AppliedState {
         }
     }
 
+    /// Returns the signature of the member that has proposed `entry`. So a write without a user needs no bytes for it.
+    pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
+        let (member, contacts) = (entry.proposal_id.map(|id| id.member), &self.membership.contacts);
+        Arc::clone(self.signatures.entry(member).or_insert_with(|| {
+            // The proposals of an only member have no id.
+            let contact = member.map_or(contacts.values().next(), |member| contacts.get(&member));
+            let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
+            Arc::new(Signature { author: name.map(Author::Member), note: None })
+        }))
+    }
+
     /// Captures the current state, to write it.
     pub(super) fn capture(&self, state: &StateMachine) -> SnapshotContent {
         state.capture(self.applied_proposals.clone(), self.time)
     }
 
     /// Replaces the whole state by that of a snapshot.
-    pub(super) fn replace(&mut self, state: &StateMachine, with: Self, tree: Tree, history: History) {
+    pub(super) fn replace(
+        &mut self,
+        state: &StateMachine,
+        with: Self,
+        tree: Tree,
+        history: History,
+        edits: EditLog,
+    ) {
         state.set_tree_bytes(tree.bytes());
         let replaced = std::mem::replace(&mut *state.tree.write(), tree);
+        let _edits = std::mem::replace(&mut *state.edits(), edits);
         let _ = state.hub.replace_history(history);
         *self = with;
         // Freeing a large tree takes long, so readers have the lock again by now.

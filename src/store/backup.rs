@@ -102,7 +102,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn read_backup(reader: impl Read) -> Result<View, Error> {
-        let (tree, _) = engine::read_backup(reader)?;
+        let tree = engine::read_backup(reader)?.0.tree;
         Ok(View::new(tree.root().clone(), tree.index(), tree.time()))
     }
 

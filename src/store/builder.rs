@@ -78,6 +78,19 @@ impl Builder {
         self
     }
 
+    /// Maximum number of [edits](Store::edits) that are kept. Default: 10,000.
+    pub fn edits(mut self, edits: usize) -> Self {
+        self.config.edits.edits = edits;
+        self
+    }
+
+    /// Maximum memory of the kept edits in bytes, with their old values and deleted directories. Default: 32 MiB. This
+    /// memory is not part of [`Builder::tree_bytes`].
+    pub fn edit_bytes(mut self, bytes: usize) -> Self {
+        self.config.edits.bytes = bytes;
+        self
+    }
+
     /// Maximum size of a key in bytes. Default: 4 KiB.
     pub fn key_bytes(mut self, bytes: usize) -> Self {
         self.config.key_bytes = bytes;

@@ -1,4 +1,7 @@
-//! Earlier content: [`Store::history`], [`Store::get_at`] and [`Store::revert`].
+//! Earlier content: [`Store::edits`], [`Store::history`], [`Store::get_at`] and [`Store::revert`].
+//!
+//! It has two sources. The history of watchers has all recent changes, and the edit log those of keys without a TTL,
+//! much further back. A mirror has only the first, and asks its member for the second.
 
 mod revert;
 
@@ -6,11 +9,14 @@ use std::sync::Arc;
 
 use super::{Store, View, Waiter, parse};
 use crate::error::Error;
+#[cfg(feature = "connect")]
+use crate::mirror::{Ask, Reply};
+use crate::model::edit::{Author, Edit};
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{Command, undo};
+use crate::tree::{Command, undo, undo_edits};
 use crate::watch::{Filter, Recorded};
 use revert::Revert;
 
@@ -21,10 +27,50 @@ const TRIES_MAX: usize = 200;
 const STRICT_TRIES: usize = 100;
 
 impl Store {
-    /// Returns the changes at and below `key` that the history still has, oldest first. As in a recursive watch,
+    /// Returns the kept edits at and below `key`, oldest first: see [`Builder::edits`](crate::Builder::edits). An edit is
+    /// a write or transaction that changes keys without a TTL. Keys are selected as by [`Store::history`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidKey`]. A mirror asks its member, and has the errors of [`Store::get_latest`].
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// store.txn().set("/app/port", 80).set("/app/name", "web").note("first release").commit()?;
+    /// let edits = store.edits("/app").wait()?;
+    /// assert_eq!((edits[0].note.as_deref(), edits[0].changes.len()), (Some("first release"), 2));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn edits(&self, key: impl AsRef<str>) -> Waiter<Vec<Edit>> {
+        let (store, key) = (self.clone(), parse(key.as_ref()));
+        Waiter::new(async move {
+            #[cfg(feature = "connect")]
+            if let Some(mirror) = store.engine().mirror() {
+                return mirror.edits(key?).await;
+            }
+            let filter = Filter { key: key?, recursive: true, hidden: false };
+            Ok(store.newest_edits(&filter, store.index(), usize::MAX).1.into_iter().rev().collect())
+        })
+    }
+
+    /// Returns the oldest index that the edits reach, and up to `limit` edits until the index `until`, newest first.
+    pub(crate) fn newest_edits(&self, filter: &Filter, until: Index, limit: usize) -> (Index, Vec<Edit>) {
+        let log = self.engine().state().edits();
+        let mut edits: Vec<_> = log.edits(until, |change| filter.matches_key(change)).take(limit).collect();
+        // The log of a store without a cluster does not have its name.
+        if let Some(name) = self.engine().config().name.as_ref().filter(|_| self.engine().is_standalone()) {
+            for edit in &mut edits {
+                edit.author.get_or_insert_with(|| Author::Member(name.clone()));
+            }
+        }
+        (log.oldest(), edits)
+    }
+
+    /// Returns the changes at and below `key` that the store still has, oldest first. As in a recursive watch,
     /// deletions of directories above `key` are included, renewals of TTLs and hidden keys are not.
     ///
-    /// The history has a limited length: see [`Builder::history`](crate::Builder::history).
+    /// These are the [last changes](crate::Builder::history) of all keys, and before them those of the
+    /// [edits](Store::edits). A mirror waits for its member to send the edits, and leaves them out if that fails.
     ///
     /// # Errors
     ///
@@ -42,7 +88,19 @@ impl Store {
     pub fn history(&self, key: impl AsRef<str>) -> Result<Vec<Arc<Change>>, Error> {
         let key = parse(key.as_ref())?;
         self.engine().check_mirrored(&key)?;
-        Ok(self.recorded_changes(&key, true).1)
+        let recent = self.recorded_changes(&key, true);
+        let edits = self.engine().reaches_edits().then(|| self.edits(&key).wait().unwrap_or_default());
+        Ok(Self::prepend_edits(edits.into_iter().flatten(), recent))
+    }
+
+    /// Puts the changes of `edits` that are older than the result of [`Store::recorded_changes`] before it.
+    pub(crate) fn prepend_edits(
+        edits: impl Iterator<Item = Edit>,
+        (start, recent): (Index, Vec<Arc<Change>>),
+    ) -> Vec<Arc<Change>> {
+        let older =
+            edits.flat_map(|edit| edit.changes).filter(|change| change.index() <= start && !change.refresh);
+        older.chain(recent).collect()
     }
 
     /// Returns the changes at `key`, and below it if `recursive`. They come with the index of the state before
@@ -56,11 +114,13 @@ impl Store {
 
     /// Returns the node that was at `key` after the change `index`. `None` if there was none.
     ///
-    /// Renewals are not in the history: a node that was renewed since then has its current TTL.
+    /// Renewals are not in the history: a node that was renewed since then has its current TTL. Before the
+    /// [last changes](crate::Builder::history), the result comes from the [edits](Store::edits), and has no files with a
+    /// TTL. A mirror waits for its member then.
     ///
     /// # Errors
     ///
-    /// [`Error::HistoryGone`] if the history does not reach back so far. [`Error::InvalidRequest`] if this member
+    /// [`Error::HistoryGone`] if the edits do not reach back so far. [`Error::InvalidRequest`] if this member
     /// has not reached `index` yet.
     ///
     /// ```
@@ -71,18 +131,39 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn get_at(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Result<Option<Node>, Error> {
-        let (key, index) = (parse(key.as_ref())?, index.into());
-        self.engine().check_mirrored(&key)?;
+        let (store, key, index) = (self.clone(), parse(key.as_ref())?, index.into());
+        Waiter::new(async move { store.node_at(&key, index).await }).wait()
+    }
+
+    /// Does the same as [`Store::get_at`], without blocking.
+    async fn node_at(&self, key: &Key, index: Index) -> Result<Option<Node>, Error> {
+        let found = self.earlier(key, index);
+        #[cfg(feature = "connect")]
+        if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())
+            && self.engine().reaches_edits()
+        {
+            let reply = mirror.ask(Ask::NodeAt(key.clone(), index)).await?;
+            return Ok(if let Reply::Node(node) = reply { Some(node) } else { None });
+        }
+        found.map(|(node, _)| node)
+    }
+
+    /// Returns the node at `key` after the change `index`, and whether it has the files with a TTL.
+    fn earlier(&self, key: &Key, index: Index) -> Result<(Option<Node>, bool), Error> {
+        self.engine().check_mirrored(key)?;
         let (view, recorded) = self.view_with_history(Index::new(index.get().saturating_add(1)));
         if index > view.index() {
             return Err(Error::InvalidRequest { reason: "this member has not reached the index yet" });
         }
-        if index.next() < recorded.first {
-            return Err(Error::HistoryGone { oldest: before(recorded.first) });
-        }
-        let changes = recorded.changes.iter().rev();
-        let root = undo(view.root().clone(), changes).map_err(|oldest| Error::HistoryGone { oldest })?;
-        Ok(root.descendant(&key).cloned())
+        let recent = match index.next() < recorded.first {
+            true => Err(before(recorded.first)),
+            false => undo(view.root().clone(), recorded.changes.iter().rev()),
+        };
+        recent.map(|root| (root.descendant(key).cloned(), true)).or_else(|oldest| {
+            let edits = self.engine().state().edits().between(key, index, view.index());
+            let node = edits.and_then(|edits| undo_edits(view.root().clone(), &edits, key, index));
+            node.map(|node| (node, false)).map_err(|kept| Error::HistoryGone { oldest: kept.min(oldest) })
+        })
     }
 
     /// Returns a view, and its changes from the index `from` on, as far as the history has them.
@@ -101,10 +182,11 @@ impl Store {
     /// Restores the directory or file `dir` as it was after the change `index`, in one transaction. Keys with a
     /// TTL get the rest of it, and are deleted if it has ended. [Guards](Store::guard) check the result like any
     /// other edit. On a mirror, the member runs the revert; the mirror's own guards check it first, if the mirror has
-    /// `dir` and its history.
+    /// `dir`.
     ///
     /// The keys of locks, leases and registrations, and other files whose TTL was renewed, belong to the processes
     /// that keep them alive. They are not restored, overwritten or deleted, and the directories above them stay.
+    /// Before the [last changes](crate::Builder::history), the same holds for all files that have only had a TTL.
     ///
     /// If others write to the directory all the time, what they write at the same moment may remain.
     ///
@@ -125,8 +207,20 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn revert(&self, dir: impl AsRef<str>, index: impl Into<Index>) -> Waiter<Vec<Arc<Change>>> {
+        self.revert_with_note(dir, index, "")
+    }
+
+    /// Does the same as [`Store::revert`], with a [note](crate::Transaction::note).
+    pub fn revert_with_note(
+        &self,
+        dir: impl AsRef<str>,
+        index: impl Into<Index>,
+        note: &str,
+    ) -> Waiter<Vec<Arc<Change>>> {
         let engine = self.engine().clone();
-        self.revert_with(parse(dir.as_ref()), index.into(), move |command| engine.submit(command))
+        self.revert_with(parse(dir.as_ref()), index.into(), note.to_owned(), move |command| {
+            engine.submit(command)
+        })
     }
 
     /// Does the same as [`Store::revert`], and submits each try by `submit`.
@@ -134,31 +228,34 @@ impl Store {
         &self,
         dir: Result<Key, Error>,
         index: Index,
+        note: String,
         submit: impl Fn(Command) -> F + Send + 'static,
     ) -> Waiter<Vec<Arc<Change>>> {
         let store = self.clone();
         Waiter::new(async move {
             let dir = dir?;
+            store.limits().note(&note)?;
             // A mirror gets no renewals, so it would take live keys for expired.
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
                 store.check_guards_before_revert(&dir, index).await?;
-                return mirror.revert(dir, index).await;
+                return mirror.revert(dir, index, note).await;
             }
             // Another member may have told the caller the index.
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            let wanted = store.get_at(&dir, index)?;
+            let (wanted, restores_ttls) = store.earlier(&dir, index)?;
             let mut is_strict = true;
             for tries in 0..TRIES_MAX {
                 is_strict &= tries < STRICT_TRIES;
                 let view = store.view();
-                let mut transaction = store.txn();
+                let mut transaction = store.txn().note(&note);
                 if is_strict {
                     transaction = transaction.check_unchanged(&dir, &view);
                 }
-                let revert = Revert { transaction, now: store.now(), is_strict, has_changes: false };
+                let revert =
+                    Revert { transaction, now: store.now(), is_strict, restores_ttls, has_changes: false };
                 let revert = revert.restore(view.root().descendant(&dir), wanted.as_ref());
                 if !revert.has_changes {
                     return Ok(Vec::new());
@@ -181,8 +278,10 @@ impl Store {
     #[cfg(feature = "connect")]
     async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
         let view = self.latest().await?;
-        let Ok(wanted) = self.get_at(dir, index) else { return Ok(()) };
-        let revert = Revert { transaction: self.txn(), now: self.now(), is_strict: true, has_changes: false };
+        let Ok(wanted) = self.node_at(dir, index).await else { return Ok(()) };
+        // Guarded directories have no TTLs.
+        let (transaction, now) = (self.txn(), self.now());
+        let revert = Revert { transaction, now, is_strict: true, restores_ttls: true, has_changes: false };
         let command = revert.restore(view.root().descendant(dir), wanted.as_ref()).transaction.into_command();
         match command.and_then(|command| self.engine().check(&command)) {
             Err(refusal @ Error::Refused { .. }) => Err(refusal),

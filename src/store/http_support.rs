@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Store;
-use crate::engine::{Deadline, Outcome, Pending, SyncTimes, VERSION_WITH_UNCHANGED};
+use super::{Store, View};
+use crate::engine::{Deadline, Outcome, Pending, SyncTimes};
 use crate::error::Error;
+use crate::model::edit::Author;
 use crate::model::event::Change;
 use crate::model::ids::{Index, LogIndex, Term, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{Command, TreeError};
+use crate::tree::{self, Command, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES};
 use crate::wal::Identity;
 use crate::watch::{Past, Watch, WatchRequest};
 
@@ -55,6 +56,35 @@ impl Store {
         }
     }
 
+    /// Sets the author of `command`, in place of any that it names, and adds `note`. While a member does not know
+    /// signatures, this member is the author.
+    pub(crate) fn sign(&self, command: Command, author: Option<Author>, note: Option<String>) -> Command {
+        let author = author.filter(|_| self.engine().knows_version(VERSION_WITH_SIGNATURES));
+        if author.is_none() && note.is_none() && !matches!(command, Command::Signed(_)) {
+            return command;
+        }
+        let signed = Signed::from(command);
+        Signed { signature: Signature { author, note: note.or(signed.signature.note) }, ..signed }.into()
+    }
+
+    /// Returns the changes that the transaction in `command` would make now, if the guards agree.
+    pub(crate) fn preview_changes(&self, command: Command) -> Result<Vec<Arc<Change>>, Error> {
+        self.engine().check(&command)?;
+        let (view, mut changes) = (self.view(), Vec::new());
+        let transaction = Signed::from(command).transaction;
+        tree::preview(view.root().clone(), view.index(), self.now(), transaction, |one| {
+            changes.push(one.change)
+        })?;
+        Ok(changes)
+    }
+
+    /// Returns a view in which `key` has had no edit since the index `since`. `None` if it has, or if that is unknown.
+    pub(crate) fn view_without_edits(&self, key: &Key, since: Index) -> Option<View> {
+        let (view, _) = self.view_with_history(Index::new(u64::MAX));
+        let edits = self.engine().state().edits().between(key, since, view.index());
+        edits.is_ok_and(|edits| edits.is_empty()).then_some(view)
+    }
+
     /// Checks all limits of a command that another process has built.
     pub(crate) fn limit_foreign(&self, command: &Command) -> Result<(), Error> {
         self.limits().operations(command)?;
@@ -81,7 +111,7 @@ impl Store {
             let status = engine.status().get();
             return (status.works_with_leader(), status.common_version());
         }
-        (true, VERSION_WITH_UNCHANGED)
+        (true, VERSION_WITH_SIGNATURES)
     }
 
     /// Returns the newest change of the history whose index is at most `index`.

@@ -4,6 +4,7 @@ use super::Store;
 use crate::engine::StoreConfig;
 use crate::error::Error;
 use crate::model::codec;
+use crate::model::edit::NOTE_BYTES_MAX;
 use crate::model::key::Key;
 use crate::tree::{Command, Condition};
 
@@ -50,6 +51,12 @@ impl Limits<'_> {
         )
     }
 
+    /// Checks the note of an edit. Its limit is no setting.
+    pub(super) fn note(self, note: &str) -> Result<(), Error> {
+        let refusal = Error::InvalidRequest { reason: "a note can have at most 1,024 bytes" };
+        if note.len() > NOTE_BYTES_MAX { Err(refusal) } else { Ok(()) }
+    }
+
     /// Checks a transaction as a whole. Its operations are checked when they are added.
     pub(super) fn transaction(self, command: &Command) -> Result<(), Error> {
         check("transaction", codec::encoded_len(command), self.0.transaction_bytes, "transaction_bytes")
@@ -58,7 +65,7 @@ impl Limits<'_> {
     /// Checks a command of the HTTP API. Its transactions are checked while they are built.
     #[cfg(feature = "http")]
     pub(super) fn command(self, command: &Command) -> Result<(), Error> {
-        if command.transaction().is_some() { Ok(()) } else { self.operations(command) }
+        if matches!(command, Command::Transaction(_)) { Ok(()) } else { self.operations(command) }
     }
 
     /// Checks each operation of a command: first the key, then the values.
@@ -66,6 +73,9 @@ impl Limits<'_> {
     pub(super) fn operations(self, command: &Command) -> Result<(), Error> {
         use crate::tree::{OperationRef, PutMode};
 
+        if let Command::Signed(signed) = command {
+            self.note(signed.signature.note.as_deref().unwrap_or_default())?;
+        }
         command.operations().try_for_each(|operation| match operation {
             OperationRef::Put(put) => {
                 self.key(&put.key)?;

@@ -12,8 +12,8 @@ use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::tree::{
-    ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Expect, Operation, Transaction as TransactionCommand,
-    find, newest_and_count,
+    ADVANCED_INDEX_MAX, Check, Command, Expect, Operation, Signature, Signed,
+    Transaction as TransactionCommand, find, newest_and_count,
 };
 
 /// Several operations under conditions, from [`Store::txn`]. They are applied together, at consecutive
@@ -40,6 +40,7 @@ pub struct Transaction<'a> {
     command: Result<TransactionCommand, Error>,
     /// Minimum index after the last operation, if one was set.
     advance_to: Option<Index>,
+    note: Option<String>,
 }
 
 /// Condition on one key, from [`Transaction::check`]. Call one of its methods to complete it.
@@ -104,7 +105,7 @@ impl Store {
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(store: &'a Store) -> Self {
-        Self { store, command: Ok(TransactionCommand::default()), advance_to: None }
+        Self { store, command: Ok(TransactionCommand::default()), advance_to: None, note: None }
     }
 
     /// Adds a condition on the node at `key`. It applies to the state before the first operation.
@@ -178,7 +179,7 @@ impl<'a> Transaction<'a> {
     /// - New keys that are created in order sort after the imported ones.
     /// - A watcher that has seen all changes of the other store can continue here. A watcher that has missed
     ///   some gets a [`Resync`](crate::Resync), and so do all if this store's index is the greater one.
-    /// - The history ends here in any case, so [`Store::revert`] cannot go back before this transaction.
+    /// - The history of watchers ends here in any case. The [edits](Store::edits) stay.
     ///
     /// In a cluster, all members must support this: see [`Error::NotUpgraded`].
     ///
@@ -195,6 +196,17 @@ impl<'a> Transaction<'a> {
             self.command = Err(Error::InvalidRequest { reason: "the index can be raised to 2^53 at most" });
         }
         self.advance_to = Some(index);
+        self
+    }
+
+    /// Adds a note, which [`Store::edits`] shows with the changes. It has at most
+    /// [`NOTE_BYTES_MAX`](crate::NOTE_BYTES_MAX) bytes, and an empty one counts as none.
+    ///
+    /// In a cluster, all members must support this: see [`Error::NotUpgraded`].
+    pub fn note(mut self, note: impl Into<String>) -> Self {
+        let note = note.into();
+        self.command = self.command.and_then(|command| self.store.limits().note(&note).map(|()| command));
+        self.note = Some(note).filter(|note| !note.is_empty());
         self
     }
 
@@ -283,11 +295,8 @@ impl<'a> Transaction<'a> {
     }
 
     fn run<T>(self, run: impl FnOnce(&Store, Command) -> Result<T, Error>) -> Result<T, Error> {
-        let transaction = self.command?;
-        let command = match self.advance_to {
-            Some(to) => Command::AdvanceIndex(AdvanceIndex { transaction, to }),
-            None => Command::Transaction(transaction),
-        };
+        let signature = Signature { author: None, note: self.note };
+        let command = Signed { transaction: self.command?, advance_to: self.advance_to, signature }.into();
         self.store.limits().transaction(&command)?;
         run(self.store, command)
     }

@@ -3,13 +3,19 @@
 //! A command contains no point in time: the log entry supplies it. So a TTL is a duration here, and becomes a
 //! deadline when the command is applied.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use crate::model::edit::Signature;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 
 /// Maximum index that [`AdvanceIndex`] sets: the largest one that every JSON parser reads exactly.
 pub const ADVANCED_INDEX_MAX: Index = Index::new(1 << 53);
+
+/// First version of the protocol between members with [`Command::Signed`].
+pub const VERSION_WITH_SIGNATURES: u16 = 4;
 
 /// Change of the tree that is applied completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +33,8 @@ pub enum Command {
     /// Runs a transaction, then raises the index. Members with version 1 of the protocol do not know this
     /// command.
     AdvanceIndex(AdvanceIndex),
+    /// Runs a transaction that has an author or a note.
+    Signed(Box<Signed>),
 }
 
 /// Writes the node at `key`. When it creates the node, it also creates missing directories above it.
@@ -110,6 +118,43 @@ pub struct AdvanceIndex {
     pub transaction: Transaction,
     /// Minimum index after the changes: the index of the other store.
     pub to: Index,
+}
+
+/// Transaction with all options. Each command converts to it, and back to the oldest command with the same effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Signed {
+    /// Conditions and operations.
+    pub transaction: Transaction,
+    /// See [`AdvanceIndex::to`].
+    pub advance_to: Option<Index>,
+    /// Author and note, for the edit log.
+    pub signature: Signature,
+}
+
+impl From<Command> for Signed {
+    fn from(command: Command) -> Self {
+        let one = |operation| Transaction { checks: Vec::new(), operations: vec![operation] };
+        let (transaction, advance_to) = match command {
+            Command::Put(put) => (one(Operation::Put(put)), None),
+            Command::Delete(delete) => (one(Operation::Delete(delete)), None),
+            Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
+            Command::Transaction(transaction) => (transaction, None),
+            Command::Expire => (Transaction::default(), None),
+            Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
+            Command::Signed(signed) => return *signed,
+        };
+        Self { transaction, advance_to, signature: Signature::default() }
+    }
+}
+
+impl From<Signed> for Command {
+    fn from(signed: Signed) -> Self {
+        match signed.advance_to {
+            _ if signed.signature != Signature::default() => Self::Signed(Box::new(signed)),
+            Some(to) => Self::AdvanceIndex(AdvanceIndex { transaction: signed.transaction, to }),
+            None => Self::Transaction(signed.transaction),
+        }
+    }
 }
 
 /// Condition on one key.
@@ -254,8 +299,32 @@ impl Command {
             Self::Transaction(transaction) | Self::AdvanceIndex(AdvanceIndex { transaction, .. }) => {
                 Some(transaction)
             }
+            Self::Signed(signed) => Some(&signed.transaction),
             Self::Put(_) | Self::Delete(_) | Self::CreateInOrder(_) | Self::Expire => None,
         }
+    }
+
+    /// Whether the command raises the index, and so ends the history of watchers.
+    #[must_use]
+    pub fn advances_index(&self) -> bool {
+        matches!(self, Self::AdvanceIndex(_))
+            || matches!(self, Self::Signed(signed) if signed.advance_to.is_some())
+    }
+
+    /// Takes the signature for the edit log. It has the author of `member`, unless the command names one.
+    ///
+    /// Returns `None` for the command with which a lock deletes its empty directory, which is no edit.
+    pub fn take_signature(&mut self, member: Arc<Signature>) -> Option<Arc<Signature>> {
+        if let Some(Transaction { checks, operations }) = self.transaction()
+            && let [Operation::Delete(Delete { key, dir: true, recursive: false, .. })] = &operations[..]
+            && checks.iter().any(|check| check.key == *key && matches!(check.expect, Expect::Index(_)))
+            && !matches!(self, Self::Signed(signed) if signed.signature.note.is_some())
+        {
+            return None;
+        }
+        let Self::Signed(signed) = self else { return Some(member) };
+        let Signature { author, note } = std::mem::take(&mut signed.signature);
+        Some(Arc::new(Signature { author: author.or_else(|| member.author.clone()), note }))
     }
 
     /// Iterates over the operations: the only one, or those of the transaction.
@@ -264,7 +333,7 @@ impl Command {
             Self::Put(put) => Some(OperationRef::Put(put)),
             Self::Delete(delete) => Some(OperationRef::Delete(delete)),
             Self::CreateInOrder(create) => Some(OperationRef::CreateInOrder(create)),
-            Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Expire => None,
+            Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Signed(_) | Self::Expire => None,
         };
         only.into_iter().chain(self.transaction().into_iter().flat_map(Transaction::iter))
     }
@@ -274,6 +343,7 @@ impl Command {
     pub fn protocol_version(&self) -> u16 {
         let is_new = |check: &Check| matches!(check.expect, Expect::Unchanged { .. });
         match self {
+            Self::Signed(_) => VERSION_WITH_SIGNATURES,
             _ if self.transaction().is_some_and(|transaction| transaction.checks.iter().any(is_new)) => 3,
             Self::AdvanceIndex(_) => 2,
             _ => 1,

@@ -23,6 +23,7 @@
 mod change_image;
 mod command;
 mod delete;
+mod edit_log;
 mod error;
 mod growth;
 mod image;
@@ -49,14 +50,16 @@ pub(crate) use change_image::{decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    Put, PutMode, Transaction, Value,
+    Put, PutMode, Signed, Transaction, VERSION_WITH_SIGNATURES, Value,
 };
+pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
 pub(crate) use growth::{growth, growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;
 
+pub use crate::model::edit::Signature;
 pub use crate::model::event::Effect;
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
@@ -67,6 +70,7 @@ pub(crate) use preview::preview;
 use timers::Timers;
 pub use transaction::newest_and_count;
 pub(crate) use undo::undo;
+pub use undo::undo_edits;
 
 /// Capacity of the heap of due nodes that is kept after an expiry.
 const DUE_CAPACITY: usize = 64;
@@ -153,11 +157,12 @@ impl Tree {
             Command::Put(put) => self.put(put).map(|effect| effects.push(effect)),
             Command::Delete(delete) => self.delete(delete).map(|effect| effects.push(effect)),
             Command::CreateInOrder(create) => self.create_in_order(create).map(|effect| effects.push(effect)),
-            Command::Transaction(transaction) => self.run_transaction(transaction, effects),
             Command::Expire => Ok(()),
-            Command::AdvanceIndex(AdvanceIndex { transaction, to }) => self
-                .run_transaction(transaction, effects)
-                .map(|()| self.index = self.index.max(to.min(ADVANCED_INDEX_MAX))),
+            Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Signed(_) => {
+                let Signed { transaction, advance_to, .. } = command.into();
+                let to = advance_to.unwrap_or_default().min(ADVANCED_INDEX_MAX);
+                self.run_transaction(transaction, effects).map(|()| self.index = self.index.max(to))
+            }
         };
         outcome.map(|()| own)
     }

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use super::nodes::Nodes;
 use super::path_index::PathIndex;
 use super::timers::Timers;
-use super::{Transaction, Tree, TreeError};
+use super::{Effect, Transaction, Tree, TreeError};
 use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
 
@@ -21,6 +21,7 @@ pub(crate) fn preview(
     index: Index,
     time: Timestamp,
     transaction: Transaction,
+    mut on_effect: impl FnMut(Effect),
 ) -> Result<Node, TreeError> {
     let mut scratch = Tree {
         nodes: Nodes::new(root),
@@ -33,7 +34,7 @@ pub(crate) fn preview(
     };
     transaction.checks.iter().try_for_each(|check| scratch.check(check))?;
     for operation in transaction.operations {
-        scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?;
+        on_effect(scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?);
         scratch.nodes.discard_edits();
     }
     Ok(scratch.root().clone())

@@ -15,13 +15,15 @@ impl Tree {
         for check in &transaction.checks {
             self.check(check)?;
         }
-        let (root, index, before) = (self.nodes.root().clone(), self.index, effects.len());
+        // A refused operation changes nothing. So a single one needs no old root, with which it would copy its path.
+        let root = (transaction.operations.len() > 1).then(|| self.nodes.root().clone());
+        let (index, before) = (self.index, effects.len());
         for operation in transaction.operations {
             match self.run_operation(operation) {
                 Ok(effect) => effects.push(effect),
                 Err(refused) => {
                     effects.truncate(before);
-                    self.nodes.roll_back(root);
+                    root.into_iter().for_each(|root| self.nodes.roll_back(root));
                     self.index = index;
                     return Err(refused.with_index(index));
                 }

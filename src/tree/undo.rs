@@ -1,10 +1,10 @@
 //! Earlier states of the tree, from its changes.
 
-use super::nodes::{Nodes, find};
+use super::nodes::{LookupError, Nodes, find};
 use crate::model::event::Effect;
 use crate::model::ids::Index;
 use crate::model::key::{self, Key};
-use crate::node::Node;
+use crate::node::{Children, Node};
 
 /// Undoes `changes` in the tree below `root`. They come newest first, and `root` contains them all.
 ///
@@ -18,20 +18,27 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
     let mut nodes = Nodes::new(root);
     for Effect { change, removed } in changes {
         let (key, index) = (change.key(), change.index());
-        let current = find(nodes.root(), key).ok().cloned();
+        let current = find(nodes.root(), key).cloned();
+        let is_removal = change.action.is_removal();
         match &change.prev_node {
             // Only the TTL of a directory can change.
-            Some(previous) if previous.is_dir() && !change.action.is_removal() => {
-                restore_deadline(&mut nodes, previous);
+            Some(previous)
+                if previous.is_dir() && !is_removal && current.as_ref().is_ok_and(Node::is_dir) =>
+            {
+                nodes.set_deadline(key, previous.deadline());
             }
             Some(previous) => {
-                let node = if previous.is_dir() { removed.as_ref().ok_or(index)? } else { previous };
-                if current.is_some() {
-                    nodes.remove(key);
+                let node =
+                    if previous.is_dir() && is_removal { removed.as_ref().ok_or(index)? } else { previous };
+                match current {
+                    Ok(_) => nodes.remove(key),
+                    // A change that is not recorded has put a file in the way.
+                    Err(LookupError::File(file)) => nodes.remove(&file),
+                    Err(LookupError::Missing(_)) => {}
                 }
                 nodes.insert(node.clone(), index);
             }
-            None if current.is_some() => remove_created(&mut nodes, key, index),
+            None if current.is_ok() => remove_created(&mut nodes, key, index),
             None => {}
         }
         nodes.discard_edits();
@@ -39,11 +46,27 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
     Ok(nodes.root().clone())
 }
 
-/// Restores the deadline of a directory, if it still is one.
-fn restore_deadline(nodes: &mut Nodes, previous: &Node) {
-    if find(nodes.root(), previous.key()).is_ok_and(Node::is_dir) {
-        nodes.set_deadline(previous.key(), previous.deadline());
+/// Returns the node that was at `key` after the change `index`, by undoing the result of
+/// [`EditLog::between`](super::EditLog::between). Edits do not tell which files had a TTL then, so it has none.
+///
+/// # Errors
+///
+/// Index of a change whose deleted directory was too large to keep.
+pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Result<Option<Node>, Index> {
+    let undone = undo(root, edits.iter())?;
+    let top = undone.descendant(key).into_iter();
+    let all = top.flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
+    // A directory that is younger than `index` was created for keys with a TTL, unless it holds restored nodes.
+    let is_doubtful =
+        |node: &&Node| if node.is_dir() { node.created() > index } else { node.deadline().is_some() };
+    let doubtful: Vec<&Node> = all.filter(is_doubtful).collect();
+    let mut nodes = Nodes::new(undone.clone());
+    for node in doubtful.into_iter().rev() {
+        if find(nodes.root(), node.key()).is_ok_and(|node| node.entries().is_none_or(Children::is_empty)) {
+            nodes.remove(node.key());
+        }
     }
+    Ok(nodes.root().descendant(key).cloned())
 }
 
 /// Removes the node at `key`, and the directories above it that were created with it.

@@ -22,9 +22,11 @@ impl Filter {
     /// The deletion of a directory matches every key below it. When a change is published, keys that did not
     /// exist are excluded: see [`WatcherIndex::visit`](super::watcher_index::WatcherIndex::visit).
     pub(crate) fn matches(&self, change: &Change) -> bool {
-        if change.refresh {
-            return false;
-        }
+        !change.refresh && self.matches_key(change)
+    }
+
+    /// Whether `change` matches, even if it only sets a TTL.
+    pub(crate) fn matches_key(&self, change: &Change) -> bool {
         if change.key() == &self.key {
             return true;
         }

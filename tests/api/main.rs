@@ -9,6 +9,7 @@
 mod errors;
 mod expiry;
 mod first_version;
+mod history;
 mod layers;
 mod limits;
 mod locks;

@@ -39,8 +39,10 @@ fn play(page: &str, title: &str, url: &str, masked: impl Fn(&str) -> String) {
 
 /// Returns a text without the times in a history.
 fn without_times(text: &str) -> String {
-    let words = text.split("  ");
-    words.filter(|word| !(word.starts_with("20") && word.ends_with('Z'))).collect::<Vec<_>>().join("  ")
+    let is_time = |word: &&str| word.starts_with("20") && word.ends_with('Z');
+    let line =
+        |line: &str| line.split("  ").filter(|word| !is_time(word)).collect::<Vec<_>>().join("  ") + "\n";
+    text.lines().map(line).collect()
 }
 
 /// A proxy that ends with the test.
@@ -68,7 +70,7 @@ impl Drop for Proxy {
 
 #[test]
 fn the_transcript_of_the_history_is_correct_also_through_a_proxy() {
-    let (page, title) = ("docs/cli.md", "See and undo changes");
+    let (page, title) = ("docs/history.md", "See and undo edits");
     play(page, title, &Server::spinney(&[]).url, without_times);
     let server = Server::spinney(&[]);
     play(page, title, &Proxy::start(&server, &[]).1, without_times);
@@ -76,22 +78,20 @@ fn the_transcript_of_the_history_is_correct_also_through_a_proxy() {
 
 #[test]
 fn a_history_names_removed_keys_and_ends_with_its_limit() {
-    let server = Server::spinney(&["--history", "3"]);
+    let server = Server::spinney(&["--history", "3", "--edits", "3"]);
     for words in [&["set", "/a", "1"][..], &["mkdir", "/d"], &["set", "/d/b", "2"], &["rm", "/a"]] {
         good(&server, words);
     }
     let lines = |text: String| without_times(&text).lines().map(str::to_owned).collect::<Vec<_>>();
     let all = ["5  create /d/", "6  set /d/b = \"2\"", "7  delete /a, was \"1\""];
-    assert_eq!(lines(good(&server, &["history", "/"])), all);
+    assert_eq!(lines(good(&server, &["history", "--changes", "/"])), all);
     let json = good(&server, &["-o", "json", "history", "/d/b"]);
     assert!(json.starts_with(r#"{"oldest":4,"changes":[{"action":"set","node":{"key":"/d/b""#), "{json}");
     let url = ["--endpoints", server.url.as_str()];
     let on = |words: &[&str]| run(spinney(), &[&url, words].concat(), "");
     assert_eq!(on(&["history", "/x"]), (0, String::new(), "/x has not changed since index 4\n".to_owned()));
-    let (gone, future) = (
-        "the history reaches back only to index 4 (--history or --history-bytes)",
-        "has not reached the index",
-    );
+    let (gone, future) =
+        ("the history reaches back only to index 4 (--edits or --edit-bytes)", "has not reached the index");
     for (words, cause) in [
         (&["get", "--at", "3", "/d"][..], gone),
         (&["revert", "/d", "--to", "3"], gone),
@@ -108,6 +108,51 @@ fn a_history_names_removed_keys_and_ends_with_its_limit() {
     assert_eq!(mistyped, "/dd does not exist, and did not exist at index 7\n");
 }
 
+#[test]
+fn each_writing_command_takes_a_message() {
+    let server = Server::spinney(&["--name", "n1"]);
+    let commands: [&[&str]; 8] = [
+        &["set", "/a", "1"],
+        &["update", "/a", "2"],
+        &["mk", "--in-order", "/q", "3"],
+        &["mkdir", "/d"],
+        &["rmdir", "/d"],
+        &["rm", "/a"],
+        &["revert", "/a", "--to", "4"],
+        &["import", "--yes", "--format", "json", "/i", "-"],
+    ];
+    for words in commands {
+        let message = format!("{} & more", words[0]);
+        let words = [&["--endpoints", &server.url], words, &["--message", &message]].concat();
+        let (code, _, err) = run(spinney(), &words, "{\"k\": 1, \"l\": 2}\n");
+        assert_eq!(code, 0, "{words:?}: {err}");
+    }
+    let history = without_times(&good(&server, &["history", "/"]));
+    let headings: Vec<_> = history.lines().filter(|line| !line.starts_with(' ')).collect();
+    assert_eq!(headings, commands.map(|words| format!("member n1  \"{} & more\"", words[0])), "{history}");
+}
+
+#[test]
+fn differences_are_shown_by_key_and_by_line() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/app/conf", "a\nb\nc\n"]);
+    good(&server, &["set", "/app/conf", "a\nB\u{1b}\nc\n"]);
+    good(&server, &["mkdir", "/app/empty"]);
+    good(&server, &["set", "--ttl", "900", "/app/web", "up"]);
+    let lines = "    - 2: b\n    + 2: B\\x1b\n";
+    assert_eq!(
+        good(&server, &["diff", "/app", "--from", "4"]),
+        format!("~ /app/conf\n{lines}+ /app/empty/\n")
+    );
+    assert!(good(&server, &["history", "/app"]).contains(&format!("5  set /app/conf\n{lines}")));
+    assert_eq!(
+        good(&server, &["diff", "/app", "--from", "3", "--to", "4"]),
+        "+ /app/conf = \"a\\nb\\nc\\n\"\n"
+    );
+    assert_eq!(good(&server, &["diff", "/app", "--from", "6"]), "");
+    assert!(good(&server, &["history", "/app/web"]).contains("set /app/web = \"up\""));
+}
+
 /// A user with the permission for a single key sees the history of that key.
 #[test]
 fn a_history_needs_the_permission_to_read() {
@@ -120,10 +165,12 @@ fn a_history_needs_the_permission_to_read() {
         run(spinney(), &[&["--endpoints", &server.url, "--username", "bob:bob"], words].concat(), "")
     };
     let (code, out, err) = on(&["history", "/app/port"]);
-    assert_eq!((code, out.lines().count(), err.as_str()), (0, 2, ""), "{out}");
+    assert_eq!((code, out.lines().count(), err.as_str()), (0, 4, ""), "{out}");
+    assert_eq!(on(&["diff", "/app/port", "--from", "4"]).1, "- /app/port = \"80\"\n+ /app/port = \"81\"\n");
     assert_eq!(on(&["get", "--at", "4", "/app/port"]), (0, "80\n".to_owned(), String::new()));
     for words in [
         &["history", "/other"][..],
+        &["diff", "/other", "--from", "4"],
         &["get", "--at", "6", "/other"],
         &["tree", "--at", "6", "/"],
         &["revert", "/app/port", "--to", "4"],

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
 
 mod copies;
+mod edits;
 mod faults;
 mod founding;
 mod growing;

@@ -1,6 +1,7 @@
 //! `/spinney/v1/history`, `/spinney/v1/revert` and `/spinney/v1/settings`: earlier content, and the permissions for it.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use spinney::{Index, Store};
@@ -62,6 +63,60 @@ fn earlier_content_is_listed_read_and_restored() {
     assert_eq!(call(address, "GET", "/spinney/v1/revert/app?index=4").0, 405);
 }
 
+#[test]
+fn edits_come_in_pages_with_the_newest_first() {
+    let store = Store::in_memory();
+    let first = store.set("/app/a", 1).unwrap().index().get();
+    store.txn().set("/app/a", 2).set("/app/b", "x".repeat(50_000)).note("two \"keys\"").commit().unwrap();
+    store.put("/app/web").value("up").ttl(Duration::from_secs(900)).send().unwrap();
+    store.delete("/app/a").unwrap();
+    let (_server, address) = serve(&store);
+    let get = |query: &str| {
+        call(address, "GET", &format!("/spinney/v1/history/app?edits=true&recursive=true&{query}"))
+    };
+    let (_, page) = get("limit=2");
+    let [last, both] = &page["edits"].as_array().unwrap()[..] else { panic!("{page}") };
+    assert_eq!((&page["more"], changes(last)), (&json!(true), vec!["delete /app/a".to_owned()]));
+    assert_eq!(changes(both), ["set /app/a", "set /app/b"]);
+    assert_eq!(
+        json!([both["previous"], both["index"], both["note"]]),
+        json!([first, first + 2, "two \"keys\""])
+    );
+    assert!(both["changes"][0]["prevNode"]["value"] == "1" && both["time"].as_str().unwrap().ends_with('Z'));
+    let (_, page) = get(&format!("limit=2&until={first}"));
+    assert_eq!(
+        json!([page["more"], page["edits"][0]["index"], page["edits"][1]]),
+        json!([false, first, null])
+    );
+    assert_eq!(get("until=0").1, json!({"oldest": 0, "more": false, "edits": []}));
+    assert_eq!(get("limit=-1").0, 400);
+    for note in ["x".repeat(1_025), "%FF".to_owned()] {
+        assert_eq!(call(address, "PUT", &format!("/v2/keys/app/a?value=3&note={note}")).0, 400);
+    }
+}
+
+#[test]
+fn a_previewed_revert_and_a_transaction_can_require_that_no_edit_came_between() {
+    let store = Store::in_memory();
+    let good = store.set("/app/a", 1).unwrap().index();
+    let seen = store.set("/app/b", 2).unwrap().index();
+    let (_server, address) = serve(&store);
+    let revert = |query: &str| call(address, "POST", &format!("/spinney/v1/revert/app?index={good}&{query}"));
+    let remove = |since: Index| {
+        let body = json!({"checks": [{"key": "/app", "unchanged_since": since}],
+            "operations": [{"remove": "/app", "recursive": true}]});
+        call_as(address, "", "POST", "/spinney/v1/txn", Some(body)).0
+    };
+    let (_, preview) = revert("dry_run=true");
+    assert_eq!((changes(&preview), &preview["index"]), (vec!["delete /app/b".to_owned()], &json!(seen)));
+    let newer = store.delete("/app/a").unwrap().index();
+    assert_eq!((revert(&format!("unchanged_since={seen}")).0, remove(seen)), (412, 412));
+    store.set("/other", 1).unwrap();
+    assert_eq!(changes(&revert(&format!("unchanged_since={newer}&note=back")).1).len(), 2);
+    assert_eq!(store.edits("/app").wait().unwrap().pop().unwrap().note.as_deref(), Some("back"));
+    assert_eq!((remove(newer), remove(store.index())), (412, 200));
+}
+
 /// As for the other requests, no client sees index 0.
 #[test]
 fn a_new_store_is_initialized_before_a_revert() {
@@ -74,7 +129,7 @@ fn a_new_store_is_initialized_before_a_revert() {
 
 #[test]
 fn an_index_before_the_history_is_refused_with_the_oldest_one() {
-    let store = Store::builder().history(2).open().unwrap();
+    let store = Store::builder().history(2).edits(2).open().unwrap();
     let indexes: Vec<_> = (0..5).map(|n| store.set("/a", n).unwrap().index()).collect();
     let (_server, address) = serve(&store);
     let (status, gone) = call(address, "GET", &format!("/spinney/v1/history/a?index={}", indexes[0]));
@@ -124,6 +179,7 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
         (AMY, "GET", "history/app/port?recursive=true", 200),
         (AMY, "GET", &format!("history/app/port?{at}"), 200),
         (AMY, "GET", "history/other", 401),
+        (AMY, "GET", "history/other?edits=true", 401),
         (AMY, "GET", &format!("history/other?{at}"), 401),
         (AMY, "GET", &format!("history/?recursive=true&{at}"), 401),
         (AMY, "GET", "history/app/../other", 301),
@@ -144,11 +200,33 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
     }
     assert_eq!(store.get("/app/port").unwrap().text(), Some("80"));
 
+    // The user is the author on each path, whatever the request says.
+    call_as(address, AMY, "PUT", "/v2/keys/app/port?value=82&author=root&note=put", None);
+    let named = json!({"operations": [{"set": "/app/port", "value": "83"}], "author": "root"});
+    assert_eq!(call_as(address, CAT, "POST", "/spinney/v1/txn", Some(named)).0, 400);
+    let noted = json!({"operations": [{"set": "/app/port", "value": "83"}], "note": "txn"});
+    call_as(address, CAT, "POST", "/spinney/v1/txn", Some(noted));
+    call_as(address, ROOT, "DELETE", "/v2/keys/app/port", None);
+    let (_, found) = call_as(address, AMY, "GET", "/spinney/v1/history/app/port?edits=true&limit=4", None);
+    let signature = |edit: &Value| json!([edit["authorKind"], edit["author"], edit["note"]]);
+    assert_eq!(
+        found["edits"].as_array().unwrap().iter().map(signature).collect::<Value>(),
+        json!([
+            ["user", "root", null],
+            ["user", "cat", "txn"],
+            ["user", "amy", "put"],
+            ["user", "amy", null]
+        ])
+    );
+
     // Not even `root` can reach the store's own data: records of settings, users and roles.
     let (_, history) = call_as(address, ROOT, "GET", "/spinney/v1/history/?recursive=true", None);
     assert!(!changes(&history).iter().any(|change| change.contains("_spinney")), "{history}");
     let (_, history) = call_as(address, ROOT, "GET", &format!("/spinney/v1/history{own}"), None);
     assert!(changes(&history).is_empty(), "{history}");
+    let (_, edits) =
+        call_as(address, ROOT, "GET", "/spinney/v1/history/?recursive=true&hidden=true&edits=true", None);
+    assert!(edits["edits"][0].is_object() && !edits.to_string().contains("_spinney"), "{edits}");
     let hidden = format!("/spinney/v1/history/?recursive=true&hidden=true&index={}", store.index());
     let (status, all) = call_as(address, ROOT, "GET", &hidden, None);
     assert!(status == 200 && !all.to_string().contains("_spinney"), "{all}");

@@ -316,7 +316,8 @@ fn one_snapshot_frees_the_log_without_further_writes() {
 #[test]
 fn snapshots_shrink_with_the_tree() {
     let directory = directory_on_disk();
-    let store = small().history(HISTORY).dir(directory.path()).log_bytes(16 * SEGMENT_BYTES).open().unwrap();
+    let builder = small().history(HISTORY).edits(HISTORY);
+    let store = builder.dir(directory.path()).log_bytes(16 * SEGMENT_BYTES).open().unwrap();
     for n in 0..500 {
         store.set(format!("/n/{n}"), [b'x'; 1500]).unwrap();
     }
@@ -329,7 +330,7 @@ fn snapshots_shrink_with_the_tree() {
     };
     assert!(snapshots().iter().sum::<u64>() > 500 * 1500);
     store.remove("/n").recursive().send().unwrap();
-    // The history contains the values until newer changes replace them.
+    // History and edits contain the values until newer changes replace them.
     for n in 0..2 * HISTORY {
         store.set("/small", n).unwrap();
     }

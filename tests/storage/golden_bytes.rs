@@ -21,7 +21,7 @@ use spinney::internals::replica::ClockReading;
 use spinney::internals::replica::wire::{self, Extras, SpaceReport};
 use spinney::internals::tree::{
     AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, NodeImages, Operation, Put,
-    PutMode, Transaction, Tree, Value,
+    PutMode, Signature, Signed, Transaction, Tree, Value,
 };
 use spinney::{Index, Key, LogIndex, MemberId, Store, Term, Timestamp};
 
@@ -91,6 +91,9 @@ fn commands() {
         &Command::AdvanceIndex(AdvanceIndex { transaction, to: Index::new(300) }),
         "05000102022f71000000fb2c01",
     );
+    let signature =
+        Signature { author: Some(spinney::Author::User("u".to_owned())), note: Some("n".to_owned()) };
+    assert_golden(&Command::from(Signed { signature, ..Signed::default() }), "060000000100017501016e");
 }
 
 #[test]
@@ -237,7 +240,7 @@ fn images_of_trees() {
     );
 }
 
-/// Checks the body of a backup: history, then nodes. The header contains random ids.
+/// Checks the body of a backup: edits, history, then nodes. The header contains random ids.
 #[test]
 fn backups() {
     let store = Store::in_memory();
@@ -258,7 +261,9 @@ fn backups() {
     let body = times.iter().fold(body, |body, time| body.replace(time.as_str(), " time "));
     assert_eq!(
         body,
-        "9e0000000101092f5f7370696e6e65790101000000 time 0002092f5f7370696e6e65790102000001092f5f7370696e6e65790101\
+        "6b0000000100112f5f7370696e6e65792f65646974732f31fdfffffffffffffffffdffffffffffffffff00013f\
+         00000000011500022f6104040001013100 time 00000000011e00022f6105050001013201022f61040400010131 time 00000000\
+         9e0000000101092f5f7370696e6e65790101000000 time 0002092f5f7370696e6e65790102000001092f5f7370696e6e65790101\
          0000 time 0003092f5f7370696e6e65790103000001092f5f7370696e6e657901010000 time 0000022f6104040001013100 time \
          0000022f6105050001013201022f61040400010131 time 000a00000002010161050500010132"
     );

@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::{Args, Parser};
 
 pub(crate) use commands::{
-    AuthCommand, Backup, ClusterHealth, Command, Completions, Directory, Edit, ExecWatch, Export, Get,
+    AuthCommand, Backup, ClusterHealth, Command, Completions, Diff, Directory, Edit, ExecWatch, Export, Get,
     GrantRole, History, Import, ImportMode, Key, Ls, MemberCommand, Mk, Proxy, Recover, Revert, Rm,
     RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Update, UserCommand,
     Watch, env_prefix,
@@ -80,6 +80,9 @@ pub(crate) struct Global {
     /// User and password; prompts for the password if none is given
     #[arg(long, short, value_name = "USER[:PASSWORD]", env = "ETCDCTL_USERNAME", hide_env_values = true)]
     pub(crate) username: Option<String>,
+    /// Note for the edit that set, rm, edit, revert, import and the like make: see `spinney history`
+    #[arg(long, short, value_name = "TEXT")]
+    pub(crate) message: Option<String>,
     /// Timeout for the first bytes of a response
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = values::duration)]
     pub(crate) timeout: Duration,

@@ -16,12 +16,19 @@ pub(crate) struct Cluster {
     endpoints: RefCell<Vec<Endpoint>>,
     /// Index of the endpoint that responded last, which gets the next request first.
     pinned: Cell<usize>,
+    /// Note for each write of keys.
+    pub(crate) note: Option<String>,
 }
 
 impl Cluster {
-    pub(crate) fn new(transport: Transport, endpoints: Vec<Endpoint>) -> Self {
+    pub(crate) fn new(transport: Transport, endpoints: Vec<Endpoint>, note: Option<String>) -> Self {
         transport.trust(&endpoints);
-        Self { transport: Box::new(transport), endpoints: RefCell::new(endpoints), pinned: Cell::new(0) }
+        Self {
+            transport: Box::new(transport),
+            endpoints: RefCell::new(endpoints),
+            pinned: Cell::new(0),
+            note,
+        }
     }
 
     /// Returns the URLs of the endpoints, joined by `separator`.

@@ -13,6 +13,23 @@ use super::request::{Reply, Request};
 pub(crate) struct History {
     /// Index before the first change in the server's history.
     pub(crate) oldest: u64,
+    #[serde(default)]
+    pub(crate) changes: Vec<RecordedChange>,
+    /// Newest first. A server of version 0.2 sends changes in their place.
+    #[serde(default)]
+    pub(crate) edits: Vec<RecordedEdit>,
+}
+
+/// Edit in a history.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RecordedEdit {
+    index: u64,
+    previous: u64,
+    pub(crate) time: String,
+    pub(crate) author: Option<String>,
+    pub(crate) author_kind: Option<String>,
+    pub(crate) note: Option<String>,
     pub(crate) changes: Vec<RecordedChange>,
 }
 
@@ -37,15 +54,19 @@ pub(crate) struct Reverted {
 }
 
 impl Cluster {
-    /// Returns the changes at `key`, and below it if `recursive`.
+    /// Returns the `edits`, or else the changes, at `key`, and below it if `recursive`.
     pub(crate) fn history(
         &self,
         key: &[u8],
         recursive: bool,
+        edits: bool,
         deadline: Deadline,
     ) -> Result<History, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
-        parse(&self.send(&request.query(format!("recursive={recursive}")), deadline)?)
+        parse(&self.send(
+            &request.query(format!("recursive={recursive}&edits={edits}&limit={}", u32::MAX)),
+            deadline,
+        )?)
     }
 
     /// Returns the node that was at `key` after the change `index`.
@@ -63,8 +84,8 @@ impl Cluster {
 
     /// Restores the node at `key` as it was after the change `index`.
     pub(crate) fn revert(&self, key: &[u8], index: u64, deadline: Deadline) -> Result<Reverted, ClientError> {
-        let request =
-            Request::new("POST", path_in("/spinney/v1/revert", key)).query(format!("index={index}"));
+        let query: Vec<_> = std::iter::once(format!("index={index}")).chain(self.note_parameter()).collect();
+        let request = Request::new("POST", path_in("/spinney/v1/revert", key)).query(query.join("&"));
         // A retry could undo a change that was made after the first request.
         parse(&self.send(&request.once(true), deadline)?)
     }

@@ -218,6 +218,7 @@ impl Cluster {
         if put.ttl > 0 {
             fields.push(("ttl", ttl.as_bytes()));
         }
+        fields.extend(self.note.as_ref().map(|note| ("note", note.as_bytes())));
         if put.in_order {
             return self.ask(&Request::new("POST", path(put.key)).form(encode_form(&fields)), deadline);
         }
@@ -241,11 +242,16 @@ impl Cluster {
         if remove.recursive {
             query.push("recursive=true".to_owned());
         }
+        query.extend(self.note_parameter());
         if remove.dir {
             query.insert(0, "dir=true".to_owned());
         }
         // A retry at a second endpoint would fail if the first one has removed the key.
         self.ask(&Request::new("DELETE", path(remove.key)).query(query.join("&")).once(true), deadline)
+    }
+
+    pub(super) fn note_parameter(&self) -> Option<String> {
+        self.note.as_ref().map(|note| format!("note={}", escape_query(note.as_bytes())))
     }
 
     fn ask(&self, request: &Request, deadline: Deadline) -> Result<Answer, ClientError> {

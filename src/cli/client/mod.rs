@@ -36,7 +36,7 @@ pub(crate) use deadline::Deadline;
 pub(crate) use endpoint::with_brackets;
 pub(crate) use endpoint::{Credentials, Endpoint};
 pub(crate) use error::{ClientError, ConnectionFault, Refusal};
-pub(crate) use history::RecordedChange;
+pub(crate) use history::{History, RecordedChange};
 pub(crate) use keys::{Answer, Exist, Get, Node, Put, Remove, Watcher};
 pub(crate) use members::Member;
 pub(crate) use request::Request;

@@ -5,6 +5,7 @@ pub(super) mod backup;
 mod compare;
 pub(super) mod completions;
 mod confirm;
+pub(super) mod diff;
 pub(super) mod edit;
 pub(super) mod exec_watch;
 pub(super) mod export;

@@ -53,6 +53,8 @@ impl StoreLimits {
             .segment_bytes(u32::try_from(segment).unwrap_or(u32::MAX))
             .history(self.history)
             .history_bytes(size(self.history_bytes))
+            .edits(self.edits)
+            .edit_bytes(size(self.edit_bytes))
     }
 
     /// Returns the maximum size of a request body, at least `default`. A byte of a value may take three bytes

@@ -365,6 +365,11 @@ impl SharedStatus {
         self.cluster.lock().clone()
     }
 
+    /// Reads the status without a copy. The driver may wait meanwhile.
+    pub(super) fn lock(&self) -> parking_lot::MutexGuard<'_, ClusterStatus> {
+        self.cluster.lock()
+    }
+
     /// Changes the status, and wakes the threads that wait for a change.
     pub(super) fn update(&self, update: impl FnOnce(&mut ClusterStatus)) {
         let mut cluster = self.cluster.lock();

@@ -22,7 +22,7 @@ use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::os::calls::Process;
 use crate::os::threads::spawn;
 use crate::replica::StateMachine;
-use crate::tree::Tree;
+use crate::tree::{EditLog, Tree};
 use crate::wal::Identity;
 use crate::watch::History;
 
@@ -55,7 +55,10 @@ impl MirrorEngine {
         if let Ok(Some(cache)) = &loaded {
             session.has_cache(cache.image.position);
         }
-        let state = Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default())));
+        // The edits stay on the member: those of a mirror reach no index.
+        let edits = EditLog::new(store.edits, Index::new(u64::MAX));
+        let state =
+            Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default()), edits));
         let identity = Identity { cluster: ClusterId::default(), member: MemberId::default() };
         Self {
             shared: Shared::new(identity, store, clock, &state),

@@ -43,6 +43,7 @@ use super::result::responder::{Responder, ResultIfDropped};
 use super::shared::{Deadline, Shared};
 use crate::error::Error;
 use crate::mirror::{Ask, Followed, Prefixes, Reply};
+use crate::model::edit::Edit;
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
@@ -218,9 +219,21 @@ impl MirrorEngine {
         }
     }
 
+    /// Asks the member for the edits at and below `key`.
+    pub(crate) async fn edits(&self, key: Key) -> Result<Vec<Edit>, Error> {
+        let reply = self.ask(Ask::Edits(key)).await?;
+        let Reply::Edits(edits) = reply else { unreachable!("the session checks the kind") };
+        Ok(edits.into_iter().map(|sent| sent.0).collect())
+    }
+
     /// Has the member revert `dir` to `index`.
-    pub(crate) async fn revert(&self, dir: Key, index: Index) -> Result<Vec<Arc<Change>>, Error> {
-        let reply = self.ask(Ask::Revert(dir, index)).await?;
+    pub(crate) async fn revert(
+        &self,
+        dir: Key,
+        index: Index,
+        note: String,
+    ) -> Result<Vec<Arc<Change>>, Error> {
+        let reply = self.ask(Ask::Revert(dir, index, note)).await?;
         let Reply::Changes(changes) = reply else { unreachable!("the session checks the kind") };
         Ok(changes)
     }

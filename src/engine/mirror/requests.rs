@@ -153,8 +153,9 @@ impl<T> Requests<T> {
         let fits = |ask: &Ask, reply: &Reply| match (ask, reply) {
             (Ask::Write(command), Reply::Changes(changes)) => command.operations().count() == changes.len(),
             (Ask::Revert(..), Reply::Changes(_))
-            | (Ask::Latest | Ask::Applied(..), Reply::Done)
-            | (Ask::Node(_), Reply::Node(_))
+            | (Ask::Latest | Ask::Applied(..) | Ask::NodeAt(..), Reply::Done)
+            | (Ask::Node(_) | Ask::NodeAt(..), Reply::Node(_))
+            | (Ask::Edits(_), Reply::Edits(_))
             | (Ask::Members(_), Reply::Members(_)) => true,
             _ => false,
         };

@@ -16,8 +16,7 @@ use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{LogIndex, Timestamp};
 use crate::replica::Recovered;
-use crate::replica::snapshot_content::{self, SnapshotContent, SnapshotMeta};
-use crate::tree::Tree;
+use crate::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
 use crate::wal::{
     self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
     Wal, WalConfig,
@@ -57,9 +56,9 @@ pub(crate) fn verify_backup(reader: impl Read) -> Result<BackupFacts, Error> {
     Ok(BackupFacts { identity: header.identity, meta, files })
 }
 
-/// Reads the tree of a backup. Each TTL has as much time left as when the backup was written. Also
+/// Reads a backup. Each TTL has as much time left as when the backup was written. Also
 /// returns that time.
-pub(crate) fn read_backup(reader: impl Read) -> Result<(Tree, Timestamp), Error> {
+pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestamp), Error> {
     let now = Clock::start(Timestamp::default()).now();
     Ok(snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, now)?)
 }
@@ -70,7 +69,7 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(Tree, Timestamp), Error>
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
-    let (tree, backed_up) = read_backup(reader)?;
+    let (LoadedSnapshot { tree, edits, .. }, backed_up) = read_backup(reader)?;
     // The snapshot covers one entry that was never written, and the log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(path, true)?);
@@ -96,6 +95,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         root: tree.root().clone(),
         files,
         history: Vec::new(),
+        edits: Some(edits),
         applied_proposals: AppliedProposals::default(),
     };
     wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;

@@ -88,6 +88,7 @@ pub(in crate::engine) fn replica_config(config: &StoreConfig) -> replica::Replic
     replica::ReplicaConfig {
         wal: wal_config(config),
         history: config.history,
+        edits: config.edits,
         log_bytes: config.log_bytes,
         log_grows: config.log_grows,
         log_entries: u64::MAX,

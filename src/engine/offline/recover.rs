@@ -26,7 +26,7 @@ use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::model::ids::{MemberId, Timestamp};
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
-use crate::tree::Tree;
+use crate::tree::{EditLimits, EditLog, Tree};
 use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, WalError};
 
 /// A member's directory, locked and read, but not changed.
@@ -38,6 +38,7 @@ pub(crate) struct RecoverableDirectory {
     hard_state: HardState,
     last: EntryId,
     tree: Tree,
+    edits: EditLog,
     meta: SnapshotMeta,
 }
 
@@ -53,7 +54,9 @@ impl RecoverableDirectory {
         let Some(identity) = recovery.identity() else {
             return Err(WalError::NoLog { path: disk.path("") }.into());
         };
-        let Recovered { tree, known, .. } = recover(&disk, &recovery, &StoreConfig::default())?;
+        // The member may have greater limits than the default. It applies them when it opens.
+        let config = StoreConfig { edits: EditLimits::NONE, ..StoreConfig::default() };
+        let Recovered { tree, edits, known, .. } = recover(&disk, &recovery, &config)?;
         let (membership, last) = (known.membership(), known.last());
         let is_alone = membership.is_alone(identity.member);
         // Without the first entry, the membership is unknown.
@@ -63,7 +66,7 @@ impl RecoverableDirectory {
         }
         let meta = SnapshotMeta { index: tree.index(), time: known.time() };
         let hard_state = known.hard_state;
-        Ok(Self { disk, recovery, identity, membership, hard_state, last, tree, meta })
+        Ok(Self { disk, recovery, identity, membership, hard_state, last, tree, edits, meta })
     }
 
     pub(crate) fn summary(&self) -> BackupFacts {
@@ -97,6 +100,7 @@ impl RecoverableDirectory {
             hard_state,
             last,
             tree,
+            edits,
             meta,
         } = self;
         recovery.remove_unfinished()?;
@@ -123,6 +127,7 @@ impl RecoverableDirectory {
             root: tree.root().clone(),
             files,
             history: Vec::new(),
+            edits: Some(edits),
             applied_proposals,
         };
         wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;

@@ -147,7 +147,7 @@ impl StandaloneEngine {
 
 /// State of a new store.
 fn empty(config: &StoreConfig) -> Recovered {
-    Recovered::start(InitialState::found(Membership::alone(FIRST_MEMBER)), config.history)
+    Recovered::start(InitialState::found(Membership::alone(FIRST_MEMBER)), &replica_config(config))
 }
 
 /// Checks that a directory belongs to a cluster of one.

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::compat::{json_writer, key_encoding};
 use crate::http::transport::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
+use crate::model::edit::Edit;
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
@@ -82,6 +83,48 @@ impl Encoder for Changes {
         let has_more = self.changes.len() > 0;
         out.text().extend_from_slice(if has_more { b"," } else { b"]}\n" });
         has_more
+    }
+}
+
+/// Encodes `{"oldest":INDEX,"more":BOOL,"edits":[…]}`.
+pub(super) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> Pieces<Edits> {
+    let mut out = Output::for_values(0);
+    write!(out.text(), r#"{{"oldest":{oldest},"more":{has_more},"edits":["#)
+        .expect("writing to a vector succeeds");
+    Pieces::new(out, Edits { edits: edits.into_iter(), current: None })
+}
+
+/// Encoder of the elements of a list of edits, and of the end of the response.
+pub(super) struct Edits {
+    edits: vec::IntoIter<Edit>,
+    /// The rest of the edit that is begun.
+    current: Option<Changes>,
+}
+
+impl Encoder for Edits {
+    fn step(&mut self, out: &mut Output) -> bool {
+        if let Some(changes) = &mut self.current
+            && changes.changes.len() > 0
+        {
+            changes.step(out);
+            return true;
+        }
+        let (text, next) = (out.text(), self.edits.next());
+        let Some(Edit { index, previous, time, author, note, changes }) = next else {
+            text.extend_from_slice(b"]}\n");
+            return false;
+        };
+        let comma = if self.current.is_some() { "," } else { "" };
+        write!(text, r#"{comma}{{"index":{index},"previous":{previous},"time":"{time}""#)
+            .expect("writing to a vector succeeds");
+        let author =
+            author.iter().flat_map(|author| [("author", author.name()), ("authorKind", author.kind())]);
+        for (name, value) in author.chain(note.as_deref().map(|note| ("note", note))) {
+            json_writer::string(field(text, name), value.as_bytes());
+        }
+        field(text, "changes").push(b'[');
+        self.current = Some(Changes { changes: changes.into_iter(), has_times: false });
+        true
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) struct Revert<'a> {
     /// Whether the transaction requires that the directory is unchanged. Otherwise a leased key can appear before it
     /// is applied, so it deletes no directory recursively.
     pub(super) is_strict: bool,
+    /// Whether the earlier content has its files with a TTL. Otherwise the current ones stay.
+    pub(super) restores_ttls: bool,
     pub(super) has_changes: bool,
 }
 
@@ -51,7 +53,11 @@ impl Revert<'_> {
         wanted: Option<&'n Node>,
         next: &mut Vec<Step<'n>>,
     ) -> Self {
-        if current.is_some_and(|current| is_leased(current) && !was_permanent(current, wanted)) {
+        let is_unknown = |node: &Node| !self.restores_ttls && !node.is_dir() && node.deadline().is_some();
+        let is_kept = |node| {
+            (is_leased(node) && !was_permanent(node, wanted)) || (is_unknown(node) && wanted.is_none())
+        };
+        if current.is_some_and(is_kept) {
             return self;
         }
         let wanted = wanted.filter(|wanted| {
@@ -60,7 +66,7 @@ impl Revert<'_> {
         });
         if let Some(node) = current.filter(|node| Some(node.is_dir()) != wanted.map(Node::is_dir)) {
             // The leased keys below the node stay, and so do the directories above those.
-            let stays = node.descendants_with_hidden().any(is_leased);
+            let stays = node.descendants_with_hidden().any(|node| is_leased(node) || is_unknown(node));
             let is_recursive = self.is_strict && !stays;
             if !is_recursive {
                 next.extend(children(node).map(|child| Step::Restore { current: Some(child), wanted: None }));

@@ -40,7 +40,7 @@ fn successful(tree: &Tree, operations: Vec<Operation>) -> Transaction {
     let mut kept = transaction(Vec::new());
     for operation in operations {
         kept.operations.push(operation);
-        if crate::tree::preview(tree.root().clone(), tree.index(), tree.time(), kept.clone()).is_err() {
+        if crate::tree::preview(tree.root().clone(), tree.index(), tree.time(), kept.clone(), drop).is_err() {
             kept.operations.pop();
         }
     }

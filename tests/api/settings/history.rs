@@ -54,8 +54,8 @@ fn earlier_content_is_the_one_that_views_have_shown(stores: usize) {
 quick_and_long!(earlier_content_is_the_one_that_views_have_shown, 8, 50);
 
 #[test]
-fn the_history_ends_with_its_limit_and_after_a_lost_directory() {
-    let store = Store::builder().history(3).open().unwrap();
+fn the_history_ends_with_its_limit_and_keeps_deleted_directories() {
+    let store = Store::builder().history(2).edits(3).open().unwrap();
     let indexes: Vec<_> = (0..5).map(|n| store.set("/a", n).unwrap().index()).collect();
     let at = |index| store.get_at("/a", index).map(|node| node.and_then(|node| node.parse::<u32>()));
     assert_eq!(at(indexes[1]).unwrap(), Some(1));
@@ -65,7 +65,6 @@ fn the_history_ends_with_its_limit_and_after_a_lost_directory() {
         store.history("/a").unwrap().iter().map(|change| change.node.parse::<u32>()).collect();
     assert_eq!(values, [Some(2), Some(3), Some(4)]);
 
-    // A snapshot contains the changes, but not the content of deleted directories.
     let data = directory();
     let store = Store::open(data.path()).unwrap();
     let before = store.set("/d/a", 1).unwrap().index();
@@ -74,7 +73,7 @@ fn the_history_ends_with_its_limit_and_after_a_lost_directory() {
     store.snapshot().unwrap();
     drop(store);
     let store = Store::open(data.path()).unwrap();
-    assert!(matches!(store.get_at("/d/a", before), Err(Error::HistoryGone { oldest }) if oldest == deleted));
+    assert!(store.get_at("/d/a", before).unwrap().is_some());
     assert_eq!(store.get_at("/d/a", deleted).unwrap(), None);
 }
 

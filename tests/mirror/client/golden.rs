@@ -7,11 +7,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spinney::internals::mirror::{
     self, Answer, Ask, Cache, CacheHeader, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed,
-    Hello, Image, MemberState, Position, Prefixes, Reply, Report, Request, SettingsProblem, Stamp, ToMember,
-    ToMirror, Welcome,
+    Hello, Image, MemberState, Position, Prefixes, Reply, Report, Request, SentEdit, SettingsProblem, Stamp,
+    ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Command, Put, PutMode, Tree, Value};
-use spinney::{ClusterId, Error, Index, Key, Timestamp};
+use spinney::internals::tree::{Command, EditLimits, EditLog, Put, PutMode, Signature, Tree, Value};
+use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
 
 /// Returns a line with `bytes` in hexadecimal.
 fn line(bytes: &[u8]) -> String {
@@ -80,12 +80,14 @@ fn frames_and_the_cache_keep_their_bytes() {
         timeout_ms: 8,
     }));
     for ask in [
-        Ask::Write(Command::Put(put)),
+        Ask::Write(Command::Put(put.clone())),
         Ask::Latest,
         Ask::Node(key.clone()),
-        Ask::Revert(key.clone(), index),
+        Ask::Revert(key.clone(), index, "n".to_owned()),
         Ask::Members(key.clone()),
         Ask::Applied(key.clone(), index),
+        Ask::Edits(key.clone()),
+        Ask::NodeAt(key.clone(), index),
     ] {
         lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
     }
@@ -110,7 +112,15 @@ fn frames_and_the_cache_keep_their_bytes() {
         version: 3,
     }));
     let members = vec![MemberState { member: "m".to_owned(), mirrors: 2, state, is_reachable: true }];
-    for reply in [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members)] {
+    let mut log = EditLog::new(EditLimits::NONE, Index::new(0));
+    let permanent = Put { ttl_ms: None, ..put };
+    tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
+    let signature = Signature { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
+    log.record(&effects, Some(Arc::new(signature)));
+    let edits = Reply::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
+    for reply in
+        [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members), edits]
+    {
         lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(reply) }));
     }
     for error in errors(&key, node) {

@@ -3,6 +3,7 @@
 mod bad_input;
 mod cache;
 mod calls;
+mod edits;
 mod failures;
 mod golden;
 mod model;

@@ -64,7 +64,7 @@ fn no_byte_of_the_stores_own_directory_is_sent_even_to_root() {
     );
     assert!(matches!(wire.ask(check("/", Expect::Absent)), Err(Error::CompareFailed { .. })));
     assert!(
-        matches!(wire.ask(Ask::Revert(key("/"), before)), Ok(Reply::Changes(changes)) if changes.len() == 1)
+        matches!(wire.ask(Ask::Revert(key("/"), before, String::new())), Ok(Reply::Changes(changes)) if changes.len() == 1)
     );
     assert!(!wire.has_received("_spinney"));
 
@@ -72,8 +72,10 @@ fn no_byte_of_the_stores_own_directory_is_sent_even_to_root() {
     let remove = Delete { key: key("/_spinney"), dir: true, recursive: true, condition: None };
     for ask in [
         Ask::Node(key(user)),
-        Ask::Revert(key("/_spinney"), before),
+        Ask::Revert(key("/_spinney"), before, String::new()),
         Ask::Members(key("/_spinney")),
+        Ask::Edits(key("/_spinney")),
+        Ask::NodeAt(key(user), before),
         set("/_spinney/auth/enabled", "false"),
         Ask::Write(Command::Delete(remove)),
         check(user, Expect::Index(Index::new(1))),
@@ -117,7 +119,7 @@ fn a_guest_reads_and_writes_no_more_than_its_role_allows() {
     for ask in [
         Ask::Node(key("/exact")),
         Ask::Node(key("/app/a")),
-        Ask::Revert(key("/public"), index),
+        Ask::Revert(key("/public"), index, String::new()),
         Ask::Applied(key("/app"), index),
         set("/public/a", "1"),
         check("/public", Expect::Absent),

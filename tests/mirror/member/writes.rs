@@ -76,12 +76,12 @@ fn a_fence_stops_writes_and_reverts_of_the_earlier_connection() {
     new.read_until(member.store.index());
     new.ask(set("/app/a", "new")).unwrap();
 
-    for ask in [set("/app/a", "old"), Ask::Revert(key("/app"), first)] {
+    for ask in [set("/app/a", "old"), Ask::Revert(key("/app"), first, String::new())] {
         assert!(is_timed_out_and_not_applied(&old.ask(ask).unwrap_err()));
     }
     assert_eq!(member.store.get("/app/a").unwrap().text(), Some("new"));
     assert!(!old.has_received("fences"));
-    new.ask(Ask::Revert(key("/app"), first)).unwrap();
+    new.ask(Ask::Revert(key("/app"), first, String::new())).unwrap();
     assert_eq!(member.store.get("/app/a").unwrap().text(), Some("first"));
 }
 

@@ -523,7 +523,7 @@ fn is_unique(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::CreateInOrder(_) => true,
         Command::Transaction(transaction) => !transaction.operations.is_empty(),
-        Command::Delete(_) | Command::Expire | Command::AdvanceIndex(_) => false,
+        Command::Delete(_) | Command::Expire | Command::AdvanceIndex(_) | Command::Signed(_) => false,
     }
 }
 

@@ -178,7 +178,12 @@ impl World {
         let applied = replica.applied().index;
         let compared = {
             let tree = replica.state().tree();
-            self.reference_log.compare(applied, tree.index().get(), wholly.then(|| tree.root()))
+            let compared =
+                self.reference_log.compare(applied, tree.index().get(), wholly.then(|| tree.root()));
+            let edits = wholly.then(|| replica.state().edits());
+            compared.and_then(|()| {
+                edits.map_or(Ok(()), |log| self.reference_log.compare_edits(tree.index(), &log))
+            })
         };
         let member = self.machines[place.0].member();
         self.require_ok(compared.map_err(|what| format!("{member}: {what}")));

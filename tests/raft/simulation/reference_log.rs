@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, Payload};
-use spinney::internals::tree::Command;
-use spinney::{LogIndex, Node, Term};
+use spinney::internals::tree::{Command, EditLog};
+use spinney::{Edit, Index, LogIndex, Node, Term};
 
 use crate::model::{self, Model, No};
 
@@ -45,6 +45,8 @@ pub struct ReferenceLog {
     versions: BTreeMap<String, Vec<(u64, Option<model::Entry>)>>,
     /// Model of the deduplication.
     applied_proposals: super::dedup_model::DedupModel,
+    /// All edits that any member has shown, by index.
+    edits: BTreeMap<Index, Edit>,
 }
 
 impl ReferenceLog {
@@ -143,6 +145,33 @@ impl ReferenceLog {
             if versions.last().and_then(|(_, entry)| entry.as_ref()) != now.as_ref() {
                 versions.push((index, now));
             }
+        }
+    }
+
+    /// Compares the edits of a member whose tree is at `index` with those of all members, and with the changes.
+    pub fn compare_edits(&mut self, index: Index, log: &EditLog) -> Result<(), String> {
+        let own: Vec<Edit> = log.edits(index, |_| true).collect();
+        for edit in &own {
+            self.edits.entry(edit.index).or_insert_with(|| edit.clone());
+        }
+        let known = self.edits.range(..=index).rev().take_while(|(index, _)| **index > log.oldest());
+        if !known.map(|(_, edit)| edit).eq(&own) {
+            return Err(format!(
+                "the edits after {} differ from those of other members: {own:?}",
+                log.oldest()
+            ));
+        }
+        let has =
+            |index: u64| own.iter().flat_map(|edit| &edit.changes).any(|one| one.index().get() == index);
+        let is_permanent = |index: u64| {
+            let event = self.event(index).expect("the tree was compared before");
+            !["delete", "compareAndDelete", "expire"].contains(&event.action)
+                && event.entry.deadline.is_none()
+                && !event.path.starts_with("/_spinney")
+        };
+        match (log.oldest().get() + 1..=index.get()).find(|index| is_permanent(*index) && !has(*index)) {
+            Some(index) => Err(format!("the change {index} is in no edit")),
+            None => Ok(()),
         }
     }
 

@@ -36,6 +36,8 @@ pub(super) fn of_one(all: &ReplicaConfig, plan: &Plan, place: Place) -> ReplicaC
             _ => {}
         }
     }
+    // Members differ in the number of edits that they keep.
+    settings.edits.edits = *random.pick(&[0, 3, 20]);
     settings
 }
 

@@ -3,7 +3,7 @@
 //! Written from etcd's rules alone, in the plainest way that works. [`duel`] plays commands on both and compares.
 
 pub(crate) mod duel;
-mod steps;
+pub(crate) mod steps;
 
 use std::collections::BTreeMap;
 
@@ -72,6 +72,7 @@ impl Model {
             Command::CreateInOrder(create) => self.create_in_order(create).map(|event| events.push(event)),
             Command::Transaction(transaction) => self.transact(transaction).map(|own| events.extend(own)),
             Command::Expire => Ok(()),
+            Command::Signed(_) => unreachable!("the steps have no signatures"),
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => {
                 self.transact(transaction).map(|own| {
                     events.extend(own);

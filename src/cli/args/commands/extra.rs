@@ -30,12 +30,31 @@ pub(crate) struct Tree {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The server keeps the last 1,000 changes: see --history of `spinney serve`. Renewals of TTLs and hidden keys \
-        are omitted.\n\nExamples:\n  spinney history /app\n  spinney -o json history /app/port"
+    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Keys with a TTL make no edits, and \
+        hidden keys are omitted.\n\nExamples:\n  spinney history /app\n  spinney -o json history /app/port"
 )]
 pub(crate) struct History {
-    /// Key or directory whose changes are listed
+    /// Key or directory whose edits are listed
     pub(crate) key: OsString,
+    /// List single changes, with the recent ones of keys with a TTL
+    #[arg(long)]
+    pub(crate) changes: bool,
+}
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Keys with a TTL and hidden keys are omitted.\n\nExamples:\n  spinney diff /app --from 1234\n  \
+        spinney diff /app --from 1234 --to 1240"
+)]
+pub(crate) struct Diff {
+    /// Key or directory to compare
+    pub(crate) key: OsString,
+    /// The first state is that after the change with this index: see `spinney history`
+    #[arg(long, value_name = "INDEX", value_parser = number::<u64>)]
+    pub(crate) from: u64,
+    /// Index of the second state [default: the current state]
+    #[arg(long, value_name = "INDEX", value_parser = number::<u64>)]
+    pub(crate) to: Option<u64>,
 }
 
 #[derive(Args, Debug)]

@@ -16,7 +16,8 @@ pub(crate) use access::{AuthCommand, GrantRole, RoleCommand, UserCommand};
 pub(crate) use cluster::{ClusterHealth, MemberCommand, Proxy};
 pub(crate) use directories::{Backup, Recover};
 pub(crate) use extra::{
-    Completions, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree, env_prefix,
+    Completions, Diff, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree,
+    env_prefix,
 };
 pub(crate) use keys::{Directory, Get, Key, Ls, Mk, Rm, Set, Update};
 pub(crate) use render::Render;
@@ -72,8 +73,10 @@ pub(crate) enum Command {
     Locks(Locks),
     /// Edit a value in an editor
     Edit(Edit),
-    /// List the changes of a key or directory
+    /// List the edits of a key or directory, with their authors
     History(History),
+    /// Compare two states of a key or directory
+    Diff(Diff),
     /// Restore a key or directory as it was after a change
     Revert(Revert),
     /// Show which edit of their settings is active on each member

@@ -67,6 +67,9 @@ impl<'a> Backend<'a> {
     /// Opens the data directory, or connects to the servers if `data_dir` is `None`. Does not create a
     /// missing directory: see [`Backend::create`].
     pub(crate) fn open(context: &'a CommandContext, data_dir: Option<&Path>) -> Result<Self, Failure> {
+        if data_dir.is_some() && context.message().is_some() {
+            return Err(Failure::plain("--message needs a server; omit it, or --data-dir"));
+        }
         if let Some(path) = data_dir
             && (!path.exists() || matches!(Store::verify(path), Err(Error::Log(WalError::NoLog { .. }))))
         {

@@ -45,7 +45,7 @@ impl Server<'_> {
     }
 
     pub(super) fn check(&self, steps: &[Step], with_hidden: bool) -> Result<(), Refusal> {
-        let request = transaction_request(steps, with_hidden, None, true);
+        let request = transaction_request(steps, with_hidden, None, None, true);
         // A read-only proxy responds with status 501, which is an error here.
         let Ok(reply) = self.cluster.send(&request, self.context.import_deadline()) else { return Ok(()) };
         match (reply.status, serde_json::from_slice(&reply.body)) {
@@ -131,6 +131,8 @@ struct Body<'a> {
     index: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -164,7 +166,13 @@ enum Operation<'a> {
 }
 
 /// Returns the request for a transaction.
-fn transaction_request(steps: &[Step], with_hidden: bool, index: Option<u64>, dry_run: bool) -> Request {
+fn transaction_request(
+    steps: &[Step],
+    with_hidden: bool,
+    index: Option<u64>,
+    note: Option<&str>,
+    dry_run: bool,
+) -> Request {
     let body = Body {
         checks: checks(steps)
             .map(|(key, index)| Check { key, index, absent: index.is_none().then_some(true) })
@@ -181,6 +189,7 @@ fn transaction_request(steps: &[Step], with_hidden: bool, index: Option<u64>, dr
             .collect(),
         index,
         dry_run,
+        note,
     };
     let body = serde_json::to_string(&body).expect("text and numbers can be written as JSON");
     // A retry at a second server would fail if the first one has applied the transaction.
@@ -194,7 +203,7 @@ fn transact(
     with_hidden: bool,
     index: Option<u64>,
 ) -> Result<u64, Refusal> {
-    let request = transaction_request(steps, with_hidden, index, false);
+    let request = transaction_request(steps, with_hidden, index, cluster.note.as_deref(), false);
     let reply = cluster.send(&request, context.import_deadline()).map_err(|error| refused(&error, steps))?;
     match (reply.status, serde_json::from_slice(&reply.body)) {
         (200, _) => Ok(reply.index.unwrap_or_default()),

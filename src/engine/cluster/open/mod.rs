@@ -198,6 +198,7 @@ fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> replica::Rep
         raft,
         wal: WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() },
         history: config.history,
+        edits: config.edits,
         log_bytes: config.log_bytes,
         log_grows: config.log_grows,
         boot_id_base: Clock::first_boot_id(),

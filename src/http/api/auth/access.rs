@@ -10,7 +10,12 @@ use super::passwords::Stored;
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{Registry, Versioned};
 use crate::http::api::context::ApiContext;
+use crate::http::api::error::ApiError;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
+use crate::model::edit::Author;
+
+/// Maximum length of a user's name in an edit. A longer one might not fit into a log record beside the write.
+const AUTHOR_CHARACTERS_MAX: usize = 256;
 
 /// Credentials of a request, from its `Authorization` header.
 enum RequestCredentials {
@@ -44,6 +49,12 @@ impl Principal {
         }
     }
 
+    /// Returns the user as the author of edits.
+    fn author(&self) -> Option<Author> {
+        let Self::User(user) = self else { return None };
+        Some(Author::User(user.user.chars().take(AUTHOR_CHARACTERS_MAX).collect()))
+    }
+
     /// Reads the roles that exist, one at a time.
     fn roles(&self, registry: &Registry<'_>) -> impl Iterator<Item = Role> {
         let (guest, granted) = match self {
@@ -61,21 +72,32 @@ impl Principal {
     }
 }
 
-/// Whether a request may access the key at `path`, the decoded path after `/v2/keys`.
+/// Whether [`authorize`] accepts a request.
 pub(in crate::http) async fn may_access(
     context: &ApiContext,
     parts: &Parts,
     path: &[u8],
     recursive: bool,
 ) -> bool {
+    authorize(context, parts, path, recursive).await.is_ok()
+}
+
+/// Checks that a request may access the key at `path`, the decoded path after `/v2/keys`. Returns the user of a write.
+pub(in crate::http) async fn authorize(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    recursive: bool,
+) -> Result<Option<Author>, ApiError> {
     let registry = Registry(context.store());
     if !registry.is_enabled() {
-        return true;
+        return Ok(None);
     }
     let write = parts.method != Method::GET && parts.method != Method::HEAD;
     let principal = Principal::of(context, parts).await;
     let recursive = recursive && principal.checks_recursion();
-    principal.roles(&registry).any(|role| role.allows(path, write, recursive))
+    let is_allowed = principal.roles(&registry).any(|role| role.allows(path, write, recursive));
+    is_allowed.then(|| write.then(|| principal.author()).flatten()).ok_or_else(ApiError::unauthorized)
 }
 
 /// Whether a request comes from a user with the role `root`. Always true while auth is disabled.
@@ -88,6 +110,7 @@ pub(in crate::http) async fn is_root(context: &ApiContext, parts: &Parts) -> boo
 pub(in crate::http) struct WriteRights {
     roles: Vec<Role>,
     checks_recursion: bool,
+    pub(in crate::http) user: Option<Author>,
 }
 
 impl WriteRights {
@@ -95,12 +118,16 @@ impl WriteRights {
     pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
         let registry = Registry(context.store());
         if !registry.is_enabled() {
-            return Some(Self { roles: vec![Role::for_all_keys(ROOT)], checks_recursion: false });
+            return Some(Self { roles: vec![Role::for_all_keys(ROOT)], checks_recursion: false, user: None });
         }
         let principal = Principal::of(context, parts).await;
         let may_write = |role: &Role| !names(&role.permissions.kv.write).is_empty();
         let roles: Vec<_> = principal.roles(&registry).filter(may_write).collect();
-        (!roles.is_empty()).then(|| Self { roles, checks_recursion: principal.checks_recursion() })
+        (!roles.is_empty()).then(|| Self {
+            roles,
+            checks_recursion: principal.checks_recursion(),
+            user: principal.author(),
+        })
     }
 
     /// Whether the request may write the key at `path`, which begins with a slash.
@@ -110,25 +137,25 @@ impl WriteRights {
 }
 
 /// Permissions of a connection that reads and writes many keys. Guests need a pattern with `*` for recursion, too.
-pub(in crate::http) struct KeyRights(Vec<Role>);
+pub(in crate::http) struct KeyRights(Vec<Role>, Option<Author>);
 
 impl KeyRights {
     /// Returns the permissions of a request, or `None` if its credentials are wrong.
     pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
         let registry = Registry(context.store());
         if !registry.is_enabled() {
-            return Some(Self(vec![Role::for_all_keys(ROOT)]));
+            return Some(Self(vec![Role::for_all_keys(ROOT)], None));
         }
         match Principal::of(context, parts).await {
             Principal::Refused => None,
-            principal => Some(Self(principal.roles(&registry).collect())),
+            principal => Some(Self(principal.roles(&registry).collect(), principal.author())),
         }
     }
 
     #[cfg(test)]
     pub(in crate::http) fn with_patterns(read: &[&str], write: &[&str]) -> Self {
         let role = serde_json::json!({"permissions": {"kv": {"read": read, "write": write}}});
-        Self(vec![serde_json::from_value(role).unwrap()])
+        Self(vec![serde_json::from_value(role).unwrap()], None)
     }
 
     /// Whether the key at `path`, which begins with a slash, may be read or written.
@@ -141,6 +168,11 @@ impl KeyRights {
     pub(in crate::http) fn patterns(&self, write: bool) -> impl Iterator<Item = &str> {
         let all = self.0.iter().map(|role| &role.permissions.kv);
         all.flat_map(move |kv| names(if write { &kv.write } else { &kv.read })).map(String::as_str)
+    }
+
+    /// The authenticated user, if there is one.
+    pub(in crate::http) fn user(&self) -> Option<&Author> {
+        self.1.as_ref()
     }
 
     /// Whether any key may be written.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   GET  /spinney/v1/history/KEY            {"oldest": 3, "changes": [{"action": "set", "node": {…}, "time": …}, …]}
+//!   GET  /spinney/v1/history/KEY?edits=true {"oldest": 3, "more": false, "edits": [{"index": 9, …, "changes": […]}, …]}
 //!   GET  /spinney/v1/history/KEY?index=7    the node after change 7, as from /v2/keys
 //!   POST /spinney/v1/revert/KEY?index=7     {"index": 9, "changes": [{"action": "set", "node": {…}}, …]}
 //! ```
@@ -12,16 +13,22 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
 use super::listing::{self, Scope};
-use super::request::{KeysRequest, parse_key};
+use super::request::{KeysRequest, Reader, parse_key};
 use super::{parse, success};
 use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
+use crate::error::Error;
 use crate::http::api::context::ApiContext;
 use crate::http::api::error::ApiError;
 use crate::http::api::{auth, encode};
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::Index;
 use crate::model::key::Key;
+use crate::store::Store;
+use crate::watch::Filter;
+
+/// Default number of edits in a response.
+const EDITS_PER_PAGE: u64 = 100;
 
 /// Handles a request for the history of the key at `path`.
 pub(in crate::http) async fn read(context: &ApiContext, parts: &Parts, path: &[u8]) -> ApiResponse {
@@ -46,8 +53,10 @@ fn finish(context: &ApiContext, result: Result<ApiResponse, ApiError>) -> ApiRes
 }
 
 async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<ApiResponse, ApiError> {
-    let at = index(parts)?;
-    let KeysRequest::Get { key, scope, linearizable } =
+    let query = query(parts)?;
+    let read = Reader(&query);
+    let at = read.number("index", 203)?.map(Index::new);
+    let (KeysRequest::Get { key, scope, linearizable }, _) =
         parse(context, parts, path, &mut Body::empty()).await?
     else {
         return Err(ApiError::bad_request(209, "a history cannot be watched: use /v2/keys with waitIndex"));
@@ -59,14 +68,26 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
     {
         latest.await?;
     }
-    match at {
-        Some(index) => read_at(context, key, scope, index).await,
-        None => {
-            let (oldest, changes) = context.store().recorded_changes(&key, scope.recursive);
-            let body = encode::changes("oldest", oldest, changes, true);
-            Ok(success(context, StatusCode::OK, body, context.store().index()))
-        }
+    if let Some(index) = at {
+        return read_at(context, key, scope, index).await;
     }
+    let (store, filter) = (context.store(), Filter { key, recursive: scope.recursive, hidden: scope.hidden });
+    let body: Body = if read.flag("edits")? {
+        let until = read.number("until", 203)?.map_or(store.index(), Index::new);
+        let limit =
+            usize::try_from(read.number("limit", 209)?.unwrap_or(EDITS_PER_PAGE)).unwrap_or(usize::MAX);
+        let (oldest, mut edits) = store.newest_edits(&filter, until, limit.saturating_add(1));
+        let has_more = edits.len() > limit;
+        edits.truncate(limit);
+        encode::edits(oldest, has_more, edits).into()
+    } else {
+        let recent = store.recorded_changes(&filter.key, scope.recursive);
+        let (oldest, edits) =
+            store.newest_edits(&Filter { hidden: false, ..filter }, store.index(), usize::MAX);
+        let (oldest, changes) = (oldest.min(recent.0), Store::prepend_edits(edits.into_iter().rev(), recent));
+        encode::changes("oldest", oldest, changes, true).into()
+    };
+    Ok(success(context, StatusCode::OK, body, store.index()))
 }
 
 /// Responds with the node that was at `key` after the change `index`.
@@ -84,30 +105,45 @@ async fn read_at(
 }
 
 async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<ApiResponse, ApiError> {
-    let index =
-        index(parts)?.ok_or_else(|| ApiError::bad_request(203, "the parameter \"index\" is missing"))?;
+    let query = query(parts)?;
+    let read = Reader(&query);
+    let index = read.number("index", 203)?;
+    let index = index.ok_or_else(|| ApiError::bad_request(203, "the parameter \"index\" is missing"))?;
+    let (note, is_dry_run) = (read.note()?.unwrap_or_default(), read.flag("dry_run")?);
+    let since = read.number("unchanged_since", 203)?.map(Index::new);
+    let user = auth::authorize(context, parts, path, true).await?;
     // The response shows the old content.
     let mut reading = parts.clone();
     reading.method = Method::GET;
-    for parts in [parts, &reading] {
-        if !auth::may_access(context, parts, path, true).await {
-            return Err(ApiError::unauthorized());
-        }
-    }
+    auth::authorize(context, &reading, path, true).await?;
+
     let (store, key) = (context.store().clone(), parse_key(path)?);
-    let changes = context.threads().run(move || store.revert(&key, index).wait()).await?;
+    let is_edited = move |store: &Store, key: &Key| {
+        since.is_some_and(|since| store.view_without_edits(key, since).is_none())
+    };
+    let dir = key.clone();
+    let revert = context.store().revert_with(Ok(key.clone()), Index::new(index), note, move |command| {
+        // The command has a condition of its own, for the time from its view on.
+        std::future::ready(match is_dry_run {
+            _ if is_edited(&store, &dir) => Err(Error::Busy),
+            true => store.preview_changes(command),
+            false => store.engine().submit(store.sign(command, user.clone(), None)).wait(),
+        })
+    });
+    let changes = context.threads().run(move || revert.wait()).await?;
+    if matches!(changes, Err(Error::Busy)) && is_edited(context.store(), &key) {
+        return Err(ApiError::new(101, key_encoding::to_wire(&key), context.store().index()));
+    }
     let changes = changes.inspect_err(|error| context.stats().count_failed_proposal(error))?;
-    let index = changes.last().map_or_else(|| context.store().index(), |change| change.index());
+    let index = changes
+        .last()
+        .filter(|_| !is_dry_run)
+        .map_or_else(|| context.store().index(), |change| change.index());
     let body = encode::changes("index", index, changes, false);
     Ok(success(context, StatusCode::OK, body, index))
 }
 
-/// Returns the parameter `index`.
-fn index(parts: &Parts) -> Result<Option<Index>, ApiError> {
+fn query(parts: &Parts) -> Result<Parameters<'_>, ApiError> {
     let query = parts.uri.query().unwrap_or_default().as_bytes();
-    let parameters = Parameters::parse(b"", query).map_err(|cause| ApiError::bad_request(210, cause))?;
-    let Some(index) = parameters.first("index") else { return Ok(None) };
-    let index = str::from_utf8(index).ok().and_then(|index| index.parse().ok());
-    let index = index.ok_or_else(|| ApiError::bad_request(203, "invalid value for \"index\""))?;
-    Ok(Some(Index::new(index)))
+    Parameters::parse(b"", query).map_err(|cause| ApiError::bad_request(210, cause))
 }

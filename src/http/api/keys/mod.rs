@@ -30,6 +30,7 @@ use crate::http::transport::response::{
     self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM,
 };
 use crate::http::transport::waiting::Waits;
+use crate::model::edit::{Author, Signature};
 use crate::model::event::Action;
 use crate::model::ids::Index;
 use crate::store::ReadResult;
@@ -55,7 +56,7 @@ pub(super) async fn handle(
     }
     let started = Instant::now();
     let result = match parse(context, parts, path, body).await {
-        Ok(request) => execute(context, request, load).await,
+        Ok((request, user)) => execute(context, request, user, load).await,
         Err(error) => Err(error),
     };
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
@@ -66,21 +67,19 @@ pub(super) async fn handle(
     response
 }
 
-/// Parses and authorizes a request.
+/// Parses and authorizes a request. Also returns its user, if it has one.
 async fn parse(
     context: &ApiContext,
     parts: &Parts,
     path: &[u8],
     body: &mut Body,
-) -> Result<KeysRequest, ApiError> {
+) -> Result<(KeysRequest, Option<Author>), ApiError> {
     let form = read_form(context, parts, path, body).await?;
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::bad_request(210, cause))?;
     let parameters = RequestParameters::parse(&parts.method, &parameters)?;
-    if !auth::may_access(context, parts, path, parameters.recursive).await {
-        return Err(ApiError::unauthorized());
-    }
-    parameters.into_request(path)
+    let user = auth::authorize(context, parts, path, parameters.recursive).await?;
+    Ok((parameters.into_request(path)?, user))
 }
 
 /// Reads the body if it is a form. Other bodies are ignored, as in etcd.
@@ -104,7 +103,12 @@ async fn read_form(
     Ok(context.read_body(body).await?)
 }
 
-async fn execute(context: &ApiContext, request: KeysRequest, load: Load) -> Result<ApiResponse, ApiError> {
+async fn execute(
+    context: &ApiContext,
+    request: KeysRequest,
+    user: Option<Author>,
+    load: Load,
+) -> Result<ApiResponse, ApiError> {
     match request {
         KeysRequest::Get { key, scope, linearizable } => {
             if linearizable && let Some(latest) = context.store().linearizable_read() {
@@ -116,7 +120,9 @@ async fn execute(context: &ApiContext, request: KeysRequest, load: Load) -> Resu
             Ok(success(context, StatusCode::OK, body, index))
         }
         KeysRequest::Watch(params) => watch(context, params),
-        KeysRequest::Write { command, no_value } => write(context, command, no_value, load).await,
+        KeysRequest::Write { command, no_value, note } => {
+            write(context, command, Signature { author: user, note }, no_value, load).await
+        }
     }
 }
 
@@ -136,10 +142,12 @@ fn watch(context: &ApiContext, params: WatchParams) -> Result<ApiResponse, ApiEr
 async fn write(
     context: &ApiContext,
     command: Command,
+    signature: Signature,
     no_value: bool,
     load: Load,
 ) -> Result<ApiResponse, ApiError> {
     let (kind, condition) = (kind_of(&command), condition_of(&command).cloned());
+    let command = context.store().sign(command, signature.author, signature.note);
     let pending = match load {
         Load::SingleClient => context.store().write_or_submit(command),
         Load::Shared => context.store().submit(command),

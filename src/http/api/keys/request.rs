@@ -28,6 +28,7 @@ pub(super) enum KeysRequest {
         command: Command,
         /// Whether the response omits the node.
         no_value: bool,
+        note: Option<String>,
     },
 }
 
@@ -58,6 +59,7 @@ pub(super) struct RequestParameters {
     prev_exist: Option<bool>,
     refresh: bool,
     hidden: bool,
+    note: Option<String>,
 }
 
 impl RequestParameters {
@@ -112,6 +114,7 @@ impl RequestParameters {
             refresh,
             // Other values are ignored, as in etcd.
             hidden: parameters.first("hidden") == Some(b"true"),
+            note: read.note()?,
         })
     }
 
@@ -145,7 +148,7 @@ impl RequestParameters {
                 Command::Put(Put { key, mode, value, ttl_ms, dir, refresh })
             }
         };
-        Ok(KeysRequest::Write { command, no_value })
+        Ok(KeysRequest::Write { command, no_value, note: self.note })
     }
 }
 
@@ -169,6 +172,13 @@ impl Reader<'_> {
         };
         self.read(name, parse)
             .map_err(|()| ApiError::bad_request(code, format!("invalid value for \"{name}\"")))
+    }
+
+    /// Reads the parameter `note`. An empty one counts as none.
+    pub(super) fn note(&self) -> Result<Option<String>, ApiError> {
+        let note = self.read("note", |note| String::from_utf8(note.to_vec()).ok());
+        let note = note.map_err(|()| ApiError::bad_request(209, "the note is not UTF-8"))?;
+        Ok(note.filter(|note| !note.is_empty()))
     }
 
     pub(in crate::http) fn flag(&self, name: &str) -> Result<bool, ApiError> {

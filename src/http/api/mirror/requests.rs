@@ -12,14 +12,13 @@ use crate::engine::Deadline;
 use crate::error::Error;
 use crate::http::api::auth::KeyRights;
 use crate::http::api::context::ApiContext;
-use crate::mirror::{Ask, ConnectionId, FRAME_BYTES_MAX, Reply};
+use crate::mirror::{Ask, ConnectionId, FRAME_BYTES_MAX, Reply, SentEdit};
+use crate::model::edit::Author;
 use crate::model::event::Change;
-use crate::model::ids::Index;
-use crate::model::key::Key;
 use crate::node::Node;
 use crate::settings;
 use crate::store::{Store, Waiter};
-use crate::tree::{Check, Command, Expect, Operation, Transaction};
+use crate::tree::{Check, Command, Expect, Signed};
 
 /// Number and size of the requests in progress at which the member stops reading a connection.
 const REQUESTS_MAX: usize = 1_024;
@@ -29,6 +28,8 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 pub(super) struct Requests<'a> {
     context: &'a ApiContext,
     connection: ConnectionId,
+    /// Name of the mirror.
+    name: String,
     running: Vec<Running<'a>>,
     finished: Vec<Finished>,
     /// Size of the frames of the running requests.
@@ -61,8 +62,8 @@ pub(super) struct Timing {
 }
 
 impl<'a> Requests<'a> {
-    pub(super) fn new(context: &'a ApiContext, connection: ConnectionId) -> Self {
-        Self { context, connection, running: Vec::new(), finished: Vec::new(), bytes: 0 }
+    pub(super) fn new(context: &'a ApiContext, connection: ConnectionId, name: String) -> Self {
+        Self { context, connection, name, running: Vec::new(), finished: Vec::new(), bytes: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -97,14 +98,27 @@ impl<'a> Requests<'a> {
             return Err(not_applied(Error::TimedOut));
         }
         let (context, store) = (self.context, self.context.store());
-        let writer = Writer { store: store.clone(), connection: self.connection, deadline: timing.deadline };
+        let author = rights.user().cloned().unwrap_or_else(|| Author::Mirror(self.name.clone()));
+        let writer =
+            Writer { store: store.clone(), connection: self.connection, author, deadline: timing.deadline };
         Ok(match ask {
             Ask::Write(command) => {
                 store.limit_foreign(&command)?;
                 reply_with_changes(context, writer.submit(command))
             }
-            Ask::Revert(directory, index) => {
-                reply_with_changes(context, revert(context, writer, directory, index))
+            Ask::Revert(directory, index, note) => {
+                let revert =
+                    store.revert_with(Ok(directory), index, note, move |command| writer.submit(command));
+                reply_with_changes(context, on_thread(context, move || revert.wait()))
+            }
+            Ask::Edits(key) => {
+                let edits = store.edits(key);
+                let reply = move || Ok(Reply::Edits(edits.wait()?.into_iter().map(SentEdit).collect()));
+                within(timing, on_thread(context, reply))
+            }
+            Ask::NodeAt(key, index) => {
+                let reply = move || Ok(writer.store.get_at(key, index)?.map_or(Reply::Done, Reply::Node));
+                within(timing, on_thread(context, reply))
             }
             Ask::Latest => within(timing, async { confirm(store).await.map(|()| Reply::Done) }),
             Ask::Node(key) => {
@@ -154,9 +168,8 @@ impl Finished {
         };
         let is_too_large = match &self.result {
             Ok(Reply::Node(node)) => exceeds(node) || node.descendants_with_hidden().any(exceeds),
-            Ok(Reply::Changes(changes)) => {
-                changes.iter().flat_map(|change| change.prev_node.iter().chain([&change.node])).any(exceeds)
-            }
+            Ok(Reply::Changes(changes)) => nodes(changes).any(exceeds),
+            Ok(Reply::Edits(edits)) => edits.iter().flat_map(|sent| nodes(&sent.0.changes)).any(exceeds),
             Ok(Reply::Done | Reply::Members(_)) | Err(_) => false,
         };
         if !is_too_large {
@@ -173,10 +186,15 @@ impl Finished {
     }
 }
 
+fn nodes(changes: &[Arc<Change>]) -> impl Iterator<Item = &Node> {
+    changes.iter().flat_map(|change| change.prev_node.iter().chain([&change.node]))
+}
+
 /// Submits the commands of one request.
 struct Writer {
     store: Store,
     connection: ConnectionId,
+    author: Author,
     deadline: Deadline,
 }
 
@@ -184,8 +202,10 @@ impl Writer {
     /// Submits `command`, under the condition that the connection has no fence.
     fn submit(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
         let fence = self.connection.fence_key();
-        let unfenced = Check { key: fence.clone(), expect: Expect::Absent };
-        let pending = self.store.engine().submit_until(with_check(command, unfenced), self.deadline);
+        let mut signed = Signed::from(command);
+        signed.transaction.checks.insert(0, Check { key: fence.clone(), expect: Expect::Absent });
+        let command = self.store.sign(signed.into(), Some(self.author.clone()), None);
+        let pending = self.store.engine().submit_until(command, self.deadline);
         Waiter::new(async move {
             pending.await.map_err(|error| match error {
                 // The mirror has left. The error must not show the key.
@@ -196,31 +216,11 @@ impl Writer {
     }
 }
 
-/// Returns a transaction with the effect of `command`, whose first condition is `check`.
-fn with_check(mut command: Command, check: Check) -> Command {
-    let operation = match command {
-        Command::Put(put) => Operation::Put(put),
-        Command::Delete(delete) => Operation::Delete(delete),
-        Command::CreateInOrder(create) => Operation::CreateInOrder(create),
-        Command::Transaction(ref mut transaction)
-        | Command::AdvanceIndex(crate::tree::AdvanceIndex { ref mut transaction, .. }) => {
-            transaction.checks.insert(0, check);
-            return command;
-        }
-        Command::Expire => return command,
-    };
-    Command::Transaction(Transaction { checks: vec![check], operations: vec![operation] })
-}
-
-/// Runs a revert on a thread of its own, because undoing the history can take long.
-async fn revert(
+/// Runs `work` on a thread of its own, because going through the history can take long.
+async fn on_thread<T: Send + 'static>(
     context: &ApiContext,
-    writer: Writer,
-    key: Key,
-    index: Index,
-) -> Result<Vec<Arc<Change>>, Error> {
-    let store = writer.store.clone();
-    let work = move || store.revert_with(Ok(key), index, move |command| writer.submit(command)).wait();
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
     context.threads().run(work).await.unwrap_or(Err(Error::Busy))
 }
 

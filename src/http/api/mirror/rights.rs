@@ -36,9 +36,10 @@ pub(super) fn check_request(rights: &KeyRights, ask: &Ask) -> Result<(), Error> 
         Ask::Latest => Ok(()),
         Ask::Node(key) => check_key(rights, key, Access::Read),
         // The answer shows the old content.
-        Ask::Revert(key, _) => {
+        Ask::Revert(key, ..) => {
             check_key(rights, key, Access::WriteAll).and(check_key(rights, key, Access::ReadAll))
         }
+        Ask::Edits(key) | Ask::NodeAt(key, _) => check_key(rights, key, Access::ReadAll),
         Ask::Members(directory) | Ask::Applied(directory, _) => check_key(rights, directory, Access::ReadAll),
     }
 }
@@ -47,8 +48,8 @@ fn check_command(rights: &KeyRights, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
         // The index belongs to the whole store.
-        Command::AdvanceIndex(_) => check_key(rights, &Key::root(), Access::WriteAll)?,
-        Command::Put(_) | Command::Delete(_) | Command::CreateInOrder(_) | Command::Transaction(_) => {}
+        _ if command.advances_index() => check_key(rights, &Key::root(), Access::WriteAll)?,
+        _ => {}
     }
     command.operations().try_for_each(|operation| match operation {
         OperationRef::Put(put) => check_key(rights, &put.key, Access::Write),

@@ -138,7 +138,7 @@ impl<'a, 'b> Session<'a, 'b> {
             frame_bytes_max,
             login,
             feed: None,
-            requests: Requests::new(context, hello.connection),
+            requests: Requests::new(context, hello.connection, hello.name.clone()),
             reports: Reports::new(context.store(), hello),
             began: Instant::now(),
             deadlines: Deadlines::default(),

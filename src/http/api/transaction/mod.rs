@@ -3,11 +3,13 @@
 //! ```text
 //!   {"checks": [{"key": "/a", "index": 7},           index of the last change of /a
 //!               {"key": "/b", "value": "x"},         value of /b
-//!               {"key": "/c", "absent": true}],      /c does not exist
+//!               {"key": "/c", "absent": true},       /c does not exist
+//!               {"key": "/e", "unchanged_since": 7}],  no edit at or below /e since this index
 //!    "operations": [{"set": "/a", "value": "1"},     optional: "ttl", in seconds
 //!                   {"mkdir": "/d"},                 fails if /d exists
 //!                   {"remove": "/b"}],               optional: "dir": true, "recursive": true
 //!    "index": 1000,                                   optional: minimum of the store's index afterwards
+//!    "note": "why",                                   optional: shown with the edit
 //!    "dry_run": true}                                 optional: check everything, guards included, and write nothing
 //!   ──►
 //!   {"index": 9, "changes": [{"action": "set", "node": {…}, "prevNode": {…}}, …]}
@@ -30,6 +32,7 @@ use super::auth::WriteRights;
 use super::context::ApiContext;
 use super::encode;
 use super::error::ApiError;
+use super::keys::parse_key;
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
@@ -37,6 +40,9 @@ use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::store::{Put, Store, Transaction};
 use request::{Action, Item, Options};
+
+/// Maximum number of checks with `unchanged_since`. Each goes through the edits and its directory.
+const DIRECTORY_CHECKS_MAX: usize = 100;
 
 /// Converts a key of the JSON, which is UTF-8, to the path that it has below `/v2/keys`.
 type ToPath = fn(&str) -> Cow<'_, [u8]>;
@@ -71,12 +77,14 @@ async fn transact(
     let is_stored = parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "keys=stored"));
     let to_path: ToPath = if is_stored { key_encoding::to_wire } else { |key| key.as_bytes().into() };
     // The rights may have changed while the body arrived.
-    let options = authorize(&body, to_path, &rights().await?)?;
+    let rights = rights().await?;
+    let options = authorize(&body, to_path, &rights)?;
     if options.dry_run {
         dry_run(context, body, to_path).await?;
         return Ok((context.store().index(), Vec::new()));
     }
-    let pending = prepare(context.store(), &body, to_path)?.submit();
+    let command = prepare(context.store(), &body, to_path)?.into_command()?;
+    let pending = context.store().engine().submit::<Vec<_>>(context.store().sign(command, rights.user, None));
     let changes = pending.await;
     let changes =
         changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
@@ -94,15 +102,19 @@ async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(
 
 /// Checks the JSON and the permission for each key. This pass keeps nothing, so a refusal needs no memory.
 fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<Options, ApiError> {
-    let mut is_allowed = true;
+    let (mut is_allowed, mut directory_checks) = (true, 0);
     let options = parse(body, |Item { mut key, action }| {
         // Patterns match the path after `/v2/keys`, which begins with a slash.
         if !key.starts_with('/') {
             key.insert(0, '/');
         }
-        let is_recursive = matches!(action, Action::Remove { recursive: true, .. });
+        let is_recursive = matches!(action, Action::Remove { recursive: true, .. } | Action::Unchanged(_));
+        directory_checks += usize::from(matches!(action, Action::Unchanged(_)));
         is_allowed = is_allowed && rights.allow(&to_path(&key), is_recursive);
     })?;
+    if directory_checks > DIRECTORY_CHECKS_MAX {
+        return Err(ApiError::bad_request(209, "at most 100 checks can have `unchanged_since`"));
+    }
     // The index belongs to the whole store.
     if is_allowed && (options.index.is_none() || rights.allow(b"/", true)) {
         Ok(options)
@@ -119,7 +131,8 @@ fn prepare<'a>(store: &'a Store, body: &[u8], to_path: ToPath) -> Result<Transac
             prepared = add(std::mem::replace(transaction, store.txn()), item, to_path);
         }
     })?;
-    Ok(options.index.into_iter().fold(prepared?, Transaction::advance_index))
+    let prepared = prepared?.note(options.note.unwrap_or_default());
+    Ok(options.index.into_iter().fold(prepared, Transaction::advance_index))
 }
 
 fn parse(body: &[u8], on_item: impl FnMut(Item)) -> Result<Options, ApiError> {
@@ -140,6 +153,11 @@ fn add(transaction: Transaction<'_>, item: Item, to_path: ToPath) -> Result<Tran
                 return Err(ApiError::bad_request(209, cause));
             }
         },
+        Action::Unchanged(since) => {
+            let (store, path) = (transaction.store(), to_path(&item.key));
+            let view = store.view_without_edits(&parse_key(&path)?, Index::new(since));
+            transaction.check_unchanged(key, &view.ok_or_else(|| ApiError::new(101, path, store.index()))?)
+        }
         Action::Set { value, ttl } => transaction.put(key, |put| with_ttl(put.value(value), ttl)),
         Action::Mkdir { ttl } => transaction.put(key, |put| with_ttl(put.dir().if_absent(), ttl)),
         Action::Remove { recursive: true, .. } => transaction.remove(key, |delete| delete.recursive()),

@@ -29,6 +29,8 @@ pub(super) enum Action {
         value: Option<String>,
         absent: Option<bool>,
     },
+    /// The check that no edit has changed the key since an index.
+    Unchanged(u64),
     Set {
         value: Vec<u8>,
         ttl: Option<u64>,
@@ -47,6 +49,7 @@ pub(super) enum Action {
 pub(super) struct Options {
     pub(super) index: Option<u64>,
     pub(super) dry_run: bool,
+    pub(super) note: Option<String>,
 }
 
 /// Calls `on_item` for each check and operation, in the order of `body`.
@@ -127,11 +130,12 @@ impl<'de> Visitor<'de> for Reader<'_> {
 
 fn request<'de, A: MapAccess<'de>>(object: A, on_item: &mut dyn FnMut(Item)) -> Result<Options, A::Error> {
     let (mut options, mut has_operations) = (Options::default(), false);
-    each_field(object, &["checks", "operations", "index", "dry_run"], |name, object| {
+    each_field(object, &["checks", "operations", "index", "dry_run", "note"], |name, object| {
         match name {
             "checks" => _ = object.next_value_seed(Part::Checks.read(on_item))?,
             "operations" => _ = object.next_value_seed(Part::Operations.read(on_item))?,
             "index" => options.index = number(object)?,
+            "note" => options.note = text(object)?,
             _ => options.dry_run = flag(object)?.unwrap_or(false),
         }
         has_operations |= name == "operations";
@@ -141,18 +145,23 @@ fn request<'de, A: MapAccess<'de>>(object: A, on_item: &mut dyn FnMut(Item)) -> 
 }
 
 fn check<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
-    let (mut key, mut index, mut value, mut absent) = (None, None, None, None);
-    each_field(object, &["key", "index", "value", "absent"], |name, object| {
+    let (mut key, mut index, mut value, mut absent, mut since) = (None, None, None, None, None);
+    each_field(object, &["key", "index", "value", "absent", "unchanged_since"], |name, object| {
         match name {
             "key" => key = text(object)?,
             "index" => index = number(object)?,
             "value" => value = text(object)?,
+            "unchanged_since" => since = number(object)?,
             _ => absent = flag(object)?,
         }
         Ok(())
     })?;
     let key = key.ok_or_else(|| de::Error::missing_field("key"))?;
-    Ok(Item { key, action: Action::Check { index, value, absent } })
+    match (since, index, value, absent) {
+        (None, index, value, absent) => Ok(Item { key, action: Action::Check { index, value, absent } }),
+        (Some(since), None, None, None) => Ok(Item { key, action: Action::Unchanged(since) }),
+        _ => Err(de::Error::custom("`unchanged_since` needs a check of its own")),
+    }
 }
 
 fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {

@@ -132,8 +132,10 @@ fn each_request_needs_its_right() {
         (&remove_all, &["/app", "/write"]),
         (&unchanged, &["/app", "/read", "/write"]),
         (&|path| Ask::Node(key(path)), &["/app", "/exact", "/read"]),
-        (&|path| Ask::Revert(key(path), Index::new(1)), &["/app"]),
+        (&|path| Ask::Revert(key(path), Index::new(1), String::new()), &["/app"]),
         (&|path| Ask::Members(key(path)), &["/app", "/read"]),
+        (&|path| Ask::Edits(key(path)), &["/app", "/read"]),
+        (&|path| Ask::NodeAt(key(path), Index::new(1)), &["/app", "/read"]),
     ];
     for (ask, allowed) in kinds {
         for path in ["/", "/app", "/apple", "/exact", "/read", "/write", "/_spinney"] {

@@ -1,0 +1,131 @@
+//! Edits: which writes count, and how far `edits`, `history`, `get_at` and `revert` reach.
+
+mod model;
+
+use std::time::Duration;
+
+use spinney::{Error, Index, NOTE_BYTES_MAX, Store};
+
+use crate::any_store_with;
+use crate::support::{directory, patiently};
+
+const TTL: Duration = Duration::from_secs(900);
+
+fn text_at(store: &Store, key: &str, index: Index) -> Option<String> {
+    store.get_at(key, index).unwrap().map(|node| node.text().unwrap().to_owned())
+}
+
+fn notes(store: &Store, key: &str) -> Vec<String> {
+    store.edits(key).wait().unwrap().into_iter().map(|edit| edit.note.unwrap_or_default()).collect()
+}
+
+#[test]
+fn locks_registrations_and_settings_records_push_out_no_edit() {
+    let store = any_store_with(Store::builder().history(5).edits(2));
+    let good = store.txn().set("/app/port", 80).note("good").commit().unwrap()[0].index();
+    store.txn().set("/app/port", 81).note("bad").commit().unwrap();
+    for _ in 0..20 {
+        store.lock("/app/lock").acquire().wait().unwrap().release().wait().unwrap();
+        store.put("/app/web").value("up").ttl(TTL).send().unwrap();
+        store.put("/app/web").ttl(TTL).refresh().send().unwrap();
+        store.delete("/app/web").unwrap();
+        drop(store.settings::<u16>("/app/port").start().wait().unwrap());
+    }
+    assert_eq!(notes(&store, "/"), ["good", "bad"]);
+    let ports: Vec<u16> =
+        store.history("/app/port").unwrap().iter().filter_map(|one| one.node.parse()).collect();
+    assert_eq!(ports, [80, 81]);
+    assert_eq!(text_at(&store, "/app/port", good).as_deref(), Some("80"));
+    store.revert_with_note("/app", good, "back").wait().unwrap();
+    assert_eq!(store.get("/app/port").unwrap().text(), Some("80"));
+    assert_eq!(notes(&store, "/app/port"), ["bad", "back"]);
+}
+
+#[test]
+fn a_transaction_is_one_edit_with_the_changes_of_the_key() {
+    let store = any_store_with(Store::builder());
+    let before = store.set("/other", 0).unwrap().index();
+    let changes =
+        store.txn().set("/app/a", 1).set("/app/b", 2).set("/other", 3).note("why").commit().unwrap();
+    assert!(store.txn().check("/other").is(0).set("/app/a", 9).note("refused").commit().is_err());
+    let [edit] = &store.edits("/app").wait().unwrap()[..] else { panic!("one edit") };
+    assert_eq!((edit.previous, edit.index, edit.time), (before, changes[2].index(), changes[0].time));
+    assert_eq!((&edit.changes[..], edit.note.as_deref()), (&changes[..2], Some("why")));
+}
+
+#[test]
+fn a_note_has_a_limit_and_passes_a_guard() {
+    let store = any_store_with(Store::builder());
+    let _guard = store.guard("/app", |_| Ok::<(), String>(())).wait().unwrap();
+    let longest = "x".repeat(NOTE_BYTES_MAX);
+    let first = store.txn().set("/app/a", 1).note(&longest).commit().unwrap()[0].index();
+    let too_long = format!("{longest}x");
+    let refused = store.txn().set("/app/a", 2).note(&too_long).commit();
+    assert!(matches!(refused, Err(Error::InvalidRequest { .. })), "{refused:?}");
+    assert!(store.revert_with_note("/app", first, &too_long).wait().is_err());
+    assert_eq!(notes(&store, "/app"), [longest]);
+}
+
+/// The edits do not tell which keys had a TTL, so their holders keep them.
+#[test]
+fn a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl() {
+    let store = Store::builder().history(0).open().unwrap();
+    let good = store.set("/app/port", 80).unwrap().index();
+    store.put("/app/port").value(81).ttl(TTL).send().unwrap();
+    store.put("/app/new/web").value("up").ttl(TTL).send().unwrap();
+    store.set("/app/new/name", "x").unwrap();
+    assert_eq!(store.get_at("/app", good).unwrap().unwrap().descendants().count(), 1);
+    store.revert("/app", good).wait().unwrap();
+    let keys: Vec<_> = store.get("/app").unwrap().descendants().map(|node| node.key().to_string()).collect();
+    assert_eq!(keys, ["/app/new", "/app/new/web", "/app/port"]);
+    let port = store.get("/app/port").unwrap();
+    assert_eq!((port.text(), port.deadline()), (Some("80"), None));
+}
+
+#[test]
+fn a_directory_beyond_the_limit_of_bytes_loses_only_its_own_past() {
+    let store = Store::builder().history(0).edit_bytes(20_000).open().unwrap();
+    (0..5).for_each(|n| drop(store.set(format!("/large/{n}"), "x".repeat(5_000)).unwrap()));
+    let before = store.set("/app", 1).unwrap().index();
+    store.set("/app", 2).unwrap();
+    let deleted = store.remove("/large").recursive().send().unwrap().index();
+    assert_eq!(text_at(&store, "/app", before).as_deref(), Some("1"));
+    assert!(
+        matches!(store.get_at("/large", before), Err(Error::HistoryGone { oldest }) if oldest == deleted)
+    );
+    assert_eq!(store.edits("/large").wait().unwrap().len(), 4, "the first two are dropped");
+}
+
+#[test]
+fn edits_survive_restarts_snapshots_backups_and_imports() {
+    let (data, restored) = (directory(), directory());
+    let open = |path| patiently(|| Store::builder().dir(path).history(1).open()).unwrap();
+    let store = open(data.path());
+    // Several blocks of a snapshot.
+    let value = "x".repeat(100_000);
+    let good = store.txn().set("/app/db/url", value.as_str()).set("/app/_key", 1).note("first").commit();
+    let good = good.unwrap()[1].index();
+    store.remove("/app").recursive().send().unwrap();
+    store.txn().set("/other", 1).advance_index(1_000).note("import").commit().unwrap();
+    let edits = store.edits("/").wait().unwrap();
+    assert_eq!(notes(&store, "/"), ["first", "", "import"]);
+    let check = |store: &Store| {
+        assert!(store.edits("/").wait().unwrap() == edits);
+        assert!(text_at(store, "/app/db/url", good).as_ref() == Some(&value));
+    };
+    drop(store);
+    let store = open(data.path());
+    check(&store);
+    store.snapshot().unwrap();
+    drop(store);
+    let store = open(data.path());
+    check(&store);
+
+    let mut backup = Vec::new();
+    store.backup(&mut backup).unwrap();
+    Store::restore(&backup[..], restored.path()).unwrap();
+    let store = open(restored.path());
+    check(&store);
+    store.revert("/app", good).wait().unwrap();
+    assert_eq!(store.get("/app/_key").unwrap().text(), Some("1"));
+}
