@@ -98,7 +98,9 @@ impl CommandContext {
     /// password from all variables, and sets it only `with_password`.
     pub(crate) fn share_connection(&self, command: &mut Command, with_password: bool) -> Result<(), Failure> {
         command.env_remove("ETCDCTL_USERNAME").env_remove("ETCDCTL_ENDPOINT").env_remove("ETCDCTL_PEERS");
-        command.env("ETCDCTL_ENDPOINTS", self.urls()?.join(","));
+        if self.named_endpoints().is_some() {
+            command.env("ETCDCTL_ENDPOINTS", self.urls()?.join(","));
+        }
         let Global { ca_file, cert_file, key_file, .. } = &self.global;
         for (name, file) in [("CA", ca_file), ("CERT", cert_file), ("KEY", key_file)] {
             if let Some(file) = non_empty(file) {

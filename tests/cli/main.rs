@@ -40,6 +40,8 @@ mod tls;
 mod unix_socket;
 mod watching;
 mod web_page;
+#[cfg(target_os = "linux")]
+mod wrappers;
 
 use servers::{Server, etcdctl, spinney};
 use session::play_all;

@@ -18,7 +18,7 @@ use crate::support::run::Run as _;
 
 impl Authority {
     /// Starts a server that requires client certificates of this authority.
-    fn serve(&self) -> Server {
+    pub(crate) fn serve(&self) -> Server {
         self.sign("server");
         let (certificate, key, ca) = (self.word("server.crt"), self.word("server.key"), self.word("ca.crt"));
         let url = ["--listen-client-urls", "https://localhost:0"];

@@ -30,12 +30,12 @@ fn keep(context: &CommandContext, store: &Store, flags: &Register) -> Result<End
         let plan = Plan { grace: flags.supervision.kill_after, ..Plan::default() };
         job = Some(Job::start(command, &flags.command, plan)?);
     }
-    let mut check = Check { running: None, next_at: now(), has_passed: flags.check.is_none() };
+    let mut check = Check { running: None, next_at: now(), has_passed: None };
     let mut claim = Claim::Absent;
     loop {
         let next_check = check.advance(context, flags)?;
         // After SIGTERM, clients should go elsewhere while the command finishes its requests.
-        let is_wanted = check.has_passed && wrapper.stopped_by.is_none();
+        let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();
         claim = if is_wanted { claim.advance(&wrapper, store, flags)? } else { Claim::Absent };
         let next_attempt = if let Claim::Paused { until, .. } = claim { Some(until) } else { None };
         wrapper.wait(job.as_ref(), next_check.into_iter().chain(next_attempt).min());
@@ -105,7 +105,7 @@ struct Check {
     running: Option<Job>,
     next_at: Duration,
     /// Result of the last check that has ended.
-    has_passed: bool,
+    has_passed: Option<bool>,
 }
 
 impl Check {
@@ -114,9 +114,9 @@ impl Check {
         let Some(text) = &flags.check else { return Ok(None) };
         if let Some(job) = &mut self.running {
             let Some(ending) = job.ending()? else { return Ok(None) };
-            let has_passed = ending == Ending::Code(0);
-            if self.has_passed && !has_passed {
-                note(format_args!("the check has failed; {} is deleted until it passes", flags.key));
+            let has_passed = Some(ending == Ending::Code(0));
+            if has_passed == Some(false) && self.has_passed != has_passed {
+                note(format_args!("the check has failed; {} is not registered until it passes", flags.key));
             }
             *self = Self { running: None, next_at: now().saturating_add(flags.check_interval), has_passed };
         }

@@ -12,6 +12,8 @@ mod events;
 mod family;
 mod job;
 pub(super) mod supervisor;
+#[cfg(test)]
+mod tests;
 pub(super) mod variables;
 
 use std::ffi::{OsStr, OsString};

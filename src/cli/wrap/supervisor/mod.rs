@@ -92,7 +92,7 @@ impl Supervisor {
                     self.wait(Some(until.min(now() + SEARCH_INTERVAL)))
                 }
                 Step::Kill if family.end(true) => self.wait(Some(now() + SEARCH_INTERVAL)),
-                // The first process has left its group and the session.
+                // The first process has moved to a group that the family does not cover.
                 Step::Terminate(_) | Step::Kill if self.child.is_some() => {
                     self.forward(Signal::KILL);
                     self.wait(Some(now() + SEARCH_INTERVAL));

@@ -1,0 +1,216 @@
+//! The pure parts of the wrappers: the supervisor's machine and the debounce against models, and the variables.
+
+use std::time::Duration;
+
+use signal_hook::consts::{SIGKILL, SIGTERM};
+
+use super::debounce::Debounce;
+use super::supervisor::machine::{Ending, Machine, Order, Plan, Step};
+use super::variables;
+use crate::store::Store;
+
+/// Generator of pseudorandom numbers (splitmix64).
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) % bound
+    }
+
+    fn time(&mut self, bound: u64) -> Duration {
+        Duration::from_secs(self.below(bound))
+    }
+}
+
+/// Simulated process. The first of a list is the command.
+struct Process {
+    ends_at: Duration,
+    ending: Ending,
+    /// Time that it needs after SIGTERM.
+    cleanup: Duration,
+}
+
+impl Process {
+    fn signal(&mut self, ends_at: Duration, signal: i32) {
+        if ends_at < self.ends_at {
+            (self.ends_at, self.ending) = (ends_at, Ending::Signal(signal));
+        }
+    }
+}
+
+/// Plays one life of a supervisor, which sleeps exactly as long as its machine allows. Returns the ending and the
+/// last signal.
+fn supervise(seed: u64) -> (Ending, Option<i32>) {
+    let mut random = Random(seed);
+    let deadline = (random.below(4) > 0).then(|| random.time(40));
+    let plan = Plan { grace: random.time(15), deadline, margin: random.time(8) };
+    let mut processes: Vec<_> = (0..=random.below(3))
+        .map(|code| Process {
+            ends_at: random.time(90),
+            ending: Ending::Code(code as u8),
+            cleanup: random.time(20),
+        })
+        .collect();
+    // The wrapper falls silent after its last order, as a frozen one does.
+    let (mut orders, mut at) = (Vec::new(), Duration::ZERO);
+    for _ in 0..random.below(10) {
+        at += random.time(10) + Duration::from_secs(1);
+        let order = match random.below(12) {
+            0 => Order::Stop,
+            1 => Order::Kill,
+            2 if deadline.is_some() => Order::Deadline(at),
+            3.. if deadline.is_some() => Order::Deadline(at + random.time(40)),
+            _ => Order::Signal(1),
+        };
+        orders.insert(0, (at, order));
+    }
+
+    let (mut machine, mut now, mut deadline) = (Machine::new(plan), Duration::ZERO, deadline);
+    let (mut has_started, mut must_die, mut signal) = (false, false, None);
+    let (mut stopped_at, mut expected) = (None, None);
+    for _ in 0..200 {
+        if let Some((_, order)) = orders.pop_if(|(at, _)| *at <= now) {
+            machine.order(now, order);
+            match order {
+                Order::Deadline(new) => deadline = Some(new),
+                Order::Stop => stopped_at = stopped_at.or(Some(now)),
+                Order::Kill => must_die = true,
+                Order::Signal(_) => {}
+            }
+        }
+        if has_started && processes[0].ends_at <= now {
+            machine.exited(now, processes[0].ending);
+            (expected, stopped_at) = (expected.or(Some(processes[0].ending)), stopped_at.or(Some(now)));
+        }
+        if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
+            (expected, stopped_at) = (expected.or(Some(Ending::Expired)), stopped_at.or(Some(now)));
+        }
+        let limits = [deadline, stopped_at.map(|at| at + plan.grace), must_die.then_some(now)];
+        let kill_at = limits.into_iter().flatten().min().unwrap_or(Duration::MAX);
+        let is_alive = has_started && processes.iter().any(|process| process.ends_at > now);
+
+        let until = match machine.next(now) {
+            Step::Start => {
+                assert!(
+                    !has_started && expected.is_none(),
+                    "seed {seed}: a start without a lock, or a second one"
+                );
+                has_started = true;
+                continue;
+            }
+            Step::Finish(ending) => {
+                assert!(!is_alive, "seed {seed}: a process is left");
+                assert_eq!(Some(ending), expected, "seed {seed}");
+                return (ending, signal);
+            }
+            Step::Terminate(_) | Step::Kill if !is_alive => {
+                machine.emptied();
+                continue;
+            }
+            Step::Kill => {
+                assert!(kill_at <= now, "seed {seed}: SIGKILL is early");
+                processes.iter_mut().for_each(|process| process.signal(now, SIGKILL));
+                signal = Some(SIGKILL);
+                continue;
+            }
+            Step::Terminate(until) => {
+                assert!(stopped_at.is_some(), "seed {seed}: SIGTERM without a reason");
+                assert!(now < until && until <= kill_at, "seed {seed}: SIGKILL is late");
+                processes.iter_mut().for_each(|process| process.signal(now + process.cleanup, SIGTERM));
+                signal = Some(SIGTERM);
+                Some(until)
+            }
+            Step::Wait(until) => {
+                assert!(stopped_at.is_none() && !must_die, "seed {seed}: the command has to end");
+                assert_eq!(
+                    until,
+                    deadline.map(|deadline| deadline - plan.margin),
+                    "seed {seed}: SIGTERM is late"
+                );
+                until
+            }
+        };
+        let ends = processes.iter().map(|process| process.ends_at);
+        let ends =
+            ends.filter(|at| *at > now || (*at == now && expected.is_none() && *at == processes[0].ends_at));
+        now = ends.chain(until).chain(orders.last().map(|(at, _)| *at)).min().unwrap();
+    }
+    panic!("seed {seed}: the supervisor does not finish");
+}
+
+#[test]
+fn a_supervisor_signals_neither_early_nor_late_and_finishes_last() {
+    let first = std::env::var("SPINNEY_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let results: Vec<_> = (first..first + 20_000).map(supervise).collect();
+    for ending in [Ending::Code(0), Ending::Expired] {
+        for signal in [None, Some(SIGTERM), Some(SIGKILL)] {
+            assert!(results.contains(&(ending, signal)), "no seed has {ending:?} after {signal:?}");
+        }
+    }
+}
+
+#[test]
+fn each_change_gets_one_reaction_after_a_quiet_period_or_the_maximum_wait() {
+    for seed in 0..2_000 {
+        let mut random = Random(seed);
+        let (quiet, max, rarity) = (random.time(8), random.time(20), random.below(12) + 1);
+        let (mut debounce, mut waiting) = (Debounce::new(quiet, max), Vec::new());
+        for now in (0..100).map(Duration::from_secs) {
+            if random.below(rarity) == 0 {
+                debounce.change(now);
+                waiting.push(now);
+            }
+            let is_due = waiting.iter().any(|at| now - *at >= max)
+                || waiting.last().is_some_and(|at| now - *at >= quiet);
+            assert_eq!(debounce.take(now), is_due, "seed {seed} at {now:?}");
+            waiting.retain(|_| !is_due);
+            assert_eq!(debounce.deadline().is_some(), !waiting.is_empty(), "seed {seed} at {now:?}");
+        }
+    }
+}
+
+/// Returns the variables for these files below `/a/app`, as one line. Only `PYTHONPATH` is allowed.
+fn variables_of(prefix: &str, files: &[(&str, &str)]) -> Result<String, String> {
+    let store = Store::in_memory();
+    for (name, value) in files {
+        store.set(format!("/a/app/{name}"), *value).unwrap();
+    }
+    let variables = variables::read(&store.get("/a/app").unwrap(), prefix, &["PYTHONPATH".to_owned()])?;
+    Ok(variables.iter().map(|(name, value)| format!("{name}={};", value.display())).collect())
+}
+
+#[test]
+fn keys_become_the_variables_that_the_library_reads() {
+    let files =
+        [("db/maxConns", "5"), ("log-level", "$(x)"), ("empty", ""), ("_hidden", "1"), ("pythonpath", "/p")];
+    let expected = "APP__DB__MAXCONNS=5;APP__EMPTY=;APP__LOG_LEVEL=$(x);APP__PYTHONPATH=/p;";
+    assert_eq!(variables_of("APP", &files).unwrap(), expected);
+    assert_eq!(variables_of("", &files).unwrap(), expected.replace("APP__", ""));
+}
+
+#[test]
+fn a_refused_key_is_named_without_its_value() {
+    let long = "secret".repeat(22_000);
+    for (prefix, files, problem) in [
+        (
+            "APP",
+            &[("a-b", "secret"), ("a_b", "secret")][..],
+            "/a/app/a_b gives APP__A_B, but so does /a/app/a-b",
+        ),
+        ("", &[("a/b", "secret"), ("a__b", "secret")], "/a/app/a__b gives A__B, but so does /a/app/a/b"),
+        ("APP", &[("a__b", "secret")], "/a/app/a__b gives APP__A__B, but programs cannot read"),
+        ("", &[("path=x", "secret")], "/a/app/path=x gives PATH=X, but programs cannot read"),
+        ("APP", &[("a", "secret\0")], "/a/app/a gives APP__A, but its value has a NUL"),
+        ("APP", &[("a", &long)], "/a/app/a gives APP__A, but it is longer than 128 KiB"),
+    ] {
+        let error = variables_of(prefix, files).unwrap_err();
+        assert!(error.starts_with(problem) && !error.contains("secret"), "{error}");
+    }
+    for name in ["path", "ld-preload", "Bash_Env", "ifs", "node_options", "https_proxy", "spinney_lock_token"]
+    {
+        let error = variables_of("", &[(name, "1")]).unwrap_err();
+        assert!(error.contains("--allow"), "{error}");
+    }
+}

@@ -1,0 +1,59 @@
+//! Users, TLS and Unix sockets, and what a command learns of them.
+
+use super::Site;
+use crate::servers::Server;
+use crate::support::certificates::Authority;
+
+#[test]
+fn only_a_nested_wrapper_gets_the_password_unless_a_flag_passes_it() {
+    let site = Site::new();
+    site.store.set("/app/a", 1).unwrap();
+    site.server.enable_authentication("hunter2", "/app/*");
+    assert_eq!(site.run("spinney -u root:root role remove guest; true").0, 0);
+    let url = site.server.url.replace("//", "//hunter2:hunter2@");
+    for start in [
+        "spinney -u hunter2:hunter2",
+        "ETCDCTL_USERNAME=hunter2:hunter2 spinney ",
+        &format!("ETCDCTL_ENDPOINTS={url} spinney "),
+    ] {
+        let (code, variables) =
+            site.run(&format!("{start} run --env /app -- spinney run --env /app --prefix B -- env"));
+        assert!(
+            code == 0 && variables.contains("B__A=1") && !variables.contains("hunter2"),
+            "{start}: {variables}"
+        );
+        let passed =
+            site.run(&format!("{start} run --env /app --pass-password -- printenv ETCDCTL_USERNAME"));
+        assert_eq!(passed, (0, "hunter2:hunter2\n".to_owned()));
+    }
+    for line in [
+        "-u hunter2:wrong run --env /app",
+        "-u hunter2:hunter2 lock /app/lock",
+        "-u hunter2:hunter2 register /app/b 1",
+    ] {
+        let (code, said) = site.run(&format!("spinney {line} -- sleep 300"));
+        assert!(
+            code == 125 && said.contains("not authorized") && !said.contains("Connector"),
+            "{line}: {said}"
+        );
+    }
+}
+
+#[test]
+fn nested_wrappers_inherit_a_socket_and_certificates_from_flags() {
+    let (ca, directory) = (Authority::new("ours"), tempfile::tempdir().unwrap());
+    let socket = format!("unix:{}/s", directory.path().display());
+    let site = Site::of(Server::spinney(&["--listen-client-urls", &format!("http://127.0.0.1:0,{socket}")]));
+    let secure = ca.serve();
+    ca.sign("client");
+    let [trusted, certificate, key] =
+        ["ca.crt", "client.crt", "client.key"].map(|name| ca.path(name).display().to_string());
+    let tls = format!("{} --ca-file {trusted} --cert-file {certificate} --key-file {key}", secure.url);
+    for flags in [socket, tls] {
+        let line = format!(
+            "unset ETCDCTL_ENDPOINTS; spinney --endpoints {flags} lock --ttl 600 /job -- spinney locks"
+        );
+        let (code, said) = site.run(&line);
+        assert!(code == 0 && said.starts_with("/job  holds  exclusive  token "), "{flags}: {said}");
+    }
+}

@@ -1,0 +1,131 @@
+//! The processes of a command end before the next holder starts, whatever happens to the wrapper.
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::{LONG, Running, Site, is_alive};
+use crate::servers::installed;
+use crate::support::wait_until;
+
+/// Wrappers whose command has a process group of its own, and which would wait ten minutes for it.
+const INNER: &str =
+    "spinney register /key 1 --kill-after 10m -- spinney lock /inner --ttl 600 --kill-after 10m --";
+
+/// Starts a job that survives SIGTERM, with one child in its group and one in another group. Returns all three.
+fn start_stubborn(site: &Site, wrappers: &str) -> (Running, [Pid; 3]) {
+    site.script("child", "trap '' TERM; echo $$ > $1; idle");
+    let job = "trap 'echo TERM >> log' TERM; sh child near & timeout 300 sh child far &
+               echo $PPID > supervisor; echo $$ > first; await done";
+    site.script("job", job);
+    (site.start(&format!("{wrappers} sh job")), ["first", "near", "far"].map(|name| site.pid(name)))
+}
+
+fn take_the_lock(site: &Site) {
+    let next = site.store.lock("/job").ttl(LONG).acquire().wait_timeout(LONG / 5);
+    assert!(next.unwrap().is_some());
+}
+
+#[test]
+fn what_the_command_leaves_behind_ends_before_the_release() {
+    let site = Site::new();
+    let (mut job, processes) = start_stubborn(&site, "spinney lock /job --ttl 600 --kill-after 200ms --");
+    site.touch("done");
+    take_the_lock(&site);
+    assert_eq!(processes.map(is_alive), [false; 3]);
+    assert_eq!(job.code(), Some(0));
+}
+
+#[test]
+fn a_daemon_stays() {
+    let site = Site::new();
+    site.script("daemon", "echo $$ > pid; await done");
+    site.script("job", "setsid sh daemon & await pid");
+    assert_eq!(site.start("spinney lock /job --ttl 600 -- sh job").code(), Some(0));
+    let daemon = site.pid("pid");
+    assert!(is_alive(daemon));
+    kill_process(daemon, Signal::KILL).unwrap();
+}
+
+#[test]
+fn a_deleted_lock_kills_the_command_and_those_of_nested_wrappers() {
+    for inner in ["", INNER] {
+        let site = Site::new();
+        let (mut job, processes) =
+            start_stubborn(&site, &format!("spinney lock /job --ttl 600 --kill-after 10m -- {inner}"));
+        site.store.remove("/job").recursive().send().unwrap();
+        assert_eq!(job.code(), Some(124));
+        assert_eq!(processes.map(is_alive), [false; 3]);
+        site.wait_for("stderr", "spinney: the lock /job was deleted or not renewed in time");
+    }
+}
+
+#[test]
+fn the_command_ends_after_a_kill_of_the_wrapper_while_the_lock_is_still_held() {
+    for inner in ["", INNER] {
+        let site = Site::new();
+        let (job, processes) =
+            start_stubborn(&site, &format!("spinney lock /job --ttl 600 --kill-after 200ms -- {inner}"));
+        job.signal(Signal::KILL);
+        wait_until("the processes end", || processes.map(is_alive) == [false; 3]);
+        assert_eq!(site.contenders(), 1);
+    }
+}
+
+#[test]
+fn a_kill_of_the_wrapper_gives_the_command_time_to_clean_up() {
+    let site = Site::new();
+    site.script("job", "trap 'sleep 0.2; echo clean >> log; exit' TERM; echo up >> log; idle");
+    let job = site.start("spinney lock /job --ttl 600 --kill-after 10m -- sh job");
+    site.wait_for("log", "up");
+    job.signal(Signal::KILL);
+    site.wait_for("log", "clean");
+}
+
+#[test]
+fn the_command_ends_before_the_release_after_a_kill_of_the_supervisor() {
+    let site = Site::new();
+    let (mut job, processes) = start_stubborn(&site, "spinney lock /job --ttl 600 --kill-after 10m --");
+    kill_process(site.pid("supervisor"), Signal::KILL).unwrap();
+    take_the_lock(&site);
+    assert_eq!(processes.map(is_alive), [false; 3]);
+    assert_eq!(job.code(), Some(125));
+}
+
+/// The flags leave six seconds between SIGKILL and the next holder, for a busy machine.
+#[test]
+#[ignore = "long"]
+fn the_command_of_a_frozen_wrapper_ends_before_the_next_holder_starts() {
+    let site = Site::new();
+    let (mut job, processes) =
+        start_stubborn(&site, &format!("spinney lock /job --ttl 20 --kill-after 0 -- {INNER}"));
+    job.signal(Signal::STOP);
+    take_the_lock(&site);
+    assert_eq!(processes.map(is_alive), [false; 3]);
+    job.signal(Signal::CONT);
+    assert_eq!(job.code(), Some(124));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_frozen_server_causes_sigterm_and_then_sigkill() {
+    let site = Site::new();
+    let (mut job, processes) = start_stubborn(&site, "spinney lock /job --ttl 30 --kill-after 10m --");
+    site.server.signal("STOP");
+    wait_until("the processes end", || processes.map(is_alive) == [false; 3]);
+    site.server.signal("CONT");
+    assert_eq!((job.code(), site.read("log").as_str()), (Some(124), "TERM\n"));
+}
+
+#[test]
+fn as_process_1_a_wrapper_reaps_orphans_and_forwards_sigterm() {
+    let (site, unshare) = (Site::new(), "unshare --user --map-root-user --pid --kill-child --mount-proc");
+    if installed("unshare").is_none() || site.run(&format!("{unshare} true")).0 != 0 {
+        return crate::skipped("unshare with user namespaces");
+    }
+    // A zombie would keep its directory in /proc.
+    let job = "trap 'exit 9' TERM; (sleep 0.1 & echo $! > orphan)
+               for i in $(seq 3000); do [ -e /proc/$(cat orphan) ] || break; sleep 0.1; done
+               [ -e /proc/$(cat orphan) ] || { kill 1; idle; }";
+    site.script("job", job);
+    assert_eq!(site.run(&format!("{unshare} spinney lock /job --ttl 600 -- sh job")), (9, String::new()));
+    assert_eq!(site.contenders(), 0);
+}

@@ -1,0 +1,90 @@
+//! `run`: variables, restarts and signals.
+
+use rustix::process::Signal;
+
+use super::Site;
+
+#[test]
+fn without_on_change_the_command_replaces_the_wrapper_and_values_stay_text() {
+    let site = Site::new();
+    site.store.set("/my-app/db/url", "$(touch evil) `x` \"'\n*").unwrap();
+    site.script("job", "printf %s \"$MY_APP__DB__URL\" > value; echo $$ > pid");
+    let mut job = site.start("env MY_APP__DB__URL=old spinney run --env /my-app -- sh job");
+    assert_eq!(site.pid("pid").as_raw_pid().cast_unsigned(), job.0.id());
+    assert_eq!((job.code(), site.read("value").as_str()), (Some(0), "$(touch evil) `x` \"'\n*"));
+}
+
+#[test]
+fn a_command_does_not_start_with_missing_or_refused_keys() {
+    let site = Site::new();
+    site.store.set("/app/ld_preload", "").unwrap();
+    for (flags, said) in [
+        ("--env /none", "/none"),
+        ("--env /app/ld_preload", "is a file"),
+        ("--env /", "set --prefix"),
+        ("--env /app --prefix ''", "/app/ld_preload gives LD_PRELOAD"),
+        ("--env /app --on-change reload", "should be restart"),
+    ] {
+        let (code, output) = site.run(&format!("spinney run {flags} -- true"));
+        assert!(code == 125 && output.contains(said), "{flags}: {output}");
+    }
+    assert_eq!(
+        site.run("spinney run --env /app --prefix '' --allow LD_PRELOAD -- printenv LD_PRELOAD"),
+        (0, "\n".into())
+    );
+}
+
+#[test]
+fn a_restart_waits_for_the_old_command_and_takes_the_newest_values() {
+    let site = Site::new();
+    site.store.set("/app/a", 1).unwrap();
+    site.script(
+        "job",
+        "trap 'echo stop >> log; await go; echo end >> log; exit 5' TERM; echo start $APP__A >> log; idle",
+    );
+    let mut job =
+        site.start("spinney run --env /app --on-change restart --quiet-for 10ms --kill-after 10m -- sh job");
+    site.wait_for("log", "start 1");
+    site.store.set("/app/a", 2).unwrap();
+    site.wait_for("log", "stop");
+    site.store.set("/app/a", 3).unwrap();
+    // The second note shows that the wrapper has seen the second change.
+    site.wait_for("stderr", &"spinney: /app has changed: restarting the command\n".repeat(2));
+    site.touch("go");
+    site.wait_for("log", "start 3");
+
+    site.store.set("/app/A", 4).unwrap();
+    site.wait_for("stderr", "the command keeps its variables: /app/a gives APP__A, but so does /app/A");
+    job.signal(Signal::TERM);
+    assert_eq!(
+        (job.code(), site.read("log").as_str()),
+        (Some(5), "start 1\nstop\nend\nstart 3\nstop\nend\n")
+    );
+}
+
+#[test]
+fn sigterm_during_a_restart_prevents_the_next_start() {
+    let site = Site::new();
+    site.store.set("/app/a", 1).unwrap();
+    site.script("job", "trap 'echo stop >> log' TERM; echo start >> log; await go");
+    let mut job = site.start("spinney run --env /app --on-change restart --kill-after 10m -- sh job");
+    site.wait_for("log", "start");
+    site.store.set("/app/a", 2).unwrap();
+    site.wait_for("log", "stop");
+    job.signal(Signal::TERM);
+    site.wait_for("log", "stop\nstop");
+    site.touch("go");
+    assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "start\nstop\nstop\n"));
+}
+
+#[test]
+fn changes_that_never_pause_cause_a_signal_after_the_maximum_wait() {
+    let site = Site::new();
+    site.store.set("/app/a", 0).unwrap();
+    site.script("job", "trap 'echo signal >> log; exit 4' USR2; echo start >> log; idle");
+    let mut job =
+        site.start("spinney run --env /app --on-change usr2 --quiet-for 10m --max-wait 200ms -- sh job");
+    site.wait_for("log", "start");
+    site.store.set("/app/a", 1).unwrap();
+    assert_eq!((job.code(), site.read("log").as_str()), (Some(4), "start\nsignal\n"));
+}
