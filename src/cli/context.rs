@@ -47,29 +47,18 @@ impl CommandContext {
         if !self.global.no_sync {
             self.synchronize(&cluster)?;
         }
-        if self.global.debug {
-            eprintln!("Cluster-Endpoints: {}", cluster.endpoints(", "));
-        }
-        Ok(cluster)
+        Ok(self.shown(cluster))
     }
 
     /// Returns the cluster with the given endpoints only.
     pub(crate) fn cluster_as_given(&self) -> Result<Cluster, Failure> {
-        let cluster = self.given_cluster()?;
-        if self.global.debug {
-            eprintln!("Cluster-Endpoints: {}", cluster.endpoints(", "));
-        }
-        Ok(cluster)
+        Ok(self.shown(self.given_cluster()?))
     }
 
     /// As [`CommandContext::cluster`]. With `--debug`, the endpoints are printed twice, as by etcdctl's
     /// commands for users and roles.
     pub(crate) fn cluster_for_auth(&self) -> Result<Cluster, Failure> {
-        let cluster = self.cluster()?;
-        if self.global.debug {
-            eprintln!("Cluster-Endpoints: {}", cluster.endpoints(", "));
-        }
-        Ok(cluster)
+        Ok(self.shown(self.cluster()?))
     }
 
     /// Opens a mirror of `prefixes`. Without a leader, it may have old content.
@@ -119,7 +108,7 @@ impl CommandContext {
 
     fn user(&self) -> Result<Option<&Credentials>, Failure> {
         if self.user.get().is_none() {
-            let _ = self.user.set(self.credentials(&self.endpoints()?)?);
+            let _ = self.user.set(self.credentials(&self.endpoints()?, true)?);
         }
         Ok(self.user.get().and_then(Option::as_ref))
     }
@@ -148,10 +137,18 @@ impl CommandContext {
         Transport::new(&files, *timeout, *total_timeout).map_err(Failure::plain)
     }
 
+    /// Prints the endpoints of `cluster` if `--debug` is set.
+    fn shown(&self, cluster: Cluster) -> Cluster {
+        if self.global.debug {
+            eprintln!("Cluster-Endpoints: {}", cluster.endpoints(", "));
+        }
+        cluster
+    }
+
     fn given_cluster(&self) -> Result<Cluster, Failure> {
         let endpoints = self.endpoints()?;
         let mut transport = self.transport()?;
-        if let Some(credentials) = self.credentials(&endpoints)? {
+        if let Some(credentials) = self.credentials(&endpoints, self.prompts_on_terminal)? {
             transport.authorize(credentials);
         }
         if self.global.debug {
@@ -190,9 +187,9 @@ impl CommandContext {
     }
 
     /// Returns the user in `--username`, or else the first one in the endpoints' URLs.
-    fn credentials(&self, endpoints: &[Endpoint]) -> Result<Option<Credentials>, Failure> {
+    fn credentials(&self, endpoints: &[Endpoint], on_terminal: bool) -> Result<Option<Credentials>, Failure> {
         match self.global.username.as_deref().filter(|username| !username.is_empty()) {
-            Some(username) if self.prompts_on_terminal && !username.contains(':') => {
+            Some(username) if on_terminal && !username.contains(':') => {
                 let password = ask_password_on_terminal("Password: ").map_err(Failure::plain)?;
                 Ok(Some(Credentials { user: username.to_owned(), password: Redacted(password) }))
             }

@@ -5,7 +5,7 @@ use std::io;
 
 use super::client::ClientError;
 pub(crate) use crate::error::explain;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind::Unavailable};
 
 /// Exit codes, which are those of etcdctl up to 5. The higher ones belong to commands that run another one.
 pub(crate) mod exit {
@@ -69,8 +69,11 @@ impl Failure {
         Self { text: String::new(), code }
     }
 
-    /// Marks this as a failure of a wrapper, as opposed to one of its command.
-    pub(crate) fn of_wrapper(self) -> Self {
+    /// Adapts this to the command at `path`. A failure of a wrapper must not look like one of the program that it runs.
+    pub(crate) fn of_command(self, path: &[String]) -> Self {
+        if !path.first().is_some_and(|name| matches!(name.as_str(), "run" | "lock" | "register")) {
+            return self;
+        }
         Self { text: format!("spinney: {}", self.text), code: exit::WRAPPER_FAILED }
     }
 
@@ -86,8 +89,7 @@ impl Failure {
 /// Error of a mirror. Its message names options of the library, for which the program has flags.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let code =
-            if error.kind() == ErrorKind::Unavailable { exit::BAD_CONNECTION } else { exit::SERVER_ERROR };
+        let code = if error.kind() == Unavailable { exit::BAD_CONNECTION } else { exit::SERVER_ERROR };
         let text = explain(&error).replace("`Connector::user`", "--username");
         Self::with_code(text.replace("`ClientTls::with_client_auth`", "--cert-file and --key-file"), code)
     }

@@ -110,13 +110,13 @@ fn run_command(
         }
         ParsedArguments::Wrong { path, what } => {
             print_notes(&notes);
-            Err(failure_of(&path, wrong_usage(&mut program, &path, &what)))
+            Err(wrong_usage(&mut program, &path, &what).of_command(&path))
         }
         ParsedArguments::Run { path, words, switched_off } => {
             let mut program = variables::switch_off(program, &switched_off);
             let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
                 print_notes(&notes);
-                failure_of(&path, parse_failure(&mut program, &path, &error))
+                parse_failure(&mut program, &path, &error).of_command(&path)
             })?;
             if let Some(flags) = matches.subcommand_matches("serve") {
                 if let Some(file) =
@@ -136,27 +136,15 @@ fn run_command(
                     &switches.chain(words).collect::<Vec<_>>(),
                 ));
             }
-            let arguments = Arguments::from_arg_matches(&matches);
-            dispatch(arguments.map_err(|error| Failure::plain(error.render()))?, &notes)
-                .map_err(|failure| failure_of(&path, failure))
+            let parsed = Arguments::from_arg_matches(&matches).map_err(|why| Failure::plain(why.render()))?;
+            dispatch(parsed, &notes).map_err(|failure| failure.of_command(&path))
         }
-    }
-}
-
-/// Returns the failure of the command at `path`. That of a wrapper must not look like one of the program that it runs.
-fn failure_of(path: &[String], failure: Failure) -> Failure {
-    match path.first().map(String::as_str) {
-        Some("run" | "lock" | "register") => failure.of_wrapper(),
-        _ => failure,
     }
 }
 
 /// Prints the notes of a proxy, or of a server that does not start: one of them names the file with the invalid setting.
 fn print_notes(notes: &[String]) {
-    for note in notes {
-        // If stderr is closed, the exit code remains.
-        let _ = writeln!(io::stderr(), "spinney: note: {note}");
-    }
+    notes.iter().for_each(|note| wrap::note(format_args!("note: {note}")));
 }
 
 /// Runs a server with the settings in `file`. Other flags and environment variables are ignored, as in etcd.
@@ -229,13 +217,11 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
         Command::Updatedir(directory) => commands::write::updatedir(&context, &directory),
         Command::Watch(watch) => commands::watch::run(&context, &watch),
         Command::ExecWatch(watch) => commands::exec_watch::run(&context, &watch),
-        Command::Run(run) => wrap::exit_as(commands::run::run(&context.prompting_on_terminal(), &run)?),
-        Command::Lock(lock) => wrap::exit_as(commands::lock::run(&context.prompting_on_terminal(), &lock)?),
-        Command::Register(key) => {
-            wrap::exit_as(commands::register::run(&context.prompting_on_terminal(), &key)?)
-        }
         Command::Render(render) => commands::render::run(&context.prompting_on_terminal(), &render),
-        Command::Locks(locks) => commands::lock::list(&context.prompting_on_terminal(), &locks),
+        Command::Run(run) => wrap::exit_as(commands::run::run(&context, &run)?),
+        Command::Lock(lock) => wrap::exit_as(commands::lock::run(&context, &lock)?),
+        Command::Register(register) => wrap::exit_as(commands::register::run(&context, &register)?),
+        Command::Locks(locks) => commands::lock::list(&context, &locks),
         Command::Edit(edit) => commands::edit::run(&context.prompting_on_terminal(), &edit),
         Command::Diff(diff) => commands::diff::run(&context.prompting_on_terminal(), &diff),
         Command::History(history) => commands::history::history(&context.prompting_on_terminal(), &history),

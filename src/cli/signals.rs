@@ -17,9 +17,10 @@ use crate::os::threads::spawn;
 
 /// A signal that stops the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i32)]
 pub(super) enum Signal {
-    Interrupt,
-    Terminate,
+    Interrupt = SIGINT,
+    Terminate = SIGTERM,
 }
 
 impl Signal {
@@ -31,20 +32,13 @@ impl Signal {
         }
     }
 
-    fn number(self) -> i32 {
-        match self {
-            Self::Interrupt => SIGINT,
-            Self::Terminate => SIGTERM,
-        }
-    }
-
     /// Ends the process as the signal would without a handler.
     pub(super) fn end(self) {
         if !is_first_process() {
-            let _ = emulate_default_handler(self.number());
+            let _ = emulate_default_handler(self as i32);
         }
         // The exit code that shells report for a process that was killed by a signal.
-        process::exit(128 + self.number());
+        process::exit(128 + self as i32);
     }
 }
 

@@ -62,6 +62,17 @@ pub(super) fn released(store: &Store, lock: &Key) -> Vec<Key> {
     leases.and_then(|leases| Some(leases.renewer()?.released_keys(lock))).unwrap_or_default()
 }
 
+#[cfg(feature = "client")]
+impl Store {
+    /// Closes the store when the writes of dropped leases are done, or after about two seconds. The key of a contender
+    /// can be deleted only after the answer that has its name.
+    pub(crate) fn close_after_releases(&self) {
+        let is_writing = |_: &u32| renewer(self).is_ok_and(|renewer| renewer.is_writing());
+        (0..1000).take_while(is_writing).for_each(|_| thread::sleep(Duration::from_millis(2)));
+        self.close();
+    }
+}
+
 impl Leases {
     fn start(store: &Store) -> Result<Self, Error> {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;

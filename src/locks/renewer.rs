@@ -109,6 +109,11 @@ impl<B: Backend> Renewer<B> {
         })
     }
 
+    #[cfg(feature = "client")]
+    pub(super) fn is_writing(&self) -> bool {
+        self.with_state(|state| !state.writes.is_empty())
+    }
+
     fn step(&self, input: Input) {
         self.with_state(|state| state.step(&self.backend, input));
     }

@@ -9,6 +9,7 @@
 //! ```
 
 use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, ArgAction, Command};
 
@@ -253,21 +254,7 @@ fn flag(word: &OsStr) -> Option<Flag<'_>> {
         bytes.strip_prefix(b"--").or_else(|| bytes.strip_prefix(b"-")).filter(|body| !body.is_empty())?;
     let name_end = body.iter().position(|&byte| byte == b'=').unwrap_or(body.len());
     let name = std::str::from_utf8(&body[..name_end]).ok()?;
-    let value_start = bytes.len() - body.len() + name_end + 1;
-    Some(Flag { name, value: (name_end < body.len()).then(|| tail(word, value_start)) })
-}
-
-/// Returns `word` from byte `start` on, which follows an `=`.
-#[cfg(unix)]
-fn tail(word: &OsStr, start: usize) -> &OsStr {
-    use std::os::unix::ffi::OsStrExt as _;
-    OsStr::from_bytes(&word.as_bytes()[start..])
-}
-
-/// Returns `word` from byte `start` on, which follows an `=`.
-#[cfg(not(unix))]
-fn tail(word: &OsStr, start: usize) -> &OsStr {
-    OsStr::new(word.to_str().map_or("", |word| &word[start..]))
+    Some(Flag { name, value: body.get(name_end + 1..).map(OsStr::from_bytes) })
 }
 
 /// Whether a flag has a default other than the value of its environment variable.

@@ -9,28 +9,24 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit, explain};
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
-use crate::cli::wrap::{self, Ending, Job, Order, Plan, RETRY_PAUSE, Wrapper, note, now};
+use crate::cli::wrap::{Ending, Order, Plan, RETRY_PAUSE, Wrapper, note, now};
 use crate::error::ErrorKind;
 use crate::locks::Lock;
 use crate::locks::listing::{self, State};
 use crate::store::{Store, Waiter};
 
 /// The command gets SIGTERM a fifth of the TTL before the lock counts as lost. More would shorten the outage that it
-/// survives.
+/// survives. The supervisor learns of a renewal within a quarter of this margin.
 const MARGIN_DIVISOR: u32 = 5;
-
-/// The supervisor learns of renewals twenty times per TTL.
-const UPDATES_PER_TTL: u32 = 20;
 
 pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Ending, Failure> {
     let store = context.mirror(&[&flags.key])?;
-    let mut wrapper = Wrapper::new()?;
+    let mut wrapper = Wrapper::new(context, &flags.supervision)?;
     let ending = acquire(&store, &mut wrapper, flags).and_then(|lock| match lock {
-        Some(lock) => hold(context, &mut wrapper, flags, &lock),
+        Some(lock) => hold(&mut wrapper, flags, &lock),
         None => Ok(wrapper.stopped_by.map_or(Ending::Code(exit::LOCK_BUSY), Ending::Signal)),
     });
-    // Waits for the release.
-    store.close();
+    store.close_after_releases();
     ending
 }
 
@@ -41,20 +37,18 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
         None if flags.shared => store.lock(&flags.key).shared(),
         None => store.lock(&flags.key),
     };
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let lock = lock.ttl(flags.ttl).value(format!("{host}:{}", process::id()));
+    let holder = format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), process::id());
+    let lock = lock.ttl(flags.ttl).value(holder);
     let enter = || match (lock.clone(), flags.only_if_free) {
         (lock, true) => lock.try_acquire(),
         (lock, false) => Waiter::new(async { lock.acquire().await.map(Some) }),
     };
+    let is_temporary = |kind| matches!(kind, ErrorKind::LeaseLost | ErrorKind::Unavailable);
     let mut waiter = enter();
     while wrapper.stopped_by.is_none() {
-        match wrapper.result(&mut waiter) {
+        match wrapper.poll(&mut waiter) {
             Poll::Pending => wrapper.wait(None, None),
-            Poll::Ready(Err(error))
-                if !flags.only_if_free
-                    && matches!(error.kind(), ErrorKind::LeaseLost | ErrorKind::Unavailable) =>
-            {
+            Poll::Ready(Err(error)) if is_temporary(error.kind()) && !flags.only_if_free => {
                 note(format_args!("{}; still waiting for the lock", explain(&error)));
                 wrapper.wait(None, Some(now() + RETRY_PAUSE));
                 waiter = enter();
@@ -66,34 +60,23 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
 }
 
 /// Runs the command. Its supervisor always knows until when the lock is certain to be held.
-fn hold(
-    context: &CommandContext,
-    wrapper: &mut Wrapper,
-    flags: &args::Lock,
-    lock: &Lock,
-) -> Result<Ending, Failure> {
+fn hold(wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -> Result<Ending, Failure> {
     // The clock is read first, so a pause between the two calls makes the deadline earlier.
     let deadline = || now() + lock.remaining();
-    let mut command = wrap::connected(Job::command()?, context, &flags.supervision, &flags.command)?;
-    command.env("SPINNEY_LOCK_TOKEN", lock.token().to_string());
-    let (grace, margin) = (flags.supervision.kill_after, flags.ttl / MARGIN_DIVISOR);
-    let mut job = Job::start(command, &flags.command, Plan { grace, deadline: Some(deadline()), margin })?;
+    let token = [("SPINNEY_LOCK_TOKEN".to_owned(), lock.token().to_string().into())].into();
+    let plan = Plan { deadline: Some(deadline()), margin: flags.ttl / MARGIN_DIVISOR, ..Plan::default() };
+    let job = wrapper.start(&token, plan)?;
     let mut lost = Some(lock.lost());
-    let ending = loop {
-        lost.take_if(|lost| wrapper.result(lost).is_ready());
+    loop {
+        lost.take_if(|lost| wrapper.poll(lost).is_ready());
         job.send(Order::Deadline(deadline()));
-        wrapper.wait(Some(&job), Some(now() + flags.ttl / UPDATES_PER_TTL));
-        if let Some(ending) = job.ending()? {
-            break ending;
+        wrapper.wait(Some(&job), Some(now() + plan.margin / 4));
+        let Some(ending) = job.ending()? else { continue };
+        if ending == Ending::Expired {
+            note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));
         }
-    };
-    if ending == Ending::Expired {
-        note(format_args!(
-            "the lock {} was deleted or not renewed in time, so the command was stopped",
-            flags.key
-        ));
+        return Ok(ending);
     }
-    Ok(ending)
 }
 
 pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), Failure> {

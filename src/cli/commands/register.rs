@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::cli::args::Register;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, explain};
-use crate::cli::wrap::{self, Ending, Job, Plan, RETRY_PAUSE, Wrapper, note, now};
-use crate::error::ErrorKind;
+use crate::cli::wrap::{Ending, Job, Plan, RETRY_PAUSE, Wrapper, note, now};
+use crate::error::ErrorKind::{NoSpace, Unavailable};
 use crate::locks::{Loss, Registration};
 use crate::store::{Store, Waiter};
 
@@ -17,29 +17,24 @@ pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<Ending, 
     // Refuses a TTL that is too short before the command starts.
     drop(store.lease(flags.ttl).wait()?);
     let ending = keep(context, &store, flags);
-    // Waits for the deletion.
-    store.close();
+    store.close_after_releases();
     ending
 }
 
 fn keep(context: &CommandContext, store: &Store, flags: &Register) -> Result<Ending, Failure> {
-    let mut wrapper = Wrapper::new()?;
-    let mut job = None;
-    if !flags.command.is_empty() {
-        let command = wrap::connected(Job::command()?, context, &flags.supervision, &flags.command)?;
-        let plan = Plan { grace: flags.supervision.kill_after, ..Plan::default() };
-        job = Some(Job::start(command, &flags.command, plan)?);
-    }
+    let mut wrapper = Wrapper::new(context, &flags.supervision)?;
+    let start = |_| wrapper.start(&[].into(), Plan::default());
+    let job = flags.supervision.command.first().map(start).transpose()?;
     let mut check = Check { running: None, next_at: now(), has_passed: None };
-    let mut claim = Claim::Absent;
+    let mut claim = Claim::Absent(now());
     loop {
-        let next_check = check.advance(context, flags)?;
+        let next_check = check.advance(&wrapper, flags)?;
         // After SIGTERM, clients should go elsewhere while the command finishes its requests.
         let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();
-        claim = if is_wanted { claim.advance(&wrapper, store, flags)? } else { Claim::Absent };
-        let next_attempt = if let Claim::Paused { until, .. } = claim { Some(until) } else { None };
-        wrapper.wait(job.as_ref(), next_check.into_iter().chain(next_attempt).min());
-        let ending = match &mut job {
+        claim = if is_wanted { claim.advance(&wrapper, store, flags)? } else { Claim::Absent(now()) };
+        let retry = if let Claim::Absent(at) | Claim::Taken(at) = claim { Some(at) } else { None };
+        wrapper.wait(job.as_ref(), next_check.into_iter().chain(retry.filter(|_| is_wanted)).min());
+        let ending = match &job {
             Some(job) => job.ending()?,
             None => wrapper.stopped_by.map(Ending::Signal),
         };
@@ -51,50 +46,40 @@ fn keep(context: &CommandContext, store: &Store, flags: &Register) -> Result<End
 
 /// State of the key. Dropping it deletes the key.
 enum Claim {
-    Absent,
     Writing(Waiter<Registration>),
-    Held {
-        _registration: Registration,
-        lost: Waiter<Loss>,
-    },
-    /// The cluster was unavailable, or the key `is_taken` by another process.
-    Paused {
-        until: Duration,
-        is_taken: bool,
-    },
+    Held(Waiter<Loss>, Registration),
+    /// The key is not written before this time.
+    Absent(Duration),
+    /// Another client has written the key. The next look at it is at this time.
+    Taken(Duration),
 }
 
 impl Claim {
     /// Returns the next state that has to wait for something.
     fn advance(mut self, wrapper: &Wrapper, store: &Store, flags: &Register) -> Result<Self, Failure> {
-        let pause = |is_taken| Self::Paused { until: now() + RETRY_PAUSE, is_taken };
+        let (Register { key, value, ttl, .. }, later) = (flags, now() + RETRY_PAUSE);
         loop {
             self = match &mut self {
-                Self::Absent => {
-                    Self::Writing(store.register(&flags.key, flags.value.as_encoded_bytes(), flags.ttl))
-                }
-                Self::Writing(waiter) => match wrapper.result(waiter) {
+                Self::Writing(waiter) => match wrapper.poll(waiter) {
                     Poll::Pending => return Ok(self),
-                    Poll::Ready(Ok(held)) => Self::Held { lost: held.lost(), _registration: held },
-                    Poll::Ready(Err(error))
-                        if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::NoSpace) =>
-                    {
-                        note(format_args!("{}; {} is not registered yet", explain(&error), flags.key));
-                        pause(false)
+                    Poll::Ready(Ok(registration)) => Self::Held(registration.lost(), registration),
+                    Poll::Ready(Err(error)) if matches!(error.kind(), Unavailable | NoSpace) => {
+                        note(format_args!("{}; {key} is not registered yet", explain(&error)));
+                        Self::Absent(later)
                     }
                     Poll::Ready(Err(error)) => return Err(error.into()),
                 },
-                Self::Held { lost, .. } => match wrapper.result(lost) {
+                Self::Held(lost, _registration) => match wrapper.poll(lost) {
                     Poll::Pending => return Ok(self),
-                    Poll::Ready(Ok(Loss::Deleted { key, .. })) => {
+                    Poll::Ready(Ok(Loss::Deleted { .. })) => {
                         note(format_args!("another client has written {key}; waiting until the key is free"));
-                        pause(true)
+                        Self::Taken(later)
                     }
-                    Poll::Ready(_) => pause(false),
+                    Poll::Ready(_) => Self::Absent(later),
                 },
-                Self::Paused { until, .. } if now() < *until => return Ok(self),
-                Self::Paused { is_taken: true, .. } if store.get(&flags.key).is_ok() => pause(true),
-                Self::Paused { .. } => Self::Absent,
+                Self::Absent(until) | Self::Taken(until) if now() < *until => return Ok(self),
+                Self::Taken(_) if store.get(key).is_ok() => return Ok(Self::Taken(later)),
+                _ => Self::Writing(store.register(key, value.as_encoded_bytes(), *ttl)),
             };
         }
     }
@@ -110,9 +95,9 @@ struct Check {
 
 impl Check {
     /// Takes the result of a check, and starts one that is due. Returns the time of the next start, if it is known.
-    fn advance(&mut self, context: &CommandContext, flags: &Register) -> Result<Option<Duration>, Failure> {
+    fn advance(&mut self, wrapper: &Wrapper, flags: &Register) -> Result<Option<Duration>, Failure> {
         let Some(text) = &flags.check else { return Ok(None) };
-        if let Some(job) = &mut self.running {
+        if let Some(job) = &self.running {
             let Some(ending) = job.ending()? else { return Ok(None) };
             let has_passed = Some(ending == Ending::Code(0));
             if has_passed == Some(false) && self.has_passed != has_passed {
@@ -124,7 +109,7 @@ impl Check {
             return Ok(Some(self.next_at));
         }
         let words = ["/bin/sh".into(), "-c".into(), text.clone()];
-        let mut command = wrap::connected(Job::command()?, context, &flags.supervision, &words)?;
+        let mut command = wrapper.command(&words[0])?;
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let plan = Plan { deadline: Some(now() + flags.ttl), ..Plan::default() };
         self.running = Some(Job::start(command, &words, plan)?);

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::task::{Wake, Waker};
+use std::task::Wake;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
@@ -24,13 +24,12 @@ pub(super) enum Event {
 /// Queue of events. Its owner never blocks on anything else while a command runs, so it stays short.
 pub(super) struct Events {
     pub(super) sender: Sender<Event>,
-    pub(super) waker: Waker,
     receiver: Receiver<Event>,
 }
 
 impl Events {
     /// Returns a queue that gets the signals of this process, in place of their default effect.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(super) fn new() -> io::Result<Arc<Self>> {
         let handled = [SIGCHLD, SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH];
         // A handler would undo `nohup`, for the command too.
         let mut signals = Signals::new(handled.into_iter().chain((!is_ignored(SIGHUP)).then_some(SIGHUP)))?;
@@ -39,7 +38,7 @@ impl Events {
         spawn("spinney-signal", move || {
             let _ = signals.forever().try_for_each(|signal| queue.send(Event::Signal(signal)));
         })?;
-        Ok(Self { waker: Arc::new(QueueWaker(sender.clone())).into(), sender, receiver })
+        Ok(Arc::new(Self { sender, receiver }))
     }
 
     /// Waits for the next event, but not beyond the time `until`.
@@ -49,10 +48,8 @@ impl Events {
     }
 }
 
-struct QueueWaker(Sender<Event>);
-
-impl Wake for QueueWaker {
+impl Wake for Events {
     fn wake(self: Arc<Self>) {
-        let _ = self.0.send(Event::Wake);
+        let _ = self.sender.send(Event::Wake);
     }
 }

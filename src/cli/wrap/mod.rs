@@ -16,13 +16,13 @@ pub(super) mod supervisor;
 mod tests;
 pub(super) mod variables;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io::{self, Write as _};
-use std::path::Path;
 use std::pin::Pin;
 use std::process::{self, Command};
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -32,40 +32,50 @@ use super::args::Supervision;
 use super::context::CommandContext;
 use super::failure::{Failure, exit};
 use super::signals::{self, Signal};
-use crate::error::Error;
-use crate::store::Waiter;
 use events::{Event, Events};
 pub(super) use family::reap;
 pub(super) use job::Job;
 pub(super) use supervisor::machine::{Ending, Order, Plan};
+use variables::Variables;
 
 /// Pause before a request that found the cluster unavailable is repeated.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Event loop of a wrapper. It forwards signals to the command, and reaps orphans.
-pub(super) struct Wrapper {
-    events: Events,
+pub(super) struct Wrapper<'a> {
+    context: &'a CommandContext,
+    flags: &'a Supervision,
+    events: Arc<Events>,
     /// First signal that has asked this process to stop.
     pub(super) stopped_by: Option<i32>,
 }
 
-impl Wrapper {
+impl<'a> Wrapper<'a> {
     /// Takes over the signals. Call this after connecting: until then, their default effect is the right one.
-    pub(super) fn new() -> Result<Self, Failure> {
+    pub(super) fn new(context: &'a CommandContext, flags: &'a Supervision) -> Result<Self, Failure> {
         // Replaces the handler that process 1 has.
         signals::handle(|_| {})?;
         family::adopt_orphans();
-        Ok(Self { events: Events::new()?, stopped_by: None })
+        Ok(Self { context, flags, events: Events::new()?, stopped_by: None })
     }
 
-    /// Calls `poll` with a context whose waker ends [`Wrapper::wait`].
-    pub(super) fn poll<T>(&self, poll: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-        poll(&mut Context::from_waker(&self.events.waker))
+    /// Returns the command line for a [`Job`] that runs `program`, with the connection settings in its environment.
+    pub(super) fn command(&self, program: &OsStr) -> Result<Command, Failure> {
+        let mut command = Job::command()?;
+        self.context.share_connection(&mut command, self.flags.passes_password_to(program))?;
+        Ok(command)
     }
 
-    /// Returns the result of `waiter`, if it has one. Do not call this again afterwards.
-    pub(super) fn result<T>(&self, waiter: &mut Waiter<T>) -> Poll<Result<T, Error>> {
-        self.poll(|context| Pin::new(waiter).poll(context))
+    /// Starts the wrapper's own command, with further `variables`.
+    pub(super) fn start(&self, variables: &Variables, plan: Plan) -> Result<Job, Failure> {
+        let mut command = self.command(&self.flags.command[0])?;
+        command.envs(variables);
+        Ok(Job::start(command, &self.flags.command, Plan { grace: self.flags.kill_after, ..plan })?)
+    }
+
+    /// Polls `future`, whose waker then ends [`Wrapper::wait`]. Do not poll it again after its result.
+    pub(super) fn poll<F: Future + Unpin>(&self, mut future: F) -> Poll<F::Output> {
+        Pin::new(&mut future).poll(&mut Context::from_waker(&Waker::from(Arc::clone(&self.events))))
     }
 
     /// Waits for one event, or until the time `until`. A signal goes to `job`.
@@ -82,19 +92,6 @@ impl Wrapper {
             (Event::Signal(_) | Event::Order(_) | Event::Wake, _) => {}
         }
     }
-}
-
-/// Adds the connection settings to the environment of `command`, which is going to run `words`. The password goes only
-/// to a nested `spinney`, unless a flag says otherwise.
-pub(super) fn connected(
-    mut command: Command,
-    context: &CommandContext,
-    flags: &Supervision,
-    words: &[OsString],
-) -> Result<Command, Failure> {
-    let is_nested = Path::new(&words[0]).file_name() == Some(OsStr::new("spinney"));
-    context.share_connection(&mut command, flags.pass_password || is_nested)?;
-    Ok(command)
 }
 
 /// Returns the time of the monotonic clock, which is the same for all processes of a machine.

@@ -59,8 +59,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
         at += random.time(10) + Duration::from_secs(1);
         let order = match random.below(12) {
             0 => Order::Stop,
-            1 => Order::Kill,
-            2 if deadline.is_some() => Order::Deadline(at),
+            1 | 2 if deadline.is_some() => Order::Deadline(at),
             3.. if deadline.is_some() => Order::Deadline(at + random.time(40)),
             _ => Order::Signal(1),
         };
@@ -68,7 +67,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
     }
 
     let (mut machine, mut now, mut deadline) = (Machine::new(plan), Duration::ZERO, deadline);
-    let (mut has_started, mut must_die, mut signal) = (false, false, None);
+    let (mut has_started, mut signal) = (false, None);
     let (mut stopped_at, mut expected) = (None, None);
     for _ in 0..200 {
         if let Some((_, order)) = orders.pop_if(|(at, _)| *at <= now) {
@@ -76,7 +75,6 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
             match order {
                 Order::Deadline(new) => deadline = Some(new),
                 Order::Stop => stopped_at = stopped_at.or(Some(now)),
-                Order::Kill => must_die = true,
                 Order::Signal(_) => {}
             }
         }
@@ -87,7 +85,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
         if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
             (expected, stopped_at) = (expected.or(Some(Ending::Expired)), stopped_at.or(Some(now)));
         }
-        let limits = [deadline, stopped_at.map(|at| at + plan.grace), must_die.then_some(now)];
+        let limits = [deadline, stopped_at.map(|at| at + plan.grace)];
         let kill_at = limits.into_iter().flatten().min().unwrap_or(Duration::MAX);
         let is_alive = has_started && processes.iter().any(|process| process.ends_at > now);
 
@@ -123,7 +121,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
                 Some(until)
             }
             Step::Wait(until) => {
-                assert!(stopped_at.is_none() && !must_die, "seed {seed}: the command has to end");
+                assert!(stopped_at.is_none(), "seed {seed}: the command has to end");
                 assert_eq!(
                     until,
                     deadline.map(|deadline| deadline - plan.margin),

@@ -54,7 +54,7 @@ fn a_deleted_lock_kills_the_command_and_those_of_nested_wrappers() {
         site.store.remove("/job").recursive().send().unwrap();
         assert_eq!(job.code(), Some(124));
         assert_eq!(processes.map(is_alive), [false; 3]);
-        site.wait_for("stderr", "spinney: the lock /job was deleted or not renewed in time");
+        site.wait_for("stderr", "spinney: stopped the command: the lock /job has expired or was deleted");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Arguments of `run`, `lock`, `register` and `locks`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::num::NonZeroU32;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -31,9 +32,6 @@ pub(crate) struct Run {
     pub(crate) quiet: Quiet,
     #[command(flatten)]
     pub(crate) supervision: Supervision,
-    /// Program to run, with its arguments
-    #[arg(required = true, trailing_var_arg = true)]
-    pub(crate) command: Vec<OsString>,
 }
 
 /// Reaction of `run` to new variables.
@@ -63,14 +61,12 @@ pub(crate) struct Lock {
     pub(crate) ttl: Duration,
     #[command(flatten)]
     pub(crate) supervision: Supervision,
-    /// Program to run, with its arguments
-    #[arg(required = true, trailing_var_arg = true)]
-    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  spinney register /services/web/1 10.0.0.1:80 -- ./server\n  \
     spinney register /services/db/1 10.0.0.2:5432 --check pg_isready")]
+#[command(mut_arg("command", |command| command.required(false)))]
 pub(crate) struct Register {
     /// Key to keep alive
     pub(crate) key: String,
@@ -87,9 +83,6 @@ pub(crate) struct Register {
     pub(crate) check_interval: Duration,
     #[command(flatten)]
     pub(crate) supervision: Supervision,
-    /// Program to run, with its arguments; without one, the key stays until a signal arrives
-    #[arg(trailing_var_arg = true)]
-    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]
@@ -108,7 +101,17 @@ pub(crate) struct Supervision {
     pub(crate) kill_after: Duration,
     /// Give the store's user and password to the command, in ETCDCTL_USERNAME
     #[arg(long)]
-    pub(crate) pass_password: bool,
+    pass_password: bool,
+    /// Program to run, with its arguments
+    #[arg(required = true, trailing_var_arg = true)]
+    pub(crate) command: Vec<OsString>,
+}
+
+impl Supervision {
+    /// Whether `program` gets the password. A nested wrapper needs it.
+    pub(crate) fn passes_password_to(&self, program: &OsStr) -> bool {
+        self.pass_password || Path::new(program).ends_with("spinney")
+    }
 }
 
 /// Flags of the commands that react once to changes that come together.

@@ -89,7 +89,7 @@ fn hook(context: &CommandContext, flag: &str, text: &OsStr, file: &Path) -> Resu
     let mut command = Job::command()?;
     context.share_connection(command.env("SPINNEY_FILE", file).stdin(Stdio::null()), false)?;
     let plan = Plan { deadline: Some(now() + HOOK_TIMEOUT), ..Plan::default() };
-    let mut job = Job::start(command, &["/bin/sh".into(), "-c".into(), text.into()], plan)?;
+    let job = Job::start(command, &["/bin/sh".into(), "-c".into(), text.into()], plan)?;
     let what = loop {
         match job.ending()? {
             None => thread::sleep(Duration::from_millis(10)),

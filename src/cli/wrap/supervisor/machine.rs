@@ -25,8 +25,6 @@ pub(crate) enum Order {
     Deadline(Duration),
     /// Ends the command, with the grace of the plan.
     Stop,
-    /// Ends the command at once.
-    Kill,
     /// Forwards a signal.
     Signal(i32),
 }
@@ -73,7 +71,6 @@ impl Machine {
         match order {
             Order::Deadline(deadline) => self.plan.deadline = Some(deadline),
             Order::Stop => self.stop(now),
-            Order::Kill => self.kill_at = Some(now),
             Order::Signal(_) => {}
         }
     }

@@ -1,25 +1,28 @@
 //! The supervisor: the process `spinney --supervise SOCKET PROGRAM…`, which is the parent of a wrapper's command.
 //!
-//! It reads a plan and then orders from the socket, as JSON. The end of the socket means that the wrapper is gone.
+//! It reads a plan and then orders from the socket, as JSON, and answers with the ending. The end of the socket means
+//! that the wrapper is gone.
 
 pub(super) mod machine;
 mod terminal;
 
 use std::ffi::OsString;
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize as _;
 use serde_json::Deserializer;
-use signal_hook::consts::SIGINT;
+use signal_hook::consts::{SIGINT, SIGKILL};
 
 use super::events::{Event, Events};
 use super::family::{self, Family};
 use super::{cannot_run, now};
+use crate::cli::output;
 use crate::os::calls::unix::{die_with_parent, inherited};
 use crate::os::threads::spawn;
 use machine::{Ending, Machine, Order, Plan, Step};
@@ -31,14 +34,6 @@ pub(crate) const FLAG: &str = "--supervise";
 /// Interval between searches for processes that have to end. Only the end of a child causes a signal.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Message to the wrapper.
-#[derive(Serialize, Deserialize)]
-pub(super) enum Report {
-    /// The command runs in the group with this number.
-    Started(i32),
-    Ended(Ending),
-}
-
 /// Runs a supervisor with the arguments after [`FLAG`].
 pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let misuse = || io::Error::other(format!("{FLAG} is internal; use run, lock or register"));
@@ -49,7 +44,7 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let (plan, wrapper) = <(Plan, i32)>::deserialize(&mut orders)?;
 
     // If an outer supervisor cannot find this command, it does not wait for it either.
-    let last_order = if family::adopt_orphans() { Order::Stop } else { Order::Kill };
+    let last_order = if family::adopt_orphans() { Order::Stop } else { Order::Deadline(Duration::ZERO) };
     let events = Events::new()?;
     let queue = events.sender.clone();
     spawn("spinney-orders", move || {
@@ -59,61 +54,53 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
 
     let mut command = Command::new(program);
     die_with_parent(command.args(arguments).process_group(0));
-    let machine = Machine::new(plan);
-    let supervisor =
-        Supervisor { machine, events, socket, wrapper, child: None, terminal: None, has_interrupted: false };
-    supervisor.run(&mut command);
+    let ending =
+        Supervisor { machine: Machine::new(plan), events, wrapper, child: None, terminal: None }.run(command);
+    // One write, so that the wrapper reads all or nothing. A wrapper that is gone needs no answer.
+    let _ = (&socket).write_all(output::json(&ending).as_bytes());
     Ok(())
 }
 
 /// Carries out the steps of a [`Machine`].
 struct Supervisor {
     machine: Machine,
-    events: Events,
-    socket: UnixStream,
+    events: Arc<Events>,
     /// Process group of the wrapper.
     wrapper: i32,
     /// The command's first process and its group, until it is reaped.
     child: Option<Pid>,
     terminal: Option<Terminal>,
-    /// Whether the wrapper has forwarded SIGINT.
-    has_interrupted: bool,
 }
 
 impl Supervisor {
-    fn run(mut self, command: &mut Command) {
+    fn run(mut self, mut command: Command) -> Ending {
         let mut family = Family::new(None, self.wrapper);
         let ending = loop {
             self.reap();
+            let search = now() + SEARCH_INTERVAL;
             match self.machine.next(now()) {
-                Step::Start => family = Family::new(self.start(command), self.wrapper),
+                Step::Start => family = Family::new(self.start(&mut command), self.wrapper),
                 Step::Wait(until) => self.wait(until),
-                Step::Terminate(until) if family.end(false) => {
-                    self.wait(Some(until.min(now() + SEARCH_INTERVAL)))
-                }
-                Step::Kill if family.end(true) => self.wait(Some(now() + SEARCH_INTERVAL)),
-                // The first process has moved to a group that the family does not cover.
-                Step::Terminate(_) | Step::Kill if self.child.is_some() => {
-                    self.forward(Signal::KILL);
-                    self.wait(Some(now() + SEARCH_INTERVAL));
-                }
+                Step::Terminate(until) if family.end(false) => self.wait(until.min(search)),
+                Step::Kill if family.end(true) => self.wait(search),
+                // The first process has joined the wrapper's group, which the family spares.
+                Step::Terminate(_) | Step::Kill if self.child.is_some() => self.forward(SIGKILL),
                 Step::Terminate(_) | Step::Kill => self.machine.emptied(),
                 Step::Finish(ending) => break ending,
             }
         };
-        let terminal = self.terminal.take().filter(Terminal::take_back);
-        if let Some(terminal) = terminal.filter(|_| ending == Ending::Signal(SIGINT) && !self.has_interrupted)
+        if let Some(terminal) =
+            self.terminal.filter(|tty| tty.take_back() && ending == Ending::Signal(SIGINT))
         {
             // Ctrl-C was meant for the script around the wrapper, too.
             terminal.signal_wrapper(Signal::INT);
         }
-        self.report(&Report::Ended(ending));
+        ending
     }
 
     fn start(&mut self, command: &mut Command) -> Option<Pid> {
         let started = command.spawn().map_err(|error| cannot_run(command.get_program(), &error));
         let child = Pid::from_child(&started.map_err(|ending| self.machine.exited(now(), ending)).ok()?);
-        self.report(&Report::Started(child.as_raw_pid()));
         self.terminal = Terminal::open(self.wrapper, child).inspect(Terminal::offer);
         self.child = Some(child);
         self.child
@@ -134,20 +121,17 @@ impl Supervisor {
     }
 
     /// Waits for an event. Signals to this process have no effect: the wrapper gets them too, and forwards them.
-    fn wait(&mut self, until: Option<Duration>) {
-        match self.events.next(until) {
-            Event::Order(Order::Signal(signal)) => {
-                Signal::from_named_raw(signal).into_iter().for_each(|signal| self.forward(signal));
-            }
+    fn wait(&mut self, until: impl Into<Option<Duration>>) {
+        match self.events.next(until.into()) {
+            Event::Order(Order::Signal(signal)) => self.forward(signal),
             Event::Order(order) => self.machine.order(now(), order),
             Event::Signal(_) | Event::Wake => {}
         }
     }
 
     /// Forwards a signal. Those that end or continue a command go to its group, and others to its first process.
-    fn forward(&mut self, signal: Signal) {
-        let Some(child) = self.child else { return };
-        self.has_interrupted |= signal == Signal::INT;
+    fn forward(&mut self, signal: i32) {
+        let (Some(child), Some(signal)) = (self.child, Signal::from_named_raw(signal)) else { return };
         match signal {
             Signal::INT | Signal::TERM => family::signal_and_continue(child, signal),
             Signal::CONT => {
@@ -156,10 +140,5 @@ impl Supervisor {
             }
             _ => kill_process(child, signal).unwrap_or_default(),
         }
-    }
-
-    fn report(&self, report: &Report) {
-        // A wrapper that is gone needs no report.
-        let _ = serde_json::to_writer(&self.socket, report);
     }
 }
