@@ -8,30 +8,33 @@ use crate::cli::args::Register;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::wrap::{Ending, Job, Plan, RETRY_PAUSE, Wrapper, note, now};
-use crate::error::ErrorKind::{NoSpace, Unavailable};
+use crate::error::ErrorKind::Unavailable;
 use crate::locks::{Loss, Registration};
 use crate::store::{Store, Waiter};
 
 pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<Ending, Failure> {
-    let store = context.mirror(&[&flags.key])?;
+    let mut store = context.mirror(&[&flags.key])?;
     // Refuses a TTL that is too short before the command starts.
     drop(store.lease(flags.ttl).wait()?);
-    let ending = keep(context, &store, flags);
+    let ending = keep(context, &mut store, flags);
     store.close_after_releases();
     ending
 }
 
-fn keep(context: &CommandContext, store: &Store, flags: &Register) -> Result<Ending, Failure> {
+fn keep(context: &CommandContext, store: &mut Store, flags: &Register) -> Result<Ending, Failure> {
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
     let start = |_| wrapper.start(&[].into(), Plan::default());
     let job = flags.supervision.command.first().map(start).transpose()?;
     let mut check = Check { running: None, next_at: now(), has_passed: None };
-    let mut claim = Claim::Absent(now());
+    let (mut claim, mut is_first) = (Claim::Absent(now()), true);
     loop {
+        wrapper.reconnect(store, &flags.key);
         let next_check = check.advance(&wrapper, flags)?;
         // After SIGTERM, clients should go elsewhere while the command finishes its requests.
         let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();
-        claim = if is_wanted { claim.advance(&wrapper, store, flags)? } else { Claim::Absent(now()) };
+        claim =
+            if is_wanted { claim.advance(&wrapper, store, flags, is_first)? } else { Claim::Absent(now()) };
+        is_first &= !matches!(claim, Claim::Held(..));
         let retry = if let Claim::Absent(at) | Claim::Taken(at) = claim { Some(at) } else { None };
         wrapper.wait(job.as_ref(), next_check.into_iter().chain(retry.filter(|_| is_wanted)).min());
         let ending = match &job {
@@ -55,16 +58,23 @@ enum Claim {
 }
 
 impl Claim {
-    /// Returns the next state that has to wait for something.
-    fn advance(mut self, wrapper: &Wrapper, store: &Store, flags: &Register) -> Result<Self, Failure> {
+    /// Returns the next state that has to wait for something. Only the first registration can fail: a later error must
+    /// not stop a service.
+    fn advance(
+        mut self,
+        wrapper: &Wrapper,
+        store: &Store,
+        flags: &Register,
+        first: bool,
+    ) -> Result<Self, Failure> {
         let (Register { key, value, ttl, .. }, later) = (flags, now() + RETRY_PAUSE);
         loop {
             self = match &mut self {
                 Self::Writing(waiter) => match wrapper.poll(waiter) {
                     Poll::Pending => return Ok(self),
                     Poll::Ready(Ok(registration)) => Self::Held(registration.lost(), registration),
-                    Poll::Ready(Err(error)) if matches!(error.kind(), Unavailable | NoSpace) => {
-                        note(format_args!("{}; {key} is not registered yet", explain(&error)));
+                    Poll::Ready(Err(error)) if !first || error.kind() == Unavailable => {
+                        note(format_args!("{}; {key} is not registered", explain(&error)));
                         Self::Absent(later)
                     }
                     Poll::Ready(Err(error)) => return Err(error.into()),
@@ -112,7 +122,9 @@ impl Check {
         let mut command = wrapper.command(&words[0])?;
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let plan = Plan { deadline: Some(now() + flags.ttl), ..Plan::default() };
-        self.running = Some(Job::start(command, &words, plan)?);
-        Ok(None)
+        // A machine that is short of processes keeps its service, and the result of the last check.
+        self.running = Job::start(command, &words, plan).map_err(note).ok();
+        self.next_at = now() + RETRY_PAUSE;
+        Ok(Some(self.next_at))
     }
 }

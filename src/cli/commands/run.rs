@@ -9,23 +9,23 @@ use crate::cli::args::{OnChange, Run};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::transfer::formats::default_prefix;
-use crate::cli::wrap::{self, Ending, Order, Plan, Wrapper, note, now, variables};
-use crate::store::parse;
+use crate::cli::wrap::{self, Ending, Order, Plan, RETRY_PAUSE, Wrapper, note, now, variables};
+use crate::store::{Store, parse};
 
 pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure> {
     let dir = parse(&run.env)?;
     let Some(prefix) = run.prefix.clone().or_else(|| default_prefix(&dir)) else {
         return Err(Failure::plain(format_args!("the name of {dir} is no prefix; set --prefix")));
     };
-    let store = context.mirror(&[&dir])?;
-    let read = || match store.get(&dir).map_err(|error| explain(&error))? {
+    let mut store = context.mirror(&[&dir])?;
+    let read = |store: &Store| match store.get(&dir).map_err(|error| explain(&error))? {
         directory if directory.is_dir() => variables::read(&directory, &prefix, &run.allow),
         _ => Err(format!("{dir} is a file; --env takes a directory")),
     };
-    let watch = store.watch(&dir).recursive().start()?;
+    let mut watch = store.watch(&dir).recursive().start()?;
     // Without a leader, a new mirror has old content.
     store.latest().wait()?;
-    let mut variables = read().map_err(Failure::plain)?;
+    let mut variables = read(&store).map_err(Failure::plain)?;
     let words = &run.supervision.command;
     let Some(on_change) = run.on_change else {
         let mut command = Command::new(&words[0]);
@@ -36,14 +36,19 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
     let (mut wrapper, mut debounce) = (Wrapper::new(context, &run.supervision)?, run.quiet.debounce());
     let (mut job, mut is_restarting) = (wrapper.start(&variables, Plan::default())?, false);
     loop {
+        if wrapper.reconnect(&mut store, &dir) {
+            watch = store.watch(&dir).recursive().start()?;
+            debounce.change(now());
+        }
         while let Poll::Ready(Some(_)) = wrapper.poll(poll_fn(|task| watch.poll_recv(task))) {
             debounce.change(now());
         }
-        wrapper.wait(Some(&job), debounce.deadline());
+        // A mirror that stops wakes no watch.
+        wrapper.wait(Some(&job), debounce.deadline().or(Some(now() + RETRY_PAUSE)));
         match job.ending()? {
             Some(_) if is_restarting && wrapper.stopped_by.is_none() => {
                 // The changes that came while the old command was ending need no second restart.
-                variables = read().unwrap_or(variables);
+                variables = read(&store).unwrap_or(variables);
                 (job, is_restarting) = (wrapper.start(&variables, Plan::default())?, false);
             }
             Some(ending) => return Ok(ending),
@@ -52,7 +57,7 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
         if !debounce.take(now()) || wrapper.stopped_by.is_some() {
             continue;
         }
-        match (read(), on_change) {
+        match (read(&store), on_change) {
             (Err(problem), _) => note(format_args!("the command keeps its variables: {problem}")),
             (Ok(new), _) if new == variables => {}
             (Ok(new), OnChange::Signal(signal)) => {

@@ -28,20 +28,18 @@ impl Family {
         Self { group, spared, terminated: HashSet::new() }
     }
 
-    /// Sends SIGKILL to each group, or else SIGTERM to those that have not had it. Returns whether any is left.
+    /// Sends `signal` to each group, but SIGTERM only once. Returns whether any is left.
     ///
     /// Zombies count, so call [`reap`] first.
-    pub(super) fn end(&mut self, kills: bool) -> bool {
+    pub(super) fn end(&mut self, signal: Option<Signal>) -> bool {
         self.group.take_if(|group| test_kill_process_group(*group) == Err(Errno::SRCH));
         let mut groups = groups_of_children();
         // To `kill`, group 1 means all processes.
         groups.retain(|group| group.as_raw_pid() != self.spared && !group.is_init());
         groups.extend(self.group);
-        for &group in &groups {
-            if kills {
-                let _ = kill_process_group(group, Signal::KILL);
-            } else if self.terminated.insert(group) {
-                signal_and_continue(group, Signal::TERM);
+        for (&group, signal) in groups.iter().zip(signal.into_iter().cycle()) {
+            if signal != Signal::TERM || self.terminated.insert(group) {
+                signal_and_continue(group, signal);
             }
         }
         !groups.is_empty()

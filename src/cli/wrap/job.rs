@@ -60,7 +60,7 @@ impl Job {
             Err(_) => {}
         }
         let mut family = Family::new(None, group_and_session().0);
-        while family.end(true) {
+        while family.end(Some(Signal::KILL)) {
             thread::sleep(Duration::from_millis(10));
             while family::reap().is_some() {}
         }

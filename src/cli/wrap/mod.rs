@@ -32,6 +32,8 @@ use super::args::Supervision;
 use super::context::CommandContext;
 use super::failure::{Failure, exit};
 use super::signals::{self, Signal};
+use crate::problem::ProblemKind;
+use crate::store::Store;
 use events::{Event, Events};
 pub(super) use family::reap;
 pub(super) use job::Job;
@@ -71,6 +73,15 @@ impl<'a> Wrapper<'a> {
         let mut command = self.command(&self.flags.command[0])?;
         command.envs(variables);
         Ok(Job::start(command, &self.flags.command, Plan { grace: self.flags.kill_after, ..plan })?)
+    }
+
+    /// Replaces `store` by a new mirror of `key` if it has stopped, because the cluster has lost data. Returns whether it did.
+    pub(super) fn reconnect(&self, store: &mut Store, key: &str) -> bool {
+        let has_stopped = store.engine().log_status().1.iter().any(|it| it.kind == ProblemKind::Stopped);
+        let Some(Ok(new)) = has_stopped.then(|| self.context.mirror(&[key])) else { return false };
+        note("the cluster has lost data; continuing with its current content");
+        *store = new;
+        true
     }
 
     /// Polls `future`, whose waker then ends [`Wrapper::wait`]. Do not poll it again after its result.

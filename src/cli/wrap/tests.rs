@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use signal_hook::consts::{SIGKILL, SIGTERM};
 
 use super::debounce::Debounce;
-use super::supervisor::machine::{Ending, Machine, Order, Plan, Step};
+use super::supervisor::machine::{DETACH_TIME, Ending, Machine, Order, Plan, Step};
 use super::variables;
 use crate::store::Store;
+
+/// Unit of time in the models.
+const TICK: Duration = Duration::from_millis(100);
+
+const NEVER: Duration = Duration::from_secs(1 << 40);
 
 /// Generator of pseudorandom numbers (splitmix64).
 struct Random(u64);
@@ -20,7 +26,7 @@ impl Random {
     }
 
     fn time(&mut self, bound: u64) -> Duration {
-        Duration::from_secs(self.below(bound))
+        TICK * self.below(bound) as u32
     }
 }
 
@@ -56,7 +62,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
     // The wrapper falls silent after its last order, as a frozen one does.
     let (mut orders, mut at) = (Vec::new(), Duration::ZERO);
     for _ in 0..random.below(10) {
-        at += random.time(10) + Duration::from_secs(1);
+        at += random.time(10) + TICK;
         let order = match random.below(12) {
             0 => Order::Stop,
             1 | 2 if deadline.is_some() => Order::Deadline(at),
@@ -68,25 +74,25 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
 
     let (mut machine, mut now, mut deadline) = (Machine::new(plan), Duration::ZERO, deadline);
     let (mut has_started, mut signal) = (false, None);
-    let (mut stopped_at, mut expected) = (None, None);
+    let (mut stopped_at, mut expected) = (NEVER, None);
     for _ in 0..200 {
         if let Some((_, order)) = orders.pop_if(|(at, _)| *at <= now) {
             machine.order(now, order);
             match order {
                 Order::Deadline(new) => deadline = Some(new),
-                Order::Stop => stopped_at = stopped_at.or(Some(now)),
+                Order::Stop => stopped_at = stopped_at.min(now),
                 Order::Signal(_) => {}
             }
         }
         if has_started && processes[0].ends_at <= now {
             machine.exited(now, processes[0].ending);
-            (expected, stopped_at) = (expected.or(Some(processes[0].ending)), stopped_at.or(Some(now)));
+            (expected, stopped_at) =
+                (expected.or(Some(processes[0].ending)), stopped_at.min(now + DETACH_TIME));
         }
         if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
-            (expected, stopped_at) = (expected.or(Some(Ending::Expired)), stopped_at.or(Some(now)));
+            (expected, stopped_at) = (expected.or(Some(Ending::Expired)), stopped_at.min(now));
         }
-        let limits = [deadline, stopped_at.map(|at| at + plan.grace)];
-        let kill_at = limits.into_iter().flatten().min().unwrap_or(Duration::MAX);
+        let kill_at = deadline.unwrap_or(NEVER).min(stopped_at + plan.grace);
         let is_alive = has_started && processes.iter().any(|process| process.ends_at > now);
 
         let until = match machine.next(now) {
@@ -103,25 +109,30 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
                 assert_eq!(Some(ending), expected, "seed {seed}");
                 return (ending, signal);
             }
-            Step::Terminate(_) | Step::Kill if !is_alive => {
+            Step::End(..) if !is_alive => {
                 machine.emptied();
                 continue;
             }
-            Step::Kill => {
+            Step::End(None, until) => {
+                let stop_at = deadline.map_or(NEVER, |deadline| deadline - plan.margin).min(stopped_at);
+                assert!(now < until && until <= stop_at, "seed {seed}: SIGTERM is late");
+                Some(until)
+            }
+            Step::End(Some(Signal::KILL), _) => {
                 assert!(kill_at <= now, "seed {seed}: SIGKILL is early");
                 processes.iter_mut().for_each(|process| process.signal(now, SIGKILL));
                 signal = Some(SIGKILL);
                 continue;
             }
-            Step::Terminate(until) => {
-                assert!(stopped_at.is_some(), "seed {seed}: SIGTERM without a reason");
+            Step::End(Some(_), until) => {
+                assert!(stopped_at <= now, "seed {seed}: SIGTERM without a reason");
                 assert!(now < until && until <= kill_at, "seed {seed}: SIGKILL is late");
                 processes.iter_mut().for_each(|process| process.signal(now + process.cleanup, SIGTERM));
                 signal = Some(SIGTERM);
                 Some(until)
             }
             Step::Wait(until) => {
-                assert!(stopped_at.is_none(), "seed {seed}: the command has to end");
+                assert!(stopped_at == NEVER, "seed {seed}: the command has to end");
                 assert_eq!(
                     until,
                     deadline.map(|deadline| deadline - plan.margin),
@@ -155,7 +166,7 @@ fn each_change_gets_one_reaction_after_a_quiet_period_or_the_maximum_wait() {
         let mut random = Random(seed);
         let (quiet, max, rarity) = (random.time(8), random.time(20), random.below(12) + 1);
         let (mut debounce, mut waiting) = (Debounce::new(quiet, max), Vec::new());
-        for now in (0..100).map(Duration::from_secs) {
+        for now in (0..100).map(|ticks| TICK * ticks) {
             if random.below(rarity) == 0 {
                 debounce.change(now);
                 waiting.push(now);
@@ -201,11 +212,13 @@ fn a_refused_key_is_named_without_its_value() {
         ("APP", &[("a__b", "secret")], "/a/app/a__b gives APP__A__B, but programs cannot read"),
         ("", &[("path=x", "secret")], "/a/app/path=x gives PATH=X, but programs cannot read"),
         ("APP", &[("a", "secret\0")], "/a/app/a gives APP__A, but its value has a NUL"),
-        ("APP", &[("a", &long)], "/a/app/a gives APP__A, but it is longer than 128 KiB"),
+        ("APP", &[("a", &long)], "/a/app/a gives APP__A, but the limit is 128 KiB"),
     ] {
         let error = variables_of(prefix, files).unwrap_err();
         assert!(error.starts_with(problem) && !error.contains("secret"), "{error}");
     }
+    let many: Vec<_> = "a b c d e f g h i".split(' ').map(|name| (name, &long[..120_000])).collect();
+    assert!(variables_of("APP", &many).unwrap_err().starts_with("/a/app/i gives APP__I, but the limit"));
     for name in ["path", "ld-preload", "Bash_Env", "ifs", "node_options", "https_proxy", "spinney_lock_token"]
     {
         let error = variables_of("", &[(name, "1")]).unwrap_err();

@@ -12,6 +12,9 @@ use crate::settings::{is_variable_for, variable_key};
 /// Maximum size of `NAME=VALUE` on Linux.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
 
+/// Maximum size of all variables. Linux usually starts no program with more than 2 MiB.
+const TOTAL_BYTES_MAX: usize = 1 << 20;
+
 /// Variables that make a loader, a shell, an interpreter or a client run other code or talk to another host. A `*` at
 /// either end stands for any text.
 const DANGEROUS: &str = "*PATH LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
@@ -25,7 +28,7 @@ pub(crate) type Variables = BTreeMap<String, OsString>;
 /// Returns the variables for the files below `directory`, except hidden ones. Without a `prefix`, the dangerous ones must
 /// be in `allowed`. An error names the key, and never has its value.
 pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result<Variables, String> {
-    let mut files = BTreeMap::new();
+    let (mut files, mut total) = (BTreeMap::new(), 0);
     for file in directory.descendants().filter(|node| !node.is_dir()) {
         let path: Vec<_> = file.key().parts().skip(directory.key().parts().count()).collect();
         let name = path.join("__").to_ascii_uppercase().replace('-', "_");
@@ -34,6 +37,8 @@ pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result
             key.parts().count() == path.len()
                 && key.parts().zip(&path).all(|(part, name)| is_variable_for(part, name))
         };
+        let bytes = name.len() + 1 + file.value().len();
+        total += bytes;
         let problem = if let Some(other) = files.insert(name.clone(), file) {
             format!("so does {}; rename one of them", terminal::name(other.key()))
         } else if !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=')
@@ -44,8 +49,8 @@ pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result
             format!("that variable controls programs; use a prefix, or --allow {name}")
         } else if file.value().contains(&0) {
             "its value has a NUL byte; encode the value".to_owned()
-        } else if name.len() + 1 + file.value().len() > VARIABLE_BYTES_MAX {
-            "it is longer than 128 KiB; use `spinney render` for a file".to_owned()
+        } else if bytes > VARIABLE_BYTES_MAX || total > TOTAL_BYTES_MAX {
+            "the limit is 128 KiB for one variable, and 1 MiB for all; use `spinney render`".to_owned()
         } else {
             continue;
         };

@@ -2,7 +2,9 @@
 
 use super::Site;
 use crate::servers::Server;
+use crate::support::addresses::own_host;
 use crate::support::certificates::Authority;
+use crate::support::wait_until;
 
 #[test]
 fn only_a_nested_wrapper_gets_the_password_unless_a_flag_passes_it() {
@@ -56,4 +58,26 @@ fn nested_wrappers_inherit_a_socket_and_certificates_from_flags() {
         let (code, said) = site.run(&line);
         assert!(code == 0 && said.starts_with("/job  holds  exclusive  token "), "{flags}: {said}");
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_service_outlasts_a_cluster_that_loses_its_data_and_follows_the_new_one() {
+    // The address is this test's own, so it is still free for the second server.
+    let url = format!("http://{}:2379", own_host());
+    let mut site = Site::of(Server::spinney(&["--listen-client-urls", &url]));
+    site.server.raise_index(100);
+    site.store.set("/app/a", 1).unwrap();
+    site.script("job", "echo start $APP__A >> log; idle");
+    let _job =
+        site.start("spinney register /web/1 h:80 -- spinney run --env /app --on-change restart -- sh job");
+    site.wait_for("log", "start 1");
+    wait_until("the key is registered", || site.store.get("/web/1").is_ok());
+
+    site.server.kill();
+    let new = Site::of(Server::spinney(&["--listen-client-urls", &url]));
+    site.wait_for("stderr", "the command keeps its variables");
+    wait_until("the key is registered again", || new.store.get("/web/1").is_ok());
+    new.store.set("/app/a", 2).unwrap();
+    site.wait_for("log", "start 1\nstart 2\n");
 }

@@ -27,8 +27,8 @@ const LONG: Duration = Duration::from_secs(600);
 
 /// Functions of each script: `idle` waits while traps can run, and `await` waits for a file.
 const FUNCTIONS: &str = r#"
-idle() { for i in $(seq 3000); do sleep 0.1; done 2>/dev/null; }
-await() { for i in $(seq 6000); do [ -e "$1" ] && return; sleep 0.05; done 2>/dev/null; }
+idle() { i=0; while [ $((i+=1)) -lt 3000 ]; do sleep 0.1; done 2>/dev/null; }
+await() { i=0; while [ $((i+=1)) -lt 6000 ]; do [ -e "$1" ] && return; sleep 0.05; done 2>/dev/null; }
 "#;
 
 /// A server, a mirror of it, and a directory for scripts.

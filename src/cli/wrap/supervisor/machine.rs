@@ -2,13 +2,17 @@
 //!
 //! Invariants:
 //! - The command starts only while more than `margin` is left before the deadline.
-//! - Its processes get SIGTERM `margin` before the deadline, after a stop, and after the command's own end.
+//! - Its processes get SIGTERM `margin` before the deadline, after a stop, and [`DETACH_TIME`] after the command's own end.
 //! - They get SIGKILL at the deadline, or `grace` after SIGTERM if that is earlier.
 //! - The supervisor finishes only when all of them are gone.
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
+
+/// Time for a daemon that the command has just forked to start its own session.
+pub(crate) const DETACH_TIME: Duration = Duration::from_millis(200);
 
 /// Limits of a command. Deadlines are times of the monotonic clock, so a late message extends none.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -44,9 +48,8 @@ pub(crate) enum Step {
     Start,
     /// Waits for an event, but not beyond this time.
     Wait(Option<Duration>),
-    /// Sends SIGTERM to the processes that have not had it, and waits, but not beyond this time.
-    Terminate(Duration),
-    Kill,
+    /// Sends this signal, if any, to the processes that are left, and waits, but not beyond this time.
+    End(Option<Signal>, Duration),
     Finish(Ending),
 }
 
@@ -55,8 +58,8 @@ pub(crate) enum Step {
 pub(crate) struct Machine {
     plan: Plan,
     has_started: bool,
-    /// End of the grace period. `None` until the command has to end.
-    kill_at: Option<Duration>,
+    /// Time of SIGTERM. `None` until the command has to end.
+    terminate_at: Option<Duration>,
     /// The first of the command's own end and its expiry.
     ending: Option<Ending>,
     is_empty: bool,
@@ -78,7 +81,7 @@ impl Machine {
     /// Records that the command's first process has ended, or could not be started.
     pub(crate) fn exited(&mut self, now: Duration, ending: Ending) {
         self.ending.get_or_insert(ending);
-        self.stop(now);
+        self.stop(if ending == Ending::Expired { now } else { now + DETACH_TIME });
     }
 
     /// Records that no process is left.
@@ -91,17 +94,20 @@ impl Machine {
         if stop_at.is_some_and(|stop_at| stop_at <= now) {
             self.exited(now, Ending::Expired);
         }
-        let kill_at = self.kill_at.map(|kill_at| kill_at.min(self.plan.deadline.unwrap_or(kill_at)));
-        match (self.ending, kill_at) {
+        let kill_at = |at: Duration| {
+            at.saturating_add(self.plan.grace).min(self.plan.deadline.unwrap_or(Duration::MAX))
+        };
+        match (self.ending, self.terminate_at) {
             (Some(ending), _) if self.is_empty || !self.has_started => Step::Finish(ending),
             _ if !std::mem::replace(&mut self.has_started, true) => Step::Start,
-            (_, Some(kill_at)) if kill_at <= now => Step::Kill,
-            (_, Some(kill_at)) => Step::Terminate(kill_at),
+            (_, Some(at)) if kill_at(at) <= now => Step::End(Some(Signal::KILL), Duration::MAX),
+            (_, Some(at)) if at <= now => Step::End(Some(Signal::TERM), kill_at(at)),
+            (_, Some(at)) => Step::End(None, at.min(stop_at.unwrap_or(at))),
             (_, None) => Step::Wait(stop_at),
         }
     }
 
-    fn stop(&mut self, now: Duration) {
-        self.kill_at.get_or_insert(now.saturating_add(self.plan.grace));
+    fn stop(&mut self, at: Duration) {
+        self.terminate_at = Some(self.terminate_at.map_or(at, |earlier| earlier.min(at)));
     }
 }

@@ -77,15 +77,15 @@ impl Supervisor {
         let mut family = Family::new(None, self.wrapper);
         let ending = loop {
             self.reap();
-            let search = now() + SEARCH_INTERVAL;
             match self.machine.next(now()) {
                 Step::Start => family = Family::new(self.start(&mut command), self.wrapper),
                 Step::Wait(until) => self.wait(until),
-                Step::Terminate(until) if family.end(false) => self.wait(until.min(search)),
-                Step::Kill if family.end(true) => self.wait(search),
+                Step::End(signal, until) if family.end(signal) => {
+                    self.wait(Some(until.min(now() + SEARCH_INTERVAL)))
+                }
                 // The first process has joined the wrapper's group, which the family spares.
-                Step::Terminate(_) | Step::Kill if self.child.is_some() => self.forward(SIGKILL),
-                Step::Terminate(_) | Step::Kill => self.machine.emptied(),
+                Step::End(..) if self.child.is_some() => self.forward(SIGKILL),
+                Step::End(..) => self.machine.emptied(),
                 Step::Finish(ending) => break ending,
             }
         };
@@ -121,8 +121,8 @@ impl Supervisor {
     }
 
     /// Waits for an event. Signals to this process have no effect: the wrapper gets them too, and forwards them.
-    fn wait(&mut self, until: impl Into<Option<Duration>>) {
-        match self.events.next(until.into()) {
+    fn wait(&mut self, until: Option<Duration>) {
+        match self.events.next(until) {
             Event::Order(Order::Signal(signal)) => self.forward(signal),
             Event::Order(order) => self.machine.order(now(), order),
             Event::Signal(_) | Event::Wake => {}

@@ -1,8 +1,10 @@
 //! [`Terminal`]: job control for a command in a process group of its own.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
 
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
@@ -14,6 +16,7 @@ pub(super) struct Terminal {
     file: File,
     wrapper: Pid,
     command: Pid,
+    is_lent: Cell<bool>,
 }
 
 impl Terminal {
@@ -21,7 +24,8 @@ impl Terminal {
     pub(super) fn open(wrapper: i32, command: Pid) -> Option<Self> {
         // The supervisor is in the background, where changing the foreground group would stop it.
         ignore(SIGTTOU);
-        Some(Self { file: File::open("/dev/tty").ok()?, wrapper: Pid::from_raw(wrapper)?, command })
+        let (file, wrapper) = (File::open("/dev/tty").ok()?, Pid::from_raw(wrapper)?);
+        Some(Self { file, wrapper, command, is_lent: Cell::new(false) })
     }
 
     /// Lends the terminal to an interactive command. In a pipeline, it stays with the others until the command needs it.
@@ -44,10 +48,10 @@ impl Terminal {
         }
     }
 
-    /// Returns the terminal to the wrapper, if the command or a group that has ended has it. Returns whether it did.
+    /// Returns a lent terminal to the wrapper, unless another group that is alive has taken it. Returns whether it did.
     pub(super) fn take_back(&self) -> bool {
-        let is_lent = |group| group == self.command || test_kill_process_group(group).is_err();
-        tcgetpgrp(&self.file).is_ok_and(is_lent) && tcsetpgrp(&self.file, self.wrapper).is_ok()
+        let is_ours = |group| group == self.command || test_kill_process_group(group) == Err(Errno::SRCH);
+        self.is_lent.take() && self.pass(is_ours, self.wrapper)
     }
 
     /// Sends the wrapper's group a signal that it would have got from the terminal.
@@ -60,7 +64,11 @@ impl Terminal {
 
     /// Lends the terminal if the wrapper has it. Returns whether the command has it now.
     fn lend(&self) -> bool {
-        let is_ours = |group| group == self.wrapper || group == self.command;
-        tcgetpgrp(&self.file).is_ok_and(is_ours) && tcsetpgrp(&self.file, self.command).is_ok()
+        self.is_lent.set(self.pass(|group| group == self.wrapper || group == self.command, self.command));
+        self.is_lent.get()
+    }
+
+    fn pass(&self, from: impl FnOnce(Pid) -> bool, to: Pid) -> bool {
+        tcgetpgrp(&self.file).is_ok_and(from) && tcsetpgrp(&self.file, to).is_ok()
     }
 }
