@@ -50,7 +50,7 @@ function topBar(route) {
     return h("a", { href: href(name, key), "aria-current": name === route.view ? "page" : undefined }, title,
       Boolean(problems) && badge("warn", problems));
   });
-  const tone = !live.isReachable ? "bad" : live.hasLeader ? "good" : "warn";
+  const tone = live.error ? "bad" : live.hasLeader ? "good" : "warn";
   return h("header.top",
     h("a.brand", { href: href("keys") }, icon("logo"), h("span", "Spinney")),
     h("nav", { "aria-label": "Views" }, tabs),
@@ -73,10 +73,11 @@ function searchBox({ text }) {
 }
 
 function banner() {
-  if (!live.isReachable) {
+  if (live.error?.isTemporary) {
     return notice("bad", "The member is unreachable.",
       "What you see may be old. Your edits are kept, and the page continues when the member is back.");
   }
+  if (live.error) return notice("bad", live.error.message, "The page needs a member with the feature ui.");
   return !live.hasLeader && notice("warn", "The cluster has no leader.",
     "Saving fails until a majority of the members is back. Your edits are kept.");
 }

@@ -8,8 +8,8 @@ import { maySeeKeys, refreshSession, session } from "./session.js";
 const SILENCE_MS_MAX = 6000;
 const RETRY_MS = 1000;
 
-/** Without the `index` of the last line, changes may have been missed. */
-export const live = { isReachable: true, hasLeader: true, index: /** @type {number=} */ (undefined) };
+/** @type {{hasLeader: boolean, error?: ApiError, index?: number}} Without `index`, changes were missed. */
+export const live = { hasLeader: true };
 
 /** Follows the changes for as long as the page is open. */
 export async function followChanges() {
@@ -18,10 +18,10 @@ export async function followChanges() {
     if (document.hidden && session.me) continue;
     try {
       await refreshSession();
-      live.isReachable = true;
+      live.error = undefined;
       if (maySeeKeys()) await readStream();
     } catch (error) {
-      Object.assign(live, { isReachable: !asApiError(error).isTemporary, index: undefined });
+      Object.assign(live, { error: asApiError(error), index: undefined });
     }
   }
 }

@@ -4,8 +4,8 @@ import { asApiError, call } from "./api.js";
 import { redraw, remember, remembered } from "./frame.js";
 import { isWithin } from "./keys.js";
 
-/** Minimum pause between two reads of one query, however fast its keys change, unless the user waits. */
-const PAUSE_MS = 1000;
+/** Pause between two reads of a query, unless the user waits. A slow read is followed by a longer one. */
+const [PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR] = [900, 8000, 5];
 
 class Query {
   /** @type {Loaded<any>} */
@@ -15,19 +15,21 @@ class Query {
   follows = "";
   /** @type {"fresh" | "stale" | "urgent"} */
   state = "urgent";
-  /** End of the last read, or `undefined` during one. @type {number | undefined} */
-  readAt = 0;
+  /** End of the pause. It is infinite during a read. */
+  restsUntil = 0;
 
   async readIfDue() {
-    if (this.readAt === undefined || this.state === "fresh") return;
-    if (this.state === "stale" && performance.now() < this.readAt + PAUSE_MS) return;
-    [this.readAt, this.state] = [undefined, "fresh"];
+    const start = performance.now();
+    if (this.restsUntil === Infinity || this.state === "fresh") return;
+    if (this.state === "stale" && start < this.restsUntil) return;
+    [this.restsUntil, this.state] = [Infinity, "fresh"];
     this.result = await call(this.path).then((data) => ({ data }), (caught) => {
       const error = asApiError(caught);
       // The last data stays while the server is away. The banner says so.
       return { data: error.isTemporary ? this.result.data : undefined, error };
     });
-    this.readAt = performance.now();
+    const end = performance.now();
+    this.restsUntil = end + Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (end - start)));
     redraw();
   }
 }
