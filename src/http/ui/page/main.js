@@ -8,7 +8,9 @@
 // Imports point down. After any change of state, the whole page is described again, and `lib/dom.js` applies
 // the difference.
 
-import { currentRoute, followChanges, mount, pendingDrafts, redraw } from "./lib/index.js";
+import {
+  currentRoute, discard, drafts, followChanges, isPending, page, pendingDrafts, redraw,
+} from "./lib/index.js";
 import { plain } from "./parts/index.js";
 import { shell } from "./shell.js";
 import { review } from "./views/saving.js";
@@ -25,7 +27,7 @@ function onKey(event) {
   const hasCommand = event.ctrlKey || event.metaKey;
   if (hasCommand && event.key === "Enter" && pendingDrafts().length > 0) return review();
   if (hasCommand || event.altKey || document.activeElement?.matches("input, textarea")) return;
-  const control = document.querySelector(SHORTCUTS.get(event.key) ?? ":not(*)");
+  const control = SHORTCUTS.has(event.key) && document.querySelector(`${SHORTCUTS.get(event.key)}`);
   if (!(control instanceof HTMLElement)) return;
   event.preventDefault();
   control.focus();
@@ -35,10 +37,11 @@ function onKey(event) {
 function onNavigation() {
   const { view, key } = currentRoute();
   document.title = `${plain(key === "/" ? view : `${key} · ${view}`)} · Spinney`;
-  redraw();
+  // An editor in which nothing was typed would show an old value later.
+  discard([...drafts.values()].filter((draft) => !isPending(draft)));
 }
 
-mount(shell);
+page.view = shell;
 onNavigation();
 followChanges();
 setInterval(() => document.hidden || redraw(), TICK_MS);

@@ -54,14 +54,14 @@ function topBar(route) {
   return h("header.top",
     h("a.brand", { href: href("keys") }, icon("logo"), h("span", "Spinney")),
     h("nav", { "aria-label": "Views" }, tabs),
-    maySeeKeys() && searchBox(route),
+    maySeeKeys() && searchBox(route.text),
     h("div.status",
       self && h("span.self", { title: "The member that answers" }, h(`span.dot.${tone}`), memberName(self)),
       account()));
 }
 
-/** @param {Route} route */
-function searchBox({ text }) {
+/** @param {string} text */
+function searchBox(text) {
   const onsubmit = (/** @type {SubmitEvent & {target: HTMLFormElement}} */ event) => {
     event.preventDefault();
     location.hash = href("search", "/", String(new FormData(event.target).get("q")));

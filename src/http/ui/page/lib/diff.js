@@ -17,8 +17,8 @@ export function commonEnds(a, b) {
   return [start, end];
 }
 
-/** Returns all lines of both, in order. @param {string[]} before @param {string[]} after @returns {Line[]} */
-export function diffLines(before, after) {
+/** Returns all lines of both, in order. @param {string[][]} texts @returns {Line[]} */
+export function diffLines([before, after]) {
   const [start, end] = commonEnds(before, after);
   const [a, b] = [before.slice(start, before.length - end), after.slice(start, after.length - end)];
   const middle = a.length * b.length > CELLS_MAX ? [...all("removed", a), ...all("added", b)] : align(a, b);

@@ -2,20 +2,14 @@
 
 import { patch } from "./dom.js";
 
-/** @type {() => Child} */
-let page = () => undefined;
+/** The description of the whole page, which `main.js` sets. */
+export const page = { view: /** @type {() => Child} */ (() => "") };
 let isScheduled = false;
 
 /** State that the current frame has asked for. */
 let states = new Map();
 /** State of the frame before. What the current frame does not ask for is dropped, so memory stays flat. */
 let earlier = new Map();
-
-/** Draws `view` now, and after each call of `redraw`. @param {typeof page} view */
-export function mount(view) {
-  page = view;
-  redraw();
-}
 
 /** Draws the page again, once for all calls of the current task. */
 export function redraw() {
@@ -24,7 +18,7 @@ export function redraw() {
   queueMicrotask(() => {
     isScheduled = false;
     [earlier, states] = [states, new Map()];
-    patch(document.body, page());
+    patch(document.body, page.view());
     earlier.clear();
   });
 }

@@ -3,7 +3,7 @@
 export const RAW_BYTES = 0x10ff00;
 
 /** @param {string} key */
-export const namesOf = (key) => key.split("/").filter(Boolean);
+export const namesOf = (key) => key.split("/").filter((name) => !["", ".", ".."].includes(name));
 
 /** @param {string[]} names */
 export const keyOf = (names) => `/${names.join("/")}`;
@@ -17,12 +17,8 @@ export const parentOf = (key) => keyOf(namesOf(key).slice(0, -1));
 /** Whether `key` is `dir` or below it. @param {string} key @param {string} dir */
 export const isWithin = (key, dir) => dir === "/" || key === dir || key.startsWith(`${dir}/`);
 
-/** Returns the deepest key that all `keys` are within. @param {string[]} keys */
-export function commonKey(keys) {
-  let common = keys[0];
-  for (const key of keys) while (!isWithin(key, common)) common = parentOf(common);
-  return common;
-}
+/** Whether one key is within the other. @param {string} a @param {string} b */
+export const isRelated = (a, b) => isWithin(a, b) || isWithin(b, a);
 
 /** Encodes a key or a name for a URL. @param {string} key */
 export function encodeKey(key) {
@@ -35,7 +31,7 @@ export function encodeKey(key) {
 /** Decodes what `encodeKey` returns. Any text is accepted, because users type URLs. @param {string} path */
 export function decodeKey(path) {
   const character = /%([cd]|e[\da-f]%[89ab]|f[0-4]%[89ab][\da-f]%[89ab])[\da-f]%[89ab][\da-f]|%[\da-f]{2}/gi;
-  return path.replace(character, (codes) => {
+  return path.replaceAll("%00", String.fromCodePoint(RAW_BYTES)).replace(character, (codes) => {
     try {
       return decodeURIComponent(codes);
     } catch {

@@ -2,7 +2,7 @@
 
 import { asApiError, call } from "./api.js";
 import { redraw, remember, remembered } from "./frame.js";
-import { isWithin } from "./keys.js";
+import { isRelated } from "./keys.js";
 
 /** Pause between two reads of a query, unless the user waits. A slow read is followed by a longer one. */
 const [PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR] = [900, 8000, 5];
@@ -52,7 +52,7 @@ const queries = () => [...remembered()].filter((state) => state instanceof Query
 /** Marks the queries as stale that follow one of `keys`. @param {string[]} keys */
 export function keysChanged(keys) {
   for (const it of queries().filter(({ follows, state }) => follows && state === "fresh")) {
-    if (keys.some((key) => isWithin(key, it.follows) || isWithin(it.follows, key))) it.state = "stale";
+    if (keys.some((key) => isRelated(key, it.follows))) it.state = "stale";
   }
   queries().forEach((it) => it.readIfDue());
 }

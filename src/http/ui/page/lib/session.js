@@ -1,7 +1,7 @@
 // The user and its permissions. The server enforces them; the page uses them to offer only what will work.
 
 import { CODE, asApiError, authenticate, call, path } from "./api.js";
-import { change } from "./frame.js";
+import { isWithin } from "./keys.js";
 import { refreshAll } from "./query.js";
 
 /** `me` is unknown until the server has answered. @type {{me?: User}} */
@@ -13,7 +13,9 @@ export async function refreshSession() {
   const me = await call(path("whoami")).catch((error) =>
     asApiError(error).code === CODE.denied ? authenticate() : Promise.reject(error));
   // A login meanwhile has the newer answer.
-  if (session.me === before) change(session, { me });
+  if (session.me !== before || JSON.stringify(me) === JSON.stringify(before)) return;
+  session.me = me;
+  refreshAll();
 }
 
 /** @param {string} name @param {string} password */
@@ -35,11 +37,13 @@ export const mayRead = (key, isRecursive = false) => covers(session.me?.read ?? 
 /** Whether the user may write `key`, and if `isRecursive` all below it. @param {string} key */
 export const mayWrite = (key, isRecursive = false) => covers(session.me?.write ?? [], key, isRecursive);
 
+/** Names a directory for a request about all in it: the pattern `/app/*` covers `/app/`, but not `/app`. */
+export const whole = (/** @type {string} */ key) =>
+  !mayRead(key, true) && mayRead(`${key}/`, true) ? `${key}/` : key;
+
 /** Whether the user may write some key below `dir`. @param {string} dir */
-export function mayCreateIn(dir) {
-  const prefix = dir === "/" ? dir : `${dir}/`;
-  return mayWrite(prefix, true) || Boolean(session.me?.write?.some((pattern) => pattern.startsWith(prefix)));
-}
+export const mayCreateIn = (dir) =>
+  mayWrite(dir, true) || mayWrite(`${dir}/`, true) || session.me?.write?.some((it) => isWithin(it, dir));
 
 /** Whether the user may read any key. */
 export const maySeeKeys = () => mayRead("/") || Boolean(session.me?.read?.length);

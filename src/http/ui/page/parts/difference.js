@@ -7,14 +7,15 @@ import { badge, button, keyLink, pages } from "./controls.js";
 import { marked } from "./text.js";
 import { masked } from "./value.js";
 
-/** @typedef {Content & {dir?: boolean}} Version */
+/** @typedef {Content & {dir?: boolean, count?: number}} Version */
 /** @typedef {import("../lib/diff.js").Line} Line */
 
-/** Unchanged lines around a change, and words before it in its line. */
-const [CONTEXT_LINES, CONTEXT_WORDS] = [3, 80];
+/** Unchanged lines around a change. */
+const CONTEXT_LINES = 3;
 const LINES_PER_PAGE = 60;
-/** A longer line is cut, around its change. */
-const LINE_LENGTH_MAX = 400;
+
+/** A piece of a long line. It ends at a space or comma, so that an edit seldom moves later pieces. */
+const PIECE = /.{200,400}?[ ,]|.{1,400}/gsu;
 
 /**
  * A key with what happens to it. A version is `undefined` where the key does not exist.
@@ -33,21 +34,19 @@ export function changeCard(key, before, after, extra, ...content) {
  */
 export function difference(id, before, after, isSecret) {
   const state = remember(`difference ${id}`, () => ({ isRevealed: false }));
-  if ((after ?? before)?.dir) return h("p.muted", after ? "A directory." : "The directory and its keys.");
+  const keys = before?.count === undefined ? "all keys" : count(before.count, "key");
+  if ((after ?? before)?.dir) return h("p.muted", after ? "A directory." : `The directory, with ${keys}.`);
   const reveal = () => change(state, { isRevealed: true });
   if (isSecret && !state.isRevealed) return h("p.row", masked(), button("Reveal", reveal, { look: "quiet" }));
   const inputs = [before, after].flatMap((version) => [Boolean(version), version?.value, version?.base64]);
-  const rows = cached(`rows ${id}`, inputs, () => withContext(diffLines(...linesOf(before, after))));
+  const rows = cached(`rows ${id}`, inputs, () => withContext(diffLines(linesOf(before, after))));
   if (rows.length === 0) return h("p.muted", "The value is the same.");
   const { offset, buttons } = pages(`lines ${id}`, rows.length, LINES_PER_PAGE, "lines");
   const page = () => h("div.diff", { dir: "ltr" }, rows.slice(offset, offset + LINES_PER_PAGE).map(row));
   return [cached(`lines ${id}`, [rows, offset], page), buttons];
 }
 
-/**
- * Splits both versions into lines of one form: hex, indented JSON, or text.
- * @param {(Version | undefined)[]} versions @returns {[string[], string[]]}
- */
+/** Splits versions into lines of one form: hex, JSON or text. @param {(Version | undefined)[]} versions */
 function linesOf(...versions) {
   const isBinary = versions.some((version) => version?.base64 !== undefined);
   let texts = versions.map((any) => any && (isBinary ? toHex(bytesOf(any)) : any.value ?? ""));
@@ -56,7 +55,10 @@ function linesOf(...versions) {
     // A change of white space alone has to show, too.
     if (indented[0] !== indented[1]) texts = indented;
   }
-  return [texts[0]?.split("\n") ?? [], texts[1]?.split("\n") ?? []];
+  // A piece that its line continues ends with a line break, which no line has.
+  const pieces = (/** @type {string} */ line) =>
+    (line.match(PIECE) ?? [""]).map((piece, i, all) => (i < all.length - 1 ? `${piece}\n` : piece));
+  return texts.map((text) => text?.split("\n").flatMap(pieces) ?? []);
 }
 
 /**
@@ -80,13 +82,10 @@ function withContext(lines) {
 function row(line) {
   if (typeof line === "number") return h("div.gap", count(line, "unchanged line"));
   const tag = { same: "div", removed: "del", added: "ins" }[line.kind];
-  const cut = (/** @type {string} */ text) =>
-    [marked(text.slice(0, LINE_LENGTH_MAX), "\t"), text.length > LINE_LENGTH_MAX && h("span.muted", "…")];
-  if (line.other === undefined) return h(tag, cut(line.text));
-  const [words, others] = [line.text, line.other].map((text) => text.match(/\w{1,16}|./gsu) ?? []);
+  const [words, others] = [line.text, line.other].map((text) => text?.match(/\w+|[^\n]/gu) ?? []);
   const [start, end] = commonEnds(words, others);
-  const part = (/** @type {number[]} */ ...range) => words.slice(...range).join("");
-  const [from, to] = [Math.max(0, start - CONTEXT_WORDS), words.length - end];
-  const changed = start + end > 0 ? h("mark", cut(part(start, to))) : cut(line.text);
-  return h(tag, from > 0 && h("span.muted", "…"), marked(part(from, start), "\t"), changed, cut(part(to)));
+  const part = (/** @type {number[]} */ ...range) => marked(words.slice(...range).join(""), "\t");
+  const to = words.length - end;
+  return h(tag, start + end > 0 ? [part(0, start), h("mark", part(start, to)), part(to)] : part(),
+    line.text.endsWith("\n") && h("span.muted", "…"));
 }

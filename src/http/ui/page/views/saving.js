@@ -1,8 +1,8 @@
 // Saving: the bar that counts unsaved edits, and their review with a dry run and conflicts.
 
 import {
-  CODE, asApiError, cached, call, change, count, discard, duration, h, mistakeIn, newContent, newTtl, path,
-  pendingDrafts, transactionOf,
+  CODE, asApiError, cached, call, change, count, discard, drafts, duration, h, href, mistakeIn, newContent,
+  newTtl, path, pendingDrafts, transactionOf,
 } from "../lib/index.js";
 import {
   announce, badge, button, changeCard, closeDialog, difference, field, inline, notice, openDialog,
@@ -37,7 +37,7 @@ export function review() {
 
   /** @param {Record<string, string>} fields */
   async function submit({ note }) {
-    const list = pendingDrafts();
+    const list = pendingDrafts().map((draft) => ({ ...draft }));
     try {
       await call(TXN, "POST", { ...transactionOf(list), note: note || undefined });
     } catch (error) {
@@ -45,7 +45,8 @@ export function review() {
       await check();
       return false;
     }
-    discard(list);
+    // During a slow save, the user can close the dialog and type on.
+    discard(list.filter((saved) => JSON.stringify(saved) === JSON.stringify(drafts.get(saved.key))));
     announce(`Saved ${count(list.length, "edit")}.`);
   }
 
@@ -71,27 +72,18 @@ export const noteField = () =>
 
 /** @param {Draft[]} list @returns {Promise<Verdict>} */
 async function dryRun(list) {
-  try {
-    await call(TXN, "POST", { ...transactionOf(list), dry_run: true });
-    return { isPassed: true };
-  } catch (caught) {
-    const error = asApiError(caught);
-    return { error, conflicts: error.code === CODE.changed ? await findConflicts(list) : undefined };
-  }
-}
-
-/** Tests each condition alone, and reads the keys of those that fail. @param {Draft[]} list */
-async function findConflicts(list) {
-  /** @type {Map<string, Stored>} */
+  const attempt = (/** @type {object} */ txn) =>
+    call(TXN, "POST", { ...txn, dry_run: true }).then(() => undefined, asApiError);
+  const error = await attempt(transactionOf(list));
   const conflicts = new Map();
-  for (const draft of list) {
-    const alone = { checks: transactionOf([draft]).checks, operations: [], dry_run: true };
-    if (await call(TXN, "POST", alone).then(() => true, (error) => error.code !== CODE.changed)) continue;
+  // The server names only the first condition that fails, so each is tested alone.
+  for (const draft of error?.code === CODE.changed ? list : []) {
+    if ((await attempt({ ...transactionOf([draft]), operations: [] }))?.code !== CODE.changed) continue;
     await call(path("nodes", draft.key, { limit: 1, reveal: true })).then(
       (stored) => conflicts.set(draft.key, stored),
-      (error) => error.code === CODE.missing && conflicts.set(draft.key, { index: 0 }));
+      (failure) => failure.code === CODE.missing && conflicts.set(draft.key, { index: 0 }));
   }
-  return conflicts;
+  return { isPassed: !error, error, conflicts };
 }
 
 /** @param {Draft[]} list @param {Verdict} verdict @param {() => void} check */
@@ -129,10 +121,12 @@ function card(draft, { conflicts }, check) {
     Object.assign(draft, { base: stored.node, index: stored.index });
     return kind === "remove" && !stored.node ? drop() : check();
   };
-  const theirs = stored.node?.dir ? h("p.muted", base?.dir ? "Keys in it have changed." : "A directory.")
+  const mayKeep = !stored.node || kind === "remove" || (kind === "set" && !stored.node.dir);
+  const edits = h("a", { href: href("history", key), onclick: closeDialog }, "Its history");
+  const theirs = stored.node?.dir ? h("p", "A directory. ", edits, " has the changes.")
     : difference(`theirs ${key}`, base, stored.node, isSecret);
   return changeCard(key, base, after, badge("warn", "conflict"), h("div.conflict",
     h("section", h("header", h("h3", stored.node ? "In the store now" : "Deleted in the store"),
       button("Keep theirs", drop)), theirs),
-    h("section", h("header", h("h3", "Your edit"), button("Keep mine", keepMine)), mine)));
+    h("section", h("header", h("h3", "Your edit"), mayKeep && button("Keep mine", keepMine)), mine)));
 }

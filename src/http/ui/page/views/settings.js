@@ -1,6 +1,6 @@
 // Typed settings: which replica has which edit, where its values come from, and keys that none knows.
 
-import { count, h, isWithin, mayRead, path, query, session } from "../lib/index.js";
+import { count, h, isWithin, mayRead, path, query, session, whole } from "../lib/index.js";
 import {
   badge, empty, heading, inline, keyLink, loaded, notice, pages, section, table,
 } from "../parts/index.js";
@@ -18,7 +18,7 @@ export function settingsView({ key }) {
   const dir = dirs.findLast((it) => isWithin(key, it)) ?? (dirs.length === 1 && dirs[0]);
   if (!dir) return [heading("settings", key), loaded(outlines[0], () => choice(dirs))];
 
-  const settings = query(`settings ${dir}`, path("settings", dir), POLLED);
+  const settings = query(`settings ${dir}`, path("settings", whole(dir)), POLLED);
   const show = (/** @type {Settings} */ data) => [replicas(data), unknownKeys(data), origins(data)];
   return [heading("settings", dir), loaded(settings, show)];
 }

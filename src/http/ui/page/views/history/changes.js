@@ -1,6 +1,6 @@
 // The changes of one edit, or of a revert, each with its difference.
 
-import { namesOf, path, query } from "../../lib/index.js";
+import { namesOf, path, query, whole } from "../../lib/index.js";
 import { changeCard, difference, pages } from "../../parts/index.js";
 
 const CHANGES_PER_PAGE = 10;
@@ -14,7 +14,7 @@ export const REPLACEMENT = "\ufffd";
  */
 export function changeList(id, key, changes, [from, to]) {
   /** @type {Loaded<{secrets: string[]}>} */
-  const outline = query(`secrets ${key}`, path("settings", key, { outline: true }), { follows: key });
+  const outline = query(`secrets ${key}`, path("settings", whole(key), { outline: true }), { follows: key });
   const { offset, buttons } = pages(id, changes.length, CHANGES_PER_PAGE, "changes");
   const cards = changes.slice(offset, offset + CHANGES_PER_PAGE).map(({ action, node, prevNode }, i) => {
     const isRemoval = ["delete", "compareAndDelete", "expire"].includes(action);

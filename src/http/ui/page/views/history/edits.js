@@ -1,7 +1,7 @@
 // The history of a key or directory: its edits, newest first.
 
 import {
-  change, commonKey, duration, h, isWithin, mayRead, mayWrite, now, parentOf, path, query, remember, time,
+  change, duration, h, isWithin, mayRead, mayWrite, now, parentOf, path, query, remember, time, whole,
 } from "../../lib/index.js";
 import { button, empty, heading, inline, loaded } from "../../parts/index.js";
 import { REPLACEMENT, changeList } from "./changes.js";
@@ -15,8 +15,8 @@ export function historyView({ key }) {
   // `starts` has the newest index of each page that the user has turned to.
   const state = remember(`history ${key}`, () => ({ starts: /** @type {number[]} */ ([]) }));
   const until = state.starts.at(-1);
-  const parameters = { edits: true, recursive: mayRead(key, true), hidden: true, limit: PAGE, until };
-  const history = query(`edits ${key}`, path("history", key, parameters), { follows: until ? "" : key });
+  const parameters = { edits: true, recursive: mayRead(whole(key), true), hidden: true, limit: PAGE, until };
+  const history = query(`edits ${key}`, path("history", whole(key), parameters), { follows: key });
 
   const show = (/** @type {{edits: Edit[], more?: boolean}} */ { edits, more }) => {
     if (edits.length === 0 && !until) {
@@ -39,10 +39,13 @@ function entry(key, edit) {
   const { index, author, authorKind, note, changes } = edit;
   const at = Date.parse(edit.time);
   // A revert touches as little as it can: the deepest key that has all changes and that can be named.
-  let scope = commonKey(changes.map(({ node }) => (isWithin(node.key, key) ? node.key : key)));
-  while (scope !== key && scope.includes(REPLACEMENT)) scope = parentOf(scope);
+  const keys = changes.map(({ node }) => (isWithin(node.key, key) ? node.key : key));
+  let scope = keys[0];
+  while (scope !== key && (scope.includes(REPLACEMENT) || !keys.every((it) => isWithin(it, scope)))) {
+    scope = parentOf(scope);
+  }
   const isDir = changes.some(({ node }) => node.dir || node.key !== scope);
-  const revert = () => previewRevert(scope, edit);
+  const mayRevert = mayRead(whole(scope), isDir) && mayWrite(whole(scope), isDir);
   return h("li", { key: index, "data-index": index },
     h("header",
       h("div.grow",
@@ -51,6 +54,6 @@ function entry(key, edit) {
           author && h("span", authorKind !== "user" && `${authorKind} `, h("b", inline(author))),
           h("time", { datetime: edit.time, title: `${duration(now() - at)} ago` }, time(at)),
           h("span", `Index ${index}`))),
-      mayRead(scope, isDir) && mayWrite(scope, isDir) && button("Revert…", revert, { icon: "undo" })),
+      mayRevert && button("Revert…", () => previewRevert(scope, edit), { icon: "undo" })),
     changeList(`edit ${index}`, key, changes, [edit.previous, index]));
 }

@@ -1,14 +1,14 @@
 // The preview of a revert. The revert writes exactly what the preview shows, or nothing.
 
-import { CODE, asApiError, call, change, count, h, path } from "../../lib/index.js";
+import { CODE, asApiError, call, change, count, h, isRelated, path, whole } from "../../lib/index.js";
 import { Mistake, announce, inline, keyText, loaded, notice, openDialog } from "../../parts/index.js";
 import { noteField } from "../saving.js";
 import { changeList } from "./changes.js";
 
-/** @typedef {{changes: Change[], since: number}} Preview */
+/** @typedef {{changes: Change[], others: number, since: number}} Preview */
 
 /** Offers to restore `key` as it was before an edit. @param {string} key @param {Edit} edit */
-export function previewRevert(key, { index, previous }) {
+export function previewRevert(key, { index, previous, changes: edited }) {
   /** @type {Loaded<Preview>} */
   const preview = {};
 
@@ -17,8 +17,10 @@ export function previewRevert(key, { index, previous }) {
     try {
       // The index is read first, so an edit during the dry run counts as a later one.
       const since = (await call(path("nodes", "/", { limit: 1 }))).index;
-      const { changes } = await call(path("revert", key, { index: previous, dry_run: true }), "POST");
-      change(preview, { data: { changes, since } });
+      const plan = await call(path("revert", whole(key), { index: previous, dry_run: true }), "POST");
+      const { own = [], other = [] } = Object.groupBy(plan.changes, (/** @type {Change} */ { node }) =>
+        edited.some((it) => isRelated(it.node.key, node.key)) ? "own" : "other");
+      change(preview, { data: { changes: [...other, ...own], others: other.length, since } });
     } catch (error) {
       change(preview, { error: asApiError(error) });
     }
@@ -28,7 +30,7 @@ export function previewRevert(key, { index, previous }) {
   async function submit({ note }) {
     const target = { index: previous, unchanged_since: preview.data?.since };
     try {
-      await call(path("revert", key, { ...target, note: note || `Revert edit ${index}` }), "POST");
+      await call(path("revert", whole(key), { ...target, note: note || `Revert edit ${index}` }), "POST");
     } catch (error) {
       if (asApiError(error).code !== CODE.changed) throw error;
       await load();
@@ -37,10 +39,12 @@ export function previewRevert(key, { index, previous }) {
     announce("Reverted ", keyText(key), ".");
   }
 
-  const show = (/** @type {Preview} */ { changes, since }) => changes.length === 0
-    ? notice("info", "Nothing to revert.", "The keys are as they were before this edit.")
-    : [h("p", `This makes ${count(changes.length, "change")}. It also undoes later edits of these keys.`),
-      changeList(`revert ${since}`, key, changes, [since, previous])];
+  const show = (/** @type {Preview} */ { changes, others, since }) => [
+    others > 0 ? notice("warn", `This also undoes later edits of ${count(others, "other key")}.`,
+      "They are listed first. To keep them, revert each key in its own history.")
+      : h("p", changes.length > 0 ? "This also undoes later edits of these keys." : "Nothing differs."),
+    changeList(`revert ${since}`, key, changes, [since, previous]),
+  ];
   openDialog(() => ({
     title: ["Revert ", keyText(key), ` to before edit ${index}`],
     body: preview.error
@@ -49,6 +53,7 @@ export function previewRevert(key, { index, previous }) {
     footer: noteField(),
     action: "Revert",
     isBlocked: !preview.data?.changes.length,
+    isDangerous: Boolean(preview.data?.others),
     isWide: true,
     submit,
   }));

@@ -2,7 +2,7 @@
 
 import {
   addDraft, call, drafts, h, href, keyOf, mayCreateIn, mayRead, mayWrite, nameOf, namesOf, parentOf, path,
-  pendingDrafts, send, size,
+  pendingDrafts, send, size, whole,
 } from "../../lib/index.js";
 import {
   Mistake, announce, button, countdown, empty, field, keyText, openDialog, pager, preview, table, typed,
@@ -12,7 +12,7 @@ import { PAGE, nodeLabel } from "./listing.js";
 /** @param {string} key */
 export const directoryActions = (key) => [
   mayCreateIn(key) && button("New key", () => askForKey(key), { look: "primary.new", icon: "add" }),
-  mayRead(key, true) && button("Download", () => askForDownload(key), { icon: "download" }),
+  mayRead(whole(key), true) && button("Download", () => askForDownload(key), { icon: "download" }),
   key !== "/" && mayWrite(key) && button("Set TTL", () => askForTtl(key), { icon: "clock" }),
 ];
 
@@ -48,7 +48,7 @@ function askForKey(dir) {
     action: "Continue",
     submit({ name }) {
       const key = keyOf(namesOf(`${dir}/${name}`));
-      if (key === dir || /\/\.\.?(\/|$)/.test(key)) throw new Mistake("Type a name other than /, . and ..");
+      if (key === dir) throw new Mistake("Type a name other than /, . and ..");
       if (!mayWrite(key)) throw new Mistake("Your roles do not allow this key. Choose another name.");
       if (!drafts.has(key)) addDraft(key, name.endsWith("/") ? "mkdir" : "set");
       location.hash = href("keys", key);
@@ -66,6 +66,8 @@ function askForTtl(key) {
     ],
     action: "Set TTL",
     async submit({ ttl }) {
+      // The request has no condition, and would empty a file that has replaced the directory.
+      if (!(await call(path("nodes", key))).node.dir) throw new Mistake("This key is no longer a directory.");
       await call(path("keys", key, { dir: true, prevExist: true, ttl }), "PUT");
       announce(ttl ? "The TTL is set." : "The directory has no TTL now.");
     },
@@ -82,7 +84,7 @@ function askForDownload(key) {
     ],
     action: "Download",
     async submit() {
-      const response = await send(path("keys", key, { recursive: true, hidden: true }));
+      const response = await send(path("keys", whole(key), { recursive: true, hidden: true }));
       const url = URL.createObjectURL(await response.blob());
       const download = `${nameOf(key) || "keys"}.json`;
       Object.assign(document.createElement("a"), { href: url, download }).click();

@@ -19,7 +19,7 @@ export function keysView({ key }) {
     notice("warn", `This key will be ${fate} when you save.`, "", button("Discard", () => discard([draft])));
   if (page.error?.code === CODE.missing) return [heading("keys", key), unsaved || missing(key)];
 
-  const isMasked = seen?.node.secret && (seen.node.value ?? seen.node.base64) === undefined;
+  const isMasked = seen?.node.secret && !(position.reveal && ("value" in seen.node || seen.node.base64));
   const actions = seen && !draft && [
     seen.node.dir ? directoryActions(key) : !isMasked && mayWrite(key) &&
       button("Edit", () => addDraft(key, "set", seen), { look: "primary.edit", icon: "edit" }),
