@@ -23,6 +23,10 @@ pub(crate) struct Entry {
     /// Time since the contender has joined the queue. Registrations and older clients do not record it.
     pub(crate) age_ms: Option<u64>,
     pub(crate) ttl_ms: Option<u64>,
+    /// The leased key itself.
+    #[serde(skip)]
+    #[cfg_attr(not(feature = "ui"), allow(dead_code, reason = "only the server needs it"))]
+    pub(crate) file: Node,
 }
 
 /// Role of an [`Entry`].
@@ -36,7 +40,13 @@ pub(crate) enum State {
 
 /// Returns the entries at and below `node`, except in hidden directories. The contenders of a lock are in the order of
 /// its queue.
+#[cfg(feature = "client")]
 pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<Entry> {
+    std::iter::once(node).chain(node.descendants()).flat_map(|node| at(node, now)).collect()
+}
+
+/// Returns the entry of a file, or those of the contenders in a directory.
+pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let entry = |node: &Node| Entry {
         key: node.key().clone(),
@@ -46,29 +56,28 @@ pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<Entry> {
         value: String::from_utf8_lossy(node.value()).into_owned(),
         age_ms: None,
         ttl_ms: node.ttl_at(now).map(millis),
+        file: node.clone(),
     };
     let mut entries = Vec::new();
-    for node in std::iter::once(node).chain(node.descendants()) {
-        if is_leased(node) && node.deadline().is_some() && Contender::read(node).is_none() {
-            entries.push(entry(node));
-        }
-        let (files, queue): (Vec<_>, Vec<_>) =
-            node.children().filter_map(|file| Some((file, Contender::read(file)?))).unzip();
-        let mut holds = true;
-        for (position, (file, contender)) in files.into_iter().zip(&queue).enumerate() {
-            // No contender overtakes one that waits.
-            holds = holds
-                && queue::blockers(node.key(), &queue[..position], contender.mode).is_ok_and(<[_]>::is_empty);
-            entries.push(Entry {
-                key: node.key().clone(),
-                state: if holds { State::Holds } else { State::Waits },
-                mode: Some(contender.mode.to_string()),
-                token: Some(contender.token),
-                value: String::from_utf8_lossy(&contender.value).into_owned(),
-                age_ms: joined_at(file.value()).map(|time| millis(now.since(time))),
-                ..entry(file)
-            });
-        }
+    if is_leased(node) && node.deadline().is_some() && Contender::read(node).is_none() {
+        entries.push(entry(node));
+    }
+    let (files, queue): (Vec<_>, Vec<_>) =
+        node.children().filter_map(|file| Some((file, Contender::read(file)?))).unzip();
+    let mut holds = true;
+    for (position, (file, contender)) in files.into_iter().zip(&queue).enumerate() {
+        // No contender overtakes one that waits.
+        holds = holds
+            && queue::blockers(node.key(), &queue[..position], contender.mode).is_ok_and(<[_]>::is_empty);
+        entries.push(Entry {
+            key: node.key().clone(),
+            state: if holds { State::Holds } else { State::Waits },
+            mode: Some(contender.mode.to_string()),
+            token: Some(contender.token),
+            value: String::from_utf8_lossy(&contender.value).into_owned(),
+            age_ms: joined_at(file.value()).map(|time| millis(now.since(time))),
+            ..entry(file)
+        });
     }
     entries
 }

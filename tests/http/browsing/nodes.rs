@@ -81,6 +81,7 @@ fn bad_requests_get_the_errors_of_keys() {
         ("search", 400, 209),
         ("search?q=", 400, 209),
         ("search?q=%FF", 400, 209),
+        (&format!("search?q={:257}", 0).replace(' ', "a"), 400, 209),
         ("changes?after=x", 400, 203),
     ] {
         let (got, body) = site.call(route);

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use super::peers::Progress;
 use crate::http::api::context::ApiContext;
 use crate::http::api::members::{MemberEntry, Membership};
 use crate::model::ids::MemberId;
@@ -21,13 +20,26 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let (store, Membership { members, leader, .. }) = (context.store(), Membership::of(context));
     let others = members.iter().filter(|entry| entry.id != context.member_id());
     let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
-    let (cluster, mut answers) =
-        (store.identity().cluster.to_string(), context.peers.ask(urls.cloned().collect()).await);
+    let cluster = store.identity().cluster.to_string();
+    let answers = context.peers.ask(urls.cloned().collect()).await;
     // A URL such as `http://localhost:2379` can lead to any server.
-    answers.retain(|answer| answer.cluster == cluster);
-    let answer_of = |id: MemberId| answers.iter().find(|answer| answer.member == id.to_string());
-    let member =
-        |entry: &MemberEntry| member(context, entry, answer_of(entry.id), leader.and_then(answer_of));
+    let ours = || answers.iter().filter(|answer| answer.cluster == cluster);
+    let answer_of = |id: MemberId| ours().find(|answer| answer.member == id.to_string());
+    let member = |entry: &MemberEntry| {
+        let (role, is_reachable) = standing(store, entry.id).unwrap_or(("voter", true));
+        let lag = || Some(answer_of(leader?)?.applied.saturating_sub(answer_of(entry.id)?.applied));
+        let own_mirrors = (entry.id == context.member_id()).then(|| context.mirrors().connected());
+        json!({
+            "id": entry.id.to_string(),
+            "name": entry.name,
+            "role": role,
+            "reachable": is_reachable,
+            "lag": entry.lag.or_else(lag),
+            "mirrors": own_mirrors.or_else(|| answer_of(entry.id)?.mirrors),
+            "client_urls": entry.client_urls,
+            "peer_urls": entry.peer_urls,
+        })
+    };
     json!({
         "now": store.now().get(),
         "cluster": cluster,
@@ -37,26 +49,6 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
         "members": Vec::from_iter(members.iter().map(member)),
         "problems": Vec::from_iter(problems.map(problem)),
         "counters": counters,
-    })
-}
-
-/// Describes a member. The answers of that member and of the leader complete what this one knows.
-fn member(
-    context: &ApiContext,
-    entry: &MemberEntry,
-    own: Option<&Progress>,
-    leader: Option<&Progress>,
-) -> Value {
-    let (role, is_reachable) = standing(context.store(), entry.id).unwrap_or(("voter", true));
-    json!({
-        "id": entry.id.to_string(),
-        "name": entry.name,
-        "role": role,
-        "reachable": is_reachable,
-        "lag": entry.lag.or_else(|| Some(leader?.applied.saturating_sub(own?.applied))),
-        "mirrors": (entry.id == context.member_id()).then(|| context.mirrors().connected()).or_else(|| own?.mirrors),
-        "client_urls": entry.client_urls,
-        "peer_urls": entry.peer_urls,
     })
 }
 
@@ -93,34 +85,23 @@ fn counters(store: &Store) -> Value {
 
 /// Returns what an operator can do, in short. "Troubleshooting" in `docs/recovery.md` has more.
 fn remedy(kind: ProblemKind) -> &'static str {
-    use ProblemKind as Kind;
+    use ProblemKind::*;
     match kind {
-        Kind::LogFailed | Kind::Stopped => "Check the member's log and disk, then restart or replace it.",
-        Kind::LogFull | Kind::DiskFull | Kind::SnapshotFailed => {
-            "Free some space on the disk, and check that it works."
-        }
-        Kind::OnlyDeletes | Kind::TreeFull => "Delete keys, free some space, or raise the limit.",
-        Kind::SlowDisk | Kind::StalledSync | Kind::Stalled => "Give the data directory a disk of its own.",
-        Kind::NoLeader | Kind::Bootstrapping => {
-            "Start the other members. If they are lost, see `spinney help recover`."
-        }
-        Kind::PeerUnreachable | Kind::NoSpareVoter => {
-            "Start the absent member and check the network, or replace it."
-        }
-        Kind::PeerRefused | Kind::VotersDiffer => {
-            "Restart the members with matching settings, secrets and certificates."
-        }
-        Kind::NotCaughtUp | Kind::Learner | Kind::MembershipChange | Kind::Rejoining | Kind::PeerLags => {
-            "Wait. If it lasts, check the network and the disks of the members."
-        }
-        Kind::SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
-        Kind::ClockDiffers => "Correct the clock of the machine.",
-        Kind::LaterBoot => "Stop the other process of this member. If there is none, replace the member.",
-        Kind::CertificateExpires | Kind::CertificateExpired | Kind::CertificateRefused => {
-            "Replace the file. A running server reads it again."
-        }
-        Kind::NoDescriptors => "Raise the limit of open files.",
+        LogFailed | Stopped => "Check the member's log and disk, then restart or replace it.",
+        LogFull | DiskFull | SnapshotFailed => "Free some space on the disk, and check that it works.",
+        OnlyDeletes | TreeFull => "Delete keys, free some space, or raise the limit.",
+        SlowDisk | StalledSync | Stalled => "Give the data directory a disk of its own.",
+        NoLeader | Bootstrapping => "Start the other members. If they are lost, see `spinney help recover`.",
+        PeerUnreachable | NoSpareVoter => "Start the absent member and check the network, or replace it.",
+        PeerRefused | VotersDiffer => "Restart the members with matching settings, secrets and certificates.",
+        NotCaughtUp | Learner | PeerLags => "Wait. If it lasts, check the network and the member's disk.",
+        MembershipChange | Rejoining => "Wait. If it lasts, check that the members reach each other.",
+        SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
+        ClockDiffers => "Correct the clock of the machine.",
+        LaterBoot => "Stop the other process of this member. If there is none, replace the member.",
+        CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",
+        NoDescriptors => "Raise the limit of open files.",
         #[cfg(feature = "connect")]
-        Kind::CacheFailed => "Give the process a directory that it may write.",
+        CacheFailed => "Give the process a directory that it may write.",
     }
 }

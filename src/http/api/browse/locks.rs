@@ -6,35 +6,33 @@ use serde_json::{Value, json};
 
 use super::Request;
 use super::nodes::{PREVIEW_BYTES, preview};
+use super::search::NODES_MAX;
 use crate::http::api::error::ApiError;
 use crate::locks::listing::{self, Entry, State};
 
 /// Lists the leased keys at and below the node of `request` that the user may read.
 pub(super) fn list(request: &Request<'_>) -> Result<Value, ApiError> {
-    let &Request { node: top, now, .. } = request;
-    let mut readable = listing::list(top, now).into_iter().filter_map(|entry| {
-        let listed = top.descendant(&entry.key[top.key().len()..])?;
-        let node = entry.token.map_or(Some(listed), |token| listed.child(&format!("{:020}", token.get())))?;
-        request.visible.has(node).then_some((entry, node))
-    });
+    let &Request { node: top, now, settings, visible, limit, .. } = request;
+    let mut nodes = std::iter::once(top).chain(visible.below(top));
+    let entries = nodes.by_ref().take(NODES_MAX).flat_map(|node| listing::at(node, now));
+    let mut readable = entries.filter(|entry| visible.has(&entry.file));
     let (mut locks, mut registrations) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-    for (Entry { key, state, mode, token, value, age_ms, .. }, node) in readable.by_ref().take(request.limit)
-    {
+    for Entry { key, state, mode, token, value, age_ms, file, .. } in readable.by_ref().take(limit) {
         let Some(token) = token else {
-            registrations.push(preview(request, node));
+            registrations.push(preview(request, &file));
             continue;
         };
         locks.entry(key).or_default().push(json!({
-            "key": node.key().as_str(),
+            "key": file.key().as_str(),
             "token": token.get(),
             "mode": mode,
-            "holds": matches!(state, State::Holds),
-            "value": format!("{value:.PREVIEW_BYTES$}"),
+            "holds": state == State::Holds,
+            "value": (!settings.is_secret(file.key())).then(|| format!("{value:.PREVIEW_BYTES$}")),
             "since": age_ms.map(|age_ms| now.get().saturating_sub(age_ms)),
-            "expires": node.deadline().map(|deadline| deadline.get()),
+            "expires": file.deadline().map(|deadline| deadline.get()),
         }));
     }
-    let locks =
-        Vec::from_iter(locks.iter().map(|(key, all)| json!({"key": key.as_str(), "contenders": all})));
-    Ok(json!({"locks": locks, "registrations": registrations, "stopped": readable.next().map(|_| "matches")}))
+    let stopped = readable.next().map(|_| "matches").or(nodes.next().map(|_| "work"));
+    let locks = locks.iter().map(|(key, all)| json!({"key": key.as_str(), "contenders": all}));
+    Ok(json!({"locks": Vec::from_iter(locks), "registrations": registrations, "stopped": stopped}))
 }

@@ -22,9 +22,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Value, ApiError> {
     let ranges = if !visible.may_read_below(node.key()) {
         let seen = children.iter().enumerate().filter(|(_, child)| visible.has(child));
         seen.map(|(position, _)| position..position + 1).collect()
-    } else if let Some(reserved) =
-        node.child(&key_encoding::RESERVED[1..]).filter(|child| !visible.has(child))
-    {
+    } else if let Some(reserved) = node.descendant(key_encoding::RESERVED).filter(|_| node.key().is_root()) {
         let position = position(children, reserved.name());
         vec![0..position, position + 1..children.len()]
     } else {

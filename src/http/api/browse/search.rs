@@ -8,10 +8,13 @@ use crate::http::api::error::ApiError;
 use crate::node::Node;
 
 /// Maximum number of nodes that one request searches. With [`BYTES_MAX`], it keeps a search below about a second.
-const NODES_MAX: usize = 2_000_000;
+pub(super) const NODES_MAX: usize = 2_000_000;
 
 /// Maximum size of the keys and values that one request searches.
 const BYTES_MAX: usize = 256 << 20;
+
+/// Maximum size of the text to search for. Each node costs time in proportion to it.
+const TEXT_BYTES_MAX: usize = 256;
 
 /// Number of characters of an excerpt before the match, so that a narrow row still shows the match.
 const CONTEXT_CHARACTERS: usize = 30;
@@ -19,9 +22,9 @@ const CONTEXT_CHARACTERS: usize = 30;
 /// Searches below the node of `request`, which is a consistent view, until the end or a limit.
 pub(super) fn search(request: &Request<'_>) -> Result<Value, ApiError> {
     let text = request.parameters.0.first("q").and_then(|text| str::from_utf8(text).ok());
-    let text = text.filter(|text| !text.is_empty()).map(str::to_ascii_lowercase);
-    let text =
-        text.ok_or_else(|| ApiError::bad_request(209, "\"q\" needs the text to search for, in UTF-8"))?;
+    let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(str::to_ascii_lowercase);
+    let invalid = || ApiError::bad_request(209, format!("\"q\" needs 1 to {TEXT_BYTES_MAX} bytes of UTF-8"));
+    let text = text.ok_or_else(invalid)?;
     let (mut matches, mut searched, mut bytes, mut stopped) = (Vec::new(), 0, 0, None);
     for node in request.visible.below(request.node) {
         if searched >= NODES_MAX || bytes >= BYTES_MAX {

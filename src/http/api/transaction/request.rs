@@ -167,23 +167,20 @@ fn check<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
 fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
     let (mut set, mut mkdir, mut remove, mut value) = (None, None, None, None);
     let (mut base64, mut ttl, mut dir, mut recursive) = (None, None, None, None);
-    each_field(
-        object,
-        &["set", "mkdir", "remove", "value", "base64", "ttl", "dir", "recursive"],
-        |name, object| {
-            match name {
-                "set" => set = text(object)?,
-                "mkdir" => mkdir = text(object)?,
-                "remove" => remove = text(object)?,
-                "value" => value = text(object)?.map(String::into_bytes),
-                "base64" => base64 = bytes(object)?,
-                "ttl" => ttl = number(object)?,
-                "dir" => dir = flag(object)?,
-                _ => recursive = flag(object)?,
-            }
-            Ok(())
-        },
-    )?;
+    let names = &["set", "mkdir", "remove", "value", "base64", "ttl", "dir", "recursive"];
+    each_field(object, names, |name, object| {
+        match name {
+            "set" => set = text(object)?,
+            "mkdir" => mkdir = text(object)?,
+            "remove" => remove = text(object)?,
+            "value" => value = text(object)?.map(String::into_bytes),
+            "base64" => base64 = bytes(object)?,
+            "ttl" => ttl = number(object)?,
+            "dir" => dir = flag(object)?,
+            _ => recursive = flag(object)?,
+        }
+        Ok(())
+    })?;
     // Each kind takes its fields. Those that are left belong to another kind.
     let (kind, key, action) = match (set, mkdir, remove) {
         (Some(key), None, None) => {
@@ -241,9 +238,8 @@ fn text<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<String>, A::Err
 }
 
 fn bytes<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<Vec<u8>>, A::Error> {
-    text(object)?
-        .map(|text| STANDARD.decode(text).map_err(|_| de::Error::custom("expected Base64")))
-        .transpose()
+    let decoded = text(object)?.map(|text| STANDARD.decode(text)).transpose();
+    decoded.map_err(|_| de::Error::custom("expected Base64"))
 }
 
 fn number<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<u64>, A::Error> {
