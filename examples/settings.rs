@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, error::Error};
 use axum::extract::{Path, State};
 use axum::{Router, routing::get};
 use serde::{Deserialize, Serialize};
-use spinney::{Store, http::Server, settings::Live};
+use spinney::{Secret, Store, http::Server, settings::Live};
 use tower_service::Service as _;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ struct App {
     greeting: String,
     #[serde(default)]
     limits: BTreeMap<String, u32>,
+    /// The command line and the web page show a secret only on request.
+    token: Option<Secret<String>>,
 }
 
 fn check(app: &App) -> Result<(), String> {
