@@ -93,9 +93,9 @@ async function untilShown([hash, selector]) {
 async function visit(browser, url, work = async () => ({})) {
   const page = await browser.newPage();
   await page.goto(`${url}/ui/#/keys/`, { waitUntil: "commit" });
-  const firstView = await page.evaluate(untilShown, ["", '[data-key="/big"]']);
+  const firstView = await page.evaluate(untilShown, ["", 'main [data-key="/big"]']);
   await sleep(500);
-  const opening = await page.evaluate(untilShown, ["#/keys/big", '[data-key^="/big/"]']);
+  const opening = await page.evaluate(untilShown, ["#/keys/big", 'main [data-key^="/big/"]']);
   const result = await work(page);
   await page.close();
   return { firstView, opening, ...result };
