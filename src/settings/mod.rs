@@ -103,6 +103,8 @@ mod source;
 mod summary;
 #[cfg(feature = "http")]
 mod tally;
+#[cfg(all(test, feature = "http"))]
+mod tests;
 mod update;
 mod write;
 

@@ -8,6 +8,7 @@ use crate::history::{serve, without_numbers};
 use crate::own::run;
 use crate::servers::spinney;
 use crate::skipped;
+use crate::support::http_client::Client;
 use crate::support::manual::transcript;
 use crate::support::members::Members;
 use crate::support::run::Run as _;
@@ -68,6 +69,38 @@ fn a_terminal_shows_no_secret_unless_it_is_asked_for() {
     }
     let get = [&server[..], &["get", "/svc/app/password"]].concat();
     assert!(on_terminal(&spinney(), &get, ("", "")).is_none_or(|(shown, _)| shown == "hunter4\n"));
+}
+
+#[test]
+fn a_user_who_may_read_only_one_key_learns_only_whether_that_is_a_secret() {
+    let store = Store::in_memory();
+    fill(&store);
+    let (_server, url) = serve(&store);
+    let server = ["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s"];
+    for command in [
+        "user add root:root",
+        "user add bob:bob",
+        "role add one",
+        "role grant one --path /svc/app/password --read",
+        "role grant one --path /svc/app --read",
+        "user grant bob --roles one",
+        "auth enable",
+        "--username root:root role remove guest",
+    ] {
+        let (code, _, error) =
+            run(spinney(), &server.into_iter().chain(command.split(' ')).collect::<Vec<_>>(), "");
+        assert_eq!(code, 0, "{command}: {error}");
+    }
+    let outline = |key: &str| {
+        let mut client = Client::new(url.strip_prefix("http://").unwrap().parse().unwrap()).unwrap();
+        let head = "Host: localhost\r\nAuthorization: Basic Ym9iOmJvYg==";
+        let request = format!("GET /spinney/v1/settings{key}?outline=true HTTP/1.1\r\n{head}\r\n\r\n");
+        client.send_raw(request.as_bytes()).unwrap();
+        client.reply("GET").unwrap().text()
+    };
+    assert_eq!(outline("/svc/app/password").trim(), r#"{"directories":[],"secrets":["/svc/app/password"]}"#);
+    assert_eq!(outline("/svc/app").trim(), r#"{"directories":[],"secrets":[]}"#);
+    assert!(outline("/svc/app/keys").contains(r#""errorCode":110"#));
 }
 
 #[test]

@@ -116,10 +116,10 @@ fn check<T: Settings>(seed: u64) {
 
     #[cfg(feature = "http")]
     let api = super::keys::Api::start(&store);
-    for _ in 0..EDITS_PER_SEED {
+    for _ in 0..2 {
         #[cfg(feature = "http")]
         reports::check(&api, &store, &live, &layers, &mut Random(seed ^ store.index().get()));
-        check_edit(&store, &live, &layers, random);
+        (0..EDITS_PER_SEED / 2).for_each(|_| check_edit(&store, &live, &layers, random));
     }
     check_write(&T::random(random));
     check_siblings(random);

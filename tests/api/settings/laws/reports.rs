@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use spinney::{Live, Store};
 
-use super::layers::{DIR, Files, Keys, Layers, NEWER};
+use super::layers::{DIR, Keys, Layers, NEWER};
 use super::shapes::SECRET;
 use super::{Settings, are_nested, current_names, files};
 use crate::settings::keys::Api;
@@ -19,16 +19,19 @@ pub(super) fn check<T: Settings>(
 ) {
     live.applied(store.index()).wait().unwrap();
     let (stored, overview) = (files(store), api.get(DIR));
-    let context = format!("{overview:#}\nstored: {stored:?}\n{layers:#?}");
+    let context = || format!("{overview:#}\nstored: {stored:?}\n{layers:#?}");
     let paths =
         |field: &str| overview[field].as_object().unwrap().keys().map(|key| key[DIR.len()..].to_owned());
     let is_buffered = ["Flattened", "Tagged"].iter().any(|name| std::any::type_name::<T>().ends_with(name));
-    let has = |layer: &Files, path: &str| layer.keys().any(|other| are_nested(&plain(other), &plain(path)));
 
-    let layers_in_order = [("environment", &layers.variables), ("store", &stored), ("file", &layers.in_file)];
+    let layers_in_order = [("environment", &layers.variables), ("store", &stored), ("file", &layers.in_file)]
+        .map(|(name, layer)| (name, plain_paths(layer.keys())));
     let origin =
         |path: &str| layers_in_order.iter().find(|(_, layer)| has(layer, path)).map(|(name, _)| *name);
     let value = Keys::of(&*live.load()).files("");
+    let in_value = plain_paths(value.keys());
+    // This list is read, but not written, if it is empty.
+    let is_read = |path: &str| has(&in_value, path) || path == "/origins";
     for path in paths("keys").filter(|path| !path.is_empty()) {
         let reported: Vec<_> = overview["keys"][format!("{DIR}{path}")].as_object().unwrap().keys().collect();
         // A buffer also gets the keys of another variant in a lower layer.
@@ -37,19 +40,24 @@ pub(super) fn check<T: Settings>(
         // The file can have a value in a list or variant that a higher layer replaces.
         let is_replaced =
             reported == ["default"] && origin(&path) == Some("file") && path.split('/').count() > 2;
-        assert!(reported == [origin(&path).unwrap_or("default")] || is_replaced, "law 5: {path}\n{context}");
         assert!(
-            is_in_buffer || reported == ["default"] || has(&value, &path),
-            "law 5: {path} is not read\n{context}"
+            reported == [origin(&path).unwrap_or("default")] || is_replaced,
+            "law 5: {path}\n{}",
+            context()
+        );
+        assert!(
+            is_in_buffer || reported == ["default"] || is_read(&path),
+            "law 5: {path} is not read\n{}",
+            context()
         );
     }
-    let listed: Files = paths("keys").map(|path| (path, None)).collect();
+    let listed = plain_paths(paths("keys"));
     for path in value.keys().filter(|path| !is_buffered || origin(path).is_some()) {
-        assert!(has(&listed, path), "law 5: {path} is not listed\n{context}");
+        assert!(has(&listed, path), "law 5: {path} is not listed\n{}", context());
     }
 
     let newer = stored.keys().filter(|path| !is_buffered && path.ends_with(NEWER)).cloned();
-    assert_eq!(paths("unknown").collect::<BTreeSet<_>>(), newer.collect(), "law 6\n{context}");
+    assert_eq!(paths("unknown").collect::<BTreeSet<_>>(), newer.collect(), "law 6\n{}", context());
 
     // Outside of buffers, this also holds for values that no layer has yet.
     let other = std::iter::repeat_with(|| T::random(random)).find(T::is_expressible).unwrap();
@@ -64,8 +72,18 @@ pub(super) fn check<T: Settings>(
                     && pattern.split('/').zip(key.split('/')).all(|(part, name)| part == "*" || part == name)
             });
         let is_right = if text.starts_with(SECRET) { is_masked } else { !is_masked || !is_traced(&path) };
-        assert!(is_right, "law 7: {path} with {patterns:?}\n{context}");
+        assert!(is_right, "law 7: {path} with {patterns:?}\n{}", context());
     }
+}
+
+/// Whether one of `paths`, which are [`plain`], is at, above or below `path`.
+fn has(paths: &[String], path: &str) -> bool {
+    let path = plain(path);
+    paths.iter().any(|other| are_nested(other, &path))
+}
+
+fn plain_paths(paths: impl Iterator<Item = impl AsRef<str>>) -> Vec<String> {
+    paths.map(|path| plain(path.as_ref())).collect()
 }
 
 /// Returns `path` without the differences between aliases, and between the spellings of variables.
