@@ -52,8 +52,12 @@ impl KeyReport {
         codec::encode(&(FORMAT, report))
     }
 
+    /// Returns an encoded report that has only `secrets`.
+    pub(super) fn of_secrets(secrets: BTreeSet<Key>) -> Vec<u8> {
+        codec::encode(&(FORMAT, Self { secrets, is_truncated: true, ..Self::default() }))
+    }
+
     /// Decodes reports that follow each other, up to one of a later format.
-    #[cfg(any(feature = "http", feature = "client"))]
     pub(super) fn decode_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
         std::iter::from_fn(move || {
             let (report, length) = codec::decode_prefix(bytes.strip_prefix(&[FORMAT])?).ok()?;
@@ -63,7 +67,6 @@ impl KeyReport {
     }
 
     /// Returns the secrets of all reports in `bytes`.
-    #[cfg(any(feature = "http", feature = "client"))]
     pub(super) fn secrets(bytes: &[u8]) -> BTreeSet<Key> {
         Self::decode_all(bytes).flat_map(|report| report.secrets).collect()
     }
@@ -146,24 +149,31 @@ impl<'a, T> Walk<'a, T> {
             _ if source.is_some_and(Source::has_list_names) => (&[][..], source.map(Source::items)),
             _ => (&[][..], source.map(|source| source.children(&[]))),
         };
-        let (is_collection, mut read_fields) = (matches!(kind, Kind::Map | Kind::List), BTreeSet::new());
+        let (is_collection, is_struct) =
+            (matches!(kind, Kind::Map | Kind::List), matches!(kind, Kind::Struct(_)));
         let existing = existing.into_iter().flatten().map(|(name, source)| (name, Some(source)));
-        let (mut has_listed, below) = (false, |name: &str| key?.join(name).ok());
+        let (mut has_listed, mut read_fields) = (false, BTreeSet::new());
+        let below = |name: &str| key?.join(name).ok();
         for (name, source) in existing.chain(known.iter().map(|name| (*name, None))) {
             self.report.is_truncated |= self.traces >= TRACES_MAX;
+            // An entry that cannot be listed any more matters only for its secrets.
             let is_entry = source.is_some() && (is_collection || kind == Kind::Opaque);
+            let is_needless = is_entry && self.report.is_truncated && self.active.secrets.is_empty();
             let node_name = if source.is_some() { name.into() } else { names::encode(name) };
             let Ok(pattern) = pattern.join(if is_collection { ANY } else { &node_name }) else { continue };
-            if self.traces >= TRACES_MAX || (is_entry && self.report.is_truncated) {
+            if self.traces >= TRACES_MAX || is_needless {
                 continue;
             }
             self.traces += 1;
             self.path.push(name);
             let (shape, child) = ((self.reader.trace)(&self.path), below(&node_name));
             let is_stored = source.is_some_and(|source| source.stored.is_some());
-            if shape.kind != Kind::Ignored {
+            // With `deny_unknown_fields`, the trace fails at the name.
+            let is_denied =
+                is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
+            if shape.kind != Kind::Ignored && !is_denied {
                 // A field has no default if it exists, also under an alias.
-                let is_default = matches!(kind, Kind::Struct(_)) && !read_fields.contains(&shape.field);
+                let is_default = is_struct && !read_fields.contains(&shape.field);
                 read_fields.extend(source.map(|_| shape.field));
                 let child = child.filter(|_| source.is_some() || is_default);
                 has_listed |= child.is_some();

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{ANY, KeyReport};
+use super::names;
 use super::record::{RECORDS, StoredRecord};
 use super::source::is_variable_for;
-use super::{names, summary};
+use super::summary::Summary;
 use crate::model::key::{self, Key};
+use crate::node::Node;
 use crate::store::View;
 
 /// Settings at, above and below one key, also those whose replicas have stopped.
@@ -27,12 +29,7 @@ impl Outline {
             let Ok(dir) = Key::parse(&names::decode(records.name())) else { continue };
             if Self::are_nested(&dir, key) {
                 outline.directories.push(dir);
-                for node in records.children() {
-                    outline.secrets.extend(match StoredRecord::decode(node) {
-                        Some(stored) => KeyReport::secrets(stored.record.keys()),
-                        None => summary::secrets(node.value()),
-                    });
-                }
+                outline.secrets.extend(records.children().flat_map(secrets));
             }
         }
         outline.secrets.retain(|pattern| matches(pattern, key));
@@ -49,6 +46,17 @@ impl Outline {
     /// Whether one of two keys is the other one or below it.
     pub(super) fn are_nested(left: &str, right: &str) -> bool {
         key::parts(left).zip(key::parts(right)).all(|(left, right)| left == right)
+    }
+}
+
+/// Returns the secrets in a record, in a summary, or in the report that outlasts that.
+fn secrets(node: &Node) -> BTreeSet<Key> {
+    match (StoredRecord::decode(node), Summary::decode(node)) {
+        (Some(stored), _) => KeyReport::secrets(stored.record.keys()),
+        (_, Some((_, summary))) => {
+            summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect()
+        }
+        _ => KeyReport::secrets(node.value()),
     }
 }
 

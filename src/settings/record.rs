@@ -18,6 +18,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::keys::KeyReport;
 use super::secret::REDACTED;
 use super::{Problem, directory, names};
 use crate::engine::Pending;
@@ -33,7 +34,7 @@ use crate::tree::Value;
 /// Directory of all records. HTTP clients cannot reach it.
 pub(super) const RECORDS: &str = "/_spinney/settings";
 
-/// Key of the last value in a record, which is the encoded [`KeyReport`](super::keys::KeyReport). Version 0.2 would skip
+/// Key of the last value in a record, which is the encoded [`KeyReport`]. Version 0.2 would skip
 /// a record of another format: it would neither await the member nor use its values. A hidden value it ignores.
 const KEYS: &str = "/_spinney/keys";
 
@@ -107,11 +108,15 @@ impl Record {
         last.and_then(|(_, keys)| keys.as_ref()).map_or(&[], |keys| &keys.0)
     }
 
-    /// Submits the record, with the report `keys` if that fits. If it is larger than a value may be, there is none.
+    /// Submits the record, with the report `keys` or else its secrets. If it is larger than a value may be, there is none.
     pub(super) fn submit(mut self, store: &Store, own: &OwnKey, keys: &[u8]) -> Pending<Arc<Change>> {
         let limit = store.engine().config().value_bytes;
-        self.values.push((Key::from_canonical(KEYS), Some(Value::new(keys))));
-        self.values.truncate(self.values.len() - usize::from(codec::encoded_len(&self) > limit));
+        // The lengths in a further value take less space than its key.
+        let space = limit.saturating_sub(codec::encoded_len(&self) + 2 * KEYS.len());
+        let keys =
+            if keys.len() > space { KeyReport::of_secrets(KeyReport::secrets(keys)) } else { keys.to_vec() };
+        self.values
+            .extend((keys.len() <= space).then(|| (Key::from_canonical(KEYS), Some(Value::new(keys)))));
         let value = codec::encode(&self);
         if value.len() > limit {
             // The previous record is not true any more.

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::summary::{self, Summary};
+use super::keys::KeyReport;
+use super::summary::Summary;
 use super::tally::{self, State, Tally, Write};
 use super::{Problem, members, record};
 use crate::engine::{Moment, Pending};
 use crate::error::Error;
 use crate::mirror::{Followed, Report};
+use crate::model::codec;
 use crate::model::event::Change;
 use crate::model::key::Key;
-use crate::node::Node;
 use crate::os::threads::spawn;
 use crate::store::{Service, Store};
 
@@ -208,10 +209,10 @@ impl Writer {
         let key = Summary::key(dir, self.store.engine().identity().member);
         match write {
             Write::Put(mut summary) => {
+                self.keep_secrets(dir, &format!("{key}-secrets"), &summary);
                 if summary.encode().len() > self.store.engine().config().value_bytes {
                     summary.keys = vec![(summary.mirrors, Vec::new())];
                 }
-                self.keep_secrets(dir, &format!("{key}-kept"), summary.encode());
                 self.store.put(key).value(summary.encode()).ttl(record::EXPIRY).submit()
             }
             Write::Renew => self.store.put(key).refresh().ttl(record::EXPIRY).submit(),
@@ -223,16 +224,19 @@ impl Writer {
         }
     }
 
-    /// Copies `summary` to `key` if it has a secret that the last copy lacks, so that secrets stay masked while no mirror
-    /// runs. A copy has no TTL, so only few directories get one, and only those that exist.
-    fn keep_secrets(&self, dir: &Key, key: &str, summary: Vec<u8>) {
-        let kept = self.store.get(key).map(|node| summary::secrets(node.value())).unwrap_or_default();
-        let are_few = |all: Node| all.children().nth(DIRECTORIES_MAX).is_none();
-        if !summary::secrets(&summary).is_subset(&kept)
+    /// Adds the secrets of `summary` to those at `key`, so that they stay masked while no mirror runs. That key has no TTL,
+    /// so only few directories get one, and only those that exist.
+    fn keep_secrets(&self, dir: &Key, key: &str, summary: &Summary) {
+        let kept = self.store.get(key).map(|node| KeyReport::secrets(node.value())).unwrap_or_default();
+        let all = &kept | &summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect();
+        let are_few =
+            self.store.get(record::RECORDS).map_or(0, |all| all.children().count()) <= DIRECTORIES_MAX;
+        if all != kept
+            && are_few
             && self.store.get(dir).is_ok()
-            && self.store.get(record::RECORDS).ok().is_none_or(are_few)
+            && codec::encoded_len(&all) <= tally::KEYS_BYTES_MAX
         {
-            drop(self.store.put(key).value(summary).submit());
+            drop(self.store.put(key).value(KeyReport::of_secrets(all)).submit());
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
 use super::content::{self, Children, Content, Leaf};
+use super::read_error::Name;
 use super::secret::REDACTED;
 use super::{duration, names, scalar, secret};
 use crate::error::Error;
@@ -22,7 +23,7 @@ pub(super) struct WriteError {
     reason: String,
 }
 
-type Written = Result<Content, WriteError>;
+type Written<T = Content> = Result<T, WriteError>;
 
 /// Returns the content for `value`, with its secrets.
 /// Fails if the content could not be read again.
@@ -124,11 +125,11 @@ impl ContentSerializer {
         self.value(kind, text.to_string().into_bytes())
     }
 
-    fn items(self, variant: Option<&'static str>) -> Result<Items, WriteError> {
+    fn items(self, variant: Option<&'static str>) -> Written<Items> {
         Ok(Items { serializer: self, variant, items: Vec::new() })
     }
 
-    fn fields(self, variant: Option<&'static str>, name: &'static str) -> Result<Fields, WriteError> {
+    fn fields(self, variant: Option<&'static str>, name: &'static str) -> Written<Fields> {
         let (entries, fields, key) = Default::default();
         Ok(Fields { serializer: self, variant, name, entries, fields, key })
     }
@@ -197,65 +198,53 @@ impl Serializer for ContentSerializer {
         if self == Self::Typed { self.text("unit", "") } else { self.serialize_none() }
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Written {
+    fn serialize_unit_struct(self, _: Name) -> Written {
         self.text("unit", "")
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Written {
+    fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
         self.text("variant", variant)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Written {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Written {
         self.part(value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
+        _: Name,
         _: u32,
-        variant: &'static str,
+        variant: Name,
         value: &T,
     ) -> Written {
         in_variant(Some(variant), self.part(value).map_err(|error| below_variant(Some(variant), error))?)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Items, WriteError> {
+    fn serialize_seq(self, _: Option<usize>) -> Written<Items> {
         self.items(None)
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Items, WriteError> {
+    fn serialize_tuple(self, _: usize) -> Written<Items> {
         self.items(None)
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Items, WriteError> {
+    fn serialize_tuple_struct(self, _: Name, _: usize) -> Written<Items> {
         self.items(None)
     }
 
-    fn serialize_tuple_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        variant: &'static str,
-        _: usize,
-    ) -> Result<Items, WriteError> {
+    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<Items> {
         self.items(Some(variant))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Fields, WriteError> {
+    fn serialize_map(self, _: Option<usize>) -> Written<Fields> {
         self.fields(None, "")
     }
 
-    fn serialize_struct(self, name: &'static str, _: usize) -> Result<Fields, WriteError> {
+    fn serialize_struct(self, name: &'static str, _: usize) -> Written<Fields> {
         self.fields(None, name)
     }
 
-    fn serialize_struct_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        variant: &'static str,
-        _: usize,
-    ) -> Result<Fields, WriteError> {
+    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<Fields> {
         self.fields(Some(variant), "")
     }
 }

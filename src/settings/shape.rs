@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::hash::BuildHasher as _;
 use std::mem::{discriminant, take};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess};
 use serde::de::{SeqAccess, VariantAccess, Visitor};
@@ -46,7 +47,9 @@ pub(super) enum Kind {
 /// Returns the shape of `T` at `path`, which has the names of nodes.
 pub(super) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
-    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| T::deserialize(Tracer(path, &shape))));
+    // A type that unwraps the error must not end the program.
+    let _ = cfg!(panic = "unwind")
+        .then(|| catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer(path, &shape)))));
     shape.get()
 }
 

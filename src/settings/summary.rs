@@ -1,8 +1,8 @@
 //! [`Summary`]: the state of settings on all mirrors of one member.
 //!
 //! ```text
-//!   /_spinney/settings/DIR/mirrors-MEMBER      beside the records of the members
-//!   /_spinney/settings/DIR/mirrors-MEMBER-kept the last one that had a new secret; it stays when the mirrors stop
+//!   /_spinney/settings/DIR/mirrors-MEMBER           beside the records of the members
+//!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   all secrets that they have reported; it stays when they stop
 //! ```
 //! A mirror writes no record: one edit would cause 10,000 writes, and empty the history. Its member writes a summary
 //! instead. Version 0.2 skips this key, because the name does not begin with an id.
@@ -57,7 +57,7 @@ impl Summary {
         codec::encode(&(FORMAT, self))
     }
 
-    fn decode(node: &Node) -> Option<(MemberId, Self)> {
+    pub(super) fn decode(node: &Node) -> Option<(MemberId, Self)> {
         let member = u64::from_str_radix(node.name().strip_prefix(NAME_PREFIX)?, 16).ok()?;
         let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
         Some((MemberId::new(member), summary))
@@ -89,14 +89,6 @@ impl Summary {
         let noun = if names.len() == 1 { "mirror" } else { "mirrors" };
         Problem { reason: format!("{noun} {}: {reason}", names.join(", ")), key, index }
     }
-}
-
-/// Returns the secrets in `value`, if that is a summary.
-#[cfg(any(feature = "http", feature = "client"))]
-pub(super) fn secrets(value: &[u8]) -> std::collections::BTreeSet<Key> {
-    let summary = value.strip_prefix(&[FORMAT]).and_then(|bytes| codec::decode::<Summary>(bytes).ok());
-    let reports = summary.iter().flat_map(|summary| &summary.keys);
-    reports.flat_map(|(_, keys)| super::keys::KeyReport::secrets(keys)).collect()
 }
 
 #[cfg(test)]

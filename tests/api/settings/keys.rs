@@ -225,6 +225,44 @@ fn a_long_list_is_cut_without_a_loss_of_secrets_or_typos() {
     assert_eq!(api.secrets("/"), app_secrets());
 }
 
+#[test]
+fn a_secret_that_only_its_value_reveals_is_found_behind_a_long_list() {
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+    enum Region {
+        North,
+    }
+    #[derive(Deserialize)]
+    struct Flagged {
+        flags: BTreeMap<String, bool>,
+        tokens: BTreeMap<Region, Secret<String>>,
+    }
+    let (store, api) = served(&[("tokens/North", "a")]);
+    (0..1_500).fold(store.txn(), |txn, n| txn.set(format!("/app/flags/{n}"), true)).commit().unwrap();
+    let _flagged = start::<Flagged>(&store, "/app");
+    api.expect("is_truncated", json!(true));
+    assert_eq!(api.secrets("/"), json!(["/app/tokens/*"]));
+}
+
+#[test]
+fn a_record_without_space_for_its_report_has_the_secrets() {
+    let store = Store::builder().value_bytes(180).open().unwrap();
+    let (api, _app) = (Api::start(&store), start::<App>(&store, "/app"));
+    assert_eq!((api.origins(), api.secrets("/")), (Vec::new(), app_secrets()));
+}
+
+#[test]
+fn a_key_that_the_type_denies_is_unknown() {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Strict {
+        timeout: Option<Duration>,
+    }
+    let (store, api) = served(&[]);
+    let _strict = start::<Strict>(&store, "/app");
+    store.set("/app/timout", "1s").unwrap();
+    api.expect("unknown", json!({"/app/timout": "/app/timeout"}));
+}
+
 /// A record as version 0.2 decodes it: format, index, problem, guard and values.
 type OldRecord = (u8, Index, Option<Problem>, bool, Vec<(String, Option<Vec<u8>>)>);
 
@@ -274,4 +312,11 @@ fn equal_reports_of_mirrors_are_summed_up_and_their_secrets_outlast_them() {
     drop((apps, newer));
     api.expect("members", json!([]));
     assert_eq!(api.secrets("/app/db"), json!(["/app/db/password"]));
+
+    drop(store.remove("/app/db").recursive().send().unwrap());
+    let other = start::<Db>(&mirrors[0], "/app");
+    wait_until("the other type reports", || api.secrets("/app/password") != json!([]));
+    drop(other);
+    api.expect("members", json!([]));
+    assert_eq!(api.secrets("/app").as_array().unwrap().len(), 6, "the secrets of all three types are kept");
 }
