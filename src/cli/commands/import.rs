@@ -21,10 +21,9 @@ use crate::cli::transfer::formats::{self, Content, Doubt, Metadata, Selection};
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
 use crate::cli::transfer::report::{left_behind, show_kept, show_left_behind};
 
-/// Content of a file, for [`import_source`].
-pub(super) struct Source<'a> {
-    pub(super) file: &'a Path,
-    pub(super) wanted: Document,
+/// Content of a file besides its keys, for [`import_source`].
+#[derive(Default)]
+pub(super) struct Source {
     /// Remaining TTLs, from a snapshot or a file of `export --all`. `None` for other files.
     pub(super) lifetimes: Option<Lifetimes>,
     /// Index of the store that the file is from. Only files of `export --all` and dumps of etcd have one.
@@ -33,31 +32,13 @@ pub(super) struct Source<'a> {
     pub(super) notes: Vec<String>,
     pub(super) doubt: Option<Doubt>,
     /// The only key or directory that the file covers, if that is not the whole target.
-    scope: Option<String>,
+    pub(super) scope: Option<String>,
     /// Keys of the source that the file lacks, since they are not UTF-8.
-    omitted: Vec<String>,
+    pub(super) omitted: Vec<String>,
     /// Keys of the file whose TTL a client of the source renewed.
-    renewed: BTreeSet<String>,
-    /// Whether the names of existing keys replace those in `wanted`, which come from variables.
-    adapts_names: bool,
-}
-
-impl<'a> Source<'a> {
-    /// Returns the source for the keys of a backup.
-    pub(super) fn of_backup(file: &'a Path, wanted: Document, lifetimes: Lifetimes) -> Self {
-        Self {
-            file,
-            wanted,
-            lifetimes: Some(lifetimes),
-            index: None,
-            notes: Vec::new(),
-            doubt: None,
-            scope: None,
-            omitted: Vec::new(),
-            renewed: BTreeSet::new(),
-            adapts_names: false,
-        }
-    }
+    pub(super) renewed: BTreeSet<String>,
+    /// Whether the names of existing keys replace those of the file, which come from variables.
+    pub(super) adapts_names: bool,
 }
 
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failure> {
@@ -86,42 +67,23 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failu
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
-    let source = Source {
-        file: &import.file,
-        wanted,
-        lifetimes,
-        index,
-        notes,
-        doubt,
-        scope,
-        omitted,
-        renewed,
-        adapts_names,
-    };
-    import_source(context, &mut backend, &key, source, &import.mode)
+    let source = Source { lifetimes, index, notes, doubt, scope, omitted, renewed, adapts_names };
+    import_source(context, &mut backend, &key, &import.file, wanted, source, &import.mode)
 }
 
-/// Changes the keys below `key` to those in `source`: prints the changes, asks for confirmation and applies
+/// Changes the keys below `key` to the `wanted` ones of `file`: prints the changes, asks for confirmation and applies
 /// them.
 pub(super) fn import_source(
     context: &CommandContext,
     backend: &mut Backend<'_>,
     key: &str,
-    source: Source<'_>,
+    file: &Path,
+    mut wanted: Document,
+    source: Source,
     mode: &ImportMode,
 ) -> Result<(), Failure> {
-    let Source {
-        file,
-        mut wanted,
-        lifetimes,
-        index: source_index,
-        notes,
-        doubt,
-        scope,
-        omitted,
-        renewed,
-        adapts_names,
-    } = source;
+    let Source { lifetimes, index: source_index, notes, doubt, scope, omitted, renewed, adapts_names } =
+        source;
     let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete } = *mode;
     let Found { node: mut current, index, .. } = backend.read(key, false)?;
     if let Some(current) = &mut current {

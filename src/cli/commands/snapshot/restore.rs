@@ -92,9 +92,9 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
         return Err(Failure::plain(format_args!("{} {why}", terminal::name(key))));
     };
     let mut backend = Backend::open(context, None)?;
-    let source = Source::of_backup(path, wanted, saved.lifetimes);
+    let source = Source { lifetimes: Some(saved.lifetimes), ..Source::default() };
     // `read_backup` has verified that the file is complete.
-    import_source(context, &mut backend, key, source, &ImportMode { complete: true, ..*mode })?;
+    import_source(context, &mut backend, key, path, wanted, source, &ImportMode { complete: true, ..*mode })?;
     if saved.not_utf8.is_empty() {
         return Ok(());
     }
