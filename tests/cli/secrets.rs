@@ -63,12 +63,21 @@ fn a_terminal_shows_no_secret_unless_it_is_asked_for() {
         (&["tree", "/svc/app/password"], "password"),
         (&["tree", "--at", &index, "/svc/app/tokens"], "old"),
         (&["-o", "json", "tree", "svc//app/"], "bob"),
+        (&["history", "/svc"], "bob"),
+        (&["history", "/svc/app/tokens/old"], "old"),
+        (&["-o", "json", "history", "/"], "bob"),
+        (&["diff", "/svc/app", "--from", &index], "amy"),
+        (&["diff", "/svc/app/password", "--from", &index], "password"),
         (&["import", "--dry-run", "/svc/app", file.to_str().unwrap()], "cat"),
     ] {
         check(&[&server, words].concat(), plain);
     }
     let get = [&server[..], &["get", "/svc/app/password"]].concat();
     assert!(on_terminal(&spinney(), &get, ("", "")).is_none_or(|(shown, _)| shown == "hunter4\n"));
+    let revert = [&server[..], &["revert", "/svc", "--to", &index]].concat();
+    if let Some((shown, _)) = on_terminal(&spinney(), &revert, ("", "")) {
+        assert!(shown.contains("amy") && !shown.contains("hunter"), "{shown}");
+    }
 }
 
 #[test]
