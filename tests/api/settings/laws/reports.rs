@@ -64,7 +64,9 @@ pub(super) fn check<T: Settings>(
     let is_traced = |path: &str| !is_buffered && !path.starts_with("/auth");
     let future = Keys::of(&other).files("").into_iter().filter(|(path, _)| is_traced(path));
     let patterns = api.get(&format!("{DIR}?outline=true"))["secrets"].as_array().unwrap().clone();
-    for (path, text) in stored.into_iter().chain(future).filter_map(|(path, text)| Some((path, text?))) {
+    for (path, text) in
+        stored.clone().into_iter().chain(future).filter_map(|(path, text)| Some((path, text?)))
+    {
         let key = format!("{DIR}{path}").to_lowercase();
         let is_masked =
             patterns.iter().map(|pattern| pattern.as_str().unwrap().to_lowercase()).any(|pattern| {
