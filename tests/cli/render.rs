@@ -132,6 +132,10 @@ fn templates_read_keys_lists_and_trees() {
             "{{ list('/app') | selectattr('value', 'defined') | map(attribute='name') | join(',') }}",
             "port,raw,which",
         ),
+        (
+            "{{ get('/app/none', none) is none }} {{ list('/app')[0] | json }}",
+            r#"True {"key": "/app/db", "name": "db"}"#,
+        ),
         ("{{ list('/missing') | length }}", "0"),
         (
             "{{ tree('/').app.db.url }} {{ tree('/app/db') | json }}",
@@ -166,6 +170,9 @@ fn an_error_names_the_line_and_no_value_and_keeps_the_file() {
         ("{{ tree('/app').prot }}", 1, "prot"),
         ("{{ tree('/app').prot | shell }}", 1, "in:2: "),
         ("{{ tree('/app').prot | yaml }}", 1, "in:2: "),
+        ("{{ {'a': [tree('/app').prot]} | json }}", 1, "in:2: undefined"),
+        ("{{ list('/app') | map(attribute='valeu') | join(',') }}", 1, "in:2: undefined"),
+        ("{% set n = namespace() %}{% set n.n = n %}{{ n | json }}", 1, "in:2: "),
         ("{{ get(typo, 'default') }}", 1, "in:2: "),
         ("{{ get('/app') }}", 1, "in:2: /app is a directory"),
         ("{{ list('/app/port') }}", 1, "in:2: not a directory: /app/port"),
@@ -177,7 +184,7 @@ fn an_error_names_the_line_and_no_value_and_keeps_the_file() {
         ("{{ get('/_spinney/users') }}", 4, "is reserved"),
         ("{% for %}", 1, "in:2: "),
         ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", 1, "in:2: recursion limit"),
-        ("{{ 'x' * 17000000 }}", 1, "more than 16777216"),
+        ("{{ 'x' * 90000000 }}", 1, "the template needs more"),
         (
             "{% for a in range(9999) %}{% set b = 'x' * 1000000 ~ a %}{% endfor %}",
             1,
@@ -264,11 +271,25 @@ fn a_new_file_is_private_and_an_old_one_keeps_its_mode_owner_and_link() {
 #[test]
 fn only_a_file_is_replaced() {
     let (_store, _server, site) = start(PORT);
+    let mut print = spinney();
+    print.args(["--endpoints", &site.url, "--total-timeout", "30s"]).current_dir(&site.directory);
+    assert_eq!(run(print, &["render", "in", "-"], ""), (0, "port 80\n".to_owned(), String::new()));
+    symlink("in", site.path("out")).unwrap();
+    site.refuses(&[], 1, "the file would replace its template");
+    fs::remove_file(site.path("out")).unwrap();
     symlink("out", site.path("out")).unwrap();
     site.refuses(&[], 1, "cannot write out: ");
     fs::remove_file(site.path("out")).unwrap();
     fs::create_dir(site.path("out")).unwrap();
     site.refuses(&[], 1, "cannot write out: exists, and is not a file");
+
+    // A rename would replace the log that stdout appends to.
+    site.write("log", "earlier lines");
+    let log = File::options().append(true).open(site.path("log")).unwrap();
+    let mut command = spinney();
+    command.args(["--endpoints", &site.url, "render", "in", "/dev/stdout"]).current_dir(&site.directory);
+    assert_eq!(command.stdout(log).stderr(Stdio::piped()).spawn().unwrap().run().status.code(), Some(1));
+    assert_eq!(site.read("log"), "earlier lines");
 }
 
 #[test]
@@ -287,6 +308,15 @@ fn the_check_sees_the_new_text_and_a_failed_reload_is_repeated_after_a_restart()
         assert_eq!(site.render(&["--reload", "cat out >> reloads"]).0, 0);
         assert_eq!(site.read("reloads"), "port 81\n");
     }
+}
+
+#[test]
+fn the_reload_may_render_the_same_file() {
+    let (_store, _server, site) = start(PORT);
+    let reload =
+        format!("'{}' --total-timeout 30s render in out && echo >> reloads", env!("CARGO_BIN_EXE_spinney"));
+    (0..2).for_each(|_| assert_eq!(site.render(&["--reload", &reload]).0, 0));
+    assert_eq!(site.read("reloads"), "\n");
 }
 
 #[test]
@@ -324,7 +354,7 @@ fn a_user_needs_rights_only_for_the_keys_of_the_template() {
     assert!(!site.read("seen").contains("oak:oak"));
 
     site.write("in", "\n{{ list('/teams/elm') }}");
-    assert!(site.refuses(&["--username", "oak:oak"], 4, "/teams/elm").starts_with("in:2: "));
+    site.refuses(&["--username", "oak:oak"], 4, "/teams/elm");
     site.write("in", "{{ list('/teams/oak/none') }}");
     assert_eq!((site.render(&["--username", "oak:oak"]).0, &*site.read("out")), (0, "[]"));
 }

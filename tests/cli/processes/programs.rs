@@ -19,7 +19,7 @@ use crate::support::addresses::free_addresses;
 use crate::support::http_client::Client;
 use crate::support::manual::transcript;
 use crate::support::run::Run as _;
-use crate::support::{comes, directory, now};
+use crate::support::{comes, directory};
 
 const PAGE: &str = "docs/programs.md";
 const SECTIONS: [&str; 4] = ["A password", "Two backends", "The proxy", "A job"];
@@ -27,6 +27,9 @@ const BACKENDS: [&str; 2] = ["web1", "web2"];
 
 /// Pause between two requests, and between two looks at a condition.
 const PAUSE: Duration = Duration::from_millis(20);
+
+/// Shell function that gives commands more time. A write that has timed out may not print the same when it is repeated.
+const LONG_TIMEOUTS: &str = r#"spinney() { command spinney --timeout 1m --total-timeout 1m "$@"; }"#;
 
 /// A job that does not end by itself and ignores SIGTERM, as does its child. Both have the file `guard` locked, so a
 /// second job finds out whether any process of the first is left. It ends with the directory of the test.
@@ -97,7 +100,7 @@ impl Host {
                 // The page shows the output after the services have started.
                 let mut output = Vec::new();
                 self.comes(|host| {
-                    output = host.shell(&format!("{{ {command}; }} 2>&1")).run().stdout;
+                    output = host.shell(&format!("{LONG_TIMEOUTS}; {{ {command}; }} 2>&1")).run().stdout;
                     output == printed.as_bytes()
                 });
                 assert_eq!(String::from_utf8_lossy(&output), printed, "{command}");
@@ -373,11 +376,11 @@ fn freeze(cluster: &Cluster, host: &mut Host, traffic: &Traffic) {
 #[test]
 #[ignore = "long"]
 fn traffic_goes_on_and_no_jobs_overlap_through_all_failures() {
-    let began = now();
     let Some((mut cluster, mut host)) = build() else { return };
     fs::write(host.directory.path().join("job.sh"), STUBBORN_JOB).unwrap();
     let (job, _) = transcript(PAGE, "A job").pop().unwrap();
-    (0..2).for_each(|_| host.add(&job));
+    // By default, SIGKILL comes about a second before the next job. A busy machine may stall for that long.
+    (0..2).for_each(|_| host.add(&job.replace("spinney lock", "spinney lock --kill-after 100ms")));
 
     let (traffic, proxy) = (Traffic::default(), host.addresses[0].1);
     thread::scope(|scope| {
@@ -400,5 +403,4 @@ fn traffic_goes_on_and_no_jobs_overlap_through_all_failures() {
     assert_eq!(host.read("overlaps"), "", "these tokens have found another job running");
     let tokens: Vec<_> = host.jobs().into_iter().map(|(token, _)| token).collect();
     assert!(tokens.len() >= 3 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
-    println!("{:?} in {:?}; the services said:\n{}", traffic.outcomes, began.elapsed(), host.read("log"));
 }

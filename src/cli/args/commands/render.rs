@@ -11,7 +11,7 @@ use super::wrappers::Quiet;
 pub(crate) struct Render {
     /// Jinja template, with the functions get, list and tree, and the filters shell, json and yaml
     pub(crate) template: PathBuf,
-    /// File to replace if its content differs
+    /// File to replace if its content differs; - prints the text once, and runs no command
     pub(crate) file: PathBuf,
     /// Keep the file up to date, and try again after failures
     #[arg(long)]

@@ -11,10 +11,9 @@ mod template;
 mod tests;
 
 use std::ffi::OsStr;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::Stdio;
-use std::thread;
 use std::time::Duration;
 
 use crate::cli::args::Render;
@@ -32,6 +31,12 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Failure> {
     let mut source = Source::new(Template::load(&flags.template)?, context.connector()?);
+    if flags.file == Path::new("-") {
+        return Ok(io::stdout().write_all(source.render()?.0.as_bytes())?);
+    }
+    if flags.file.canonicalize().is_ok_and(|file| flags.template.canonicalize().ok() == Some(file)) {
+        return Err(Failure::plain("the file would replace its template; name another one"));
+    }
     let (mut debounce, mut problem) = (flags.quiet.debounce(), None);
     loop {
         let result = update(context, flags, &mut source);
@@ -59,27 +64,31 @@ pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Failur
 /// Brings the file up to date, and runs the reload if one is due. That may be left from an earlier attempt.
 fn update(context: &CommandContext, flags: &Render, source: &mut Source) -> Result<(), Failure> {
     let file = flags.file.display();
-    let failed = |error: io::Error| Failure::plain(format_args!("cannot write {file}: {error}"));
+    let failed = |error| Failure::plain(format_args!("cannot write {file}: {error}"));
     let mut target = Target::lock(&flags.file).map_err(failed)?;
     let written = source.render().and_then(|(text, index)| {
-        let State { index: newest, needs_reload } = target.state;
+        let State { index: newest, reload_for } = target.state;
         if index < newest {
             let what = format!("the store is at index {index}, older than the {newest} that was rendered");
             let way_out = format!("check --endpoints, or remove {}", target.state_path.display());
             return Err(Failure::with_code(format_args!("{what}; {way_out}"), exit::SERVER_ERROR));
         }
         let Some(new) = target.stage(&text).map_err(failed)? else {
-            return target.record(State { index, needs_reload }).map_err(failed);
+            return target.record(State { index, reload_for }).map_err(failed);
         };
         flags.check.iter().try_for_each(|check| hook(context, "--check", check, new.path()))?;
-        let needs_reload = needs_reload || flags.reload.is_some();
-        target.replace(new, State { index, needs_reload }).map_err(failed)?;
+        let reload_for = flags.reload.is_some().then_some(index).or(reload_for);
+        target.replace(new, State { index, reload_for }).map_err(failed)?;
         note(format_args!("wrote {file}"));
         Ok(())
     });
-    if let Some(reload) = flags.reload.as_ref().filter(|_| target.state.needs_reload) {
+    if let Some((reload, index)) = flags.reload.as_ref().zip(target.state.reload_for) {
+        // The reload may restart a service that renders this file before it starts.
+        drop(target);
         hook(context, "--reload", reload, &flags.file)?;
-        target.record(State { needs_reload: false, ..target.state }).map_err(failed)?;
+        let mut target = Target::lock(&flags.file).map_err(failed)?;
+        let reload_for = target.state.reload_for.filter(|newest| *newest != index);
+        target.record(State { reload_for, ..target.state }).map_err(failed)?;
     }
     written
 }
@@ -88,11 +97,11 @@ fn update(context: &CommandContext, flags: &Render, source: &mut Source) -> Resu
 fn hook(context: &CommandContext, flag: &str, text: &OsStr, file: &Path) -> Result<(), Failure> {
     let mut command = Job::command()?;
     context.share_connection(command.env("SPINNEY_FILE", file).stdin(Stdio::null()), false)?;
-    let plan = Plan { deadline: Some(now() + HOOK_TIMEOUT), ..Plan::default() };
+    let plan = Plan { grace: RETRY_PAUSE, deadline: Some(now() + HOOK_TIMEOUT), ..Plan::default() };
     let job = Job::start(command, &["/bin/sh".into(), "-c".into(), text.into()], plan)?;
     let what = loop {
         match job.ending()? {
-            None => thread::sleep(Duration::from_millis(10)),
+            None => std::thread::sleep(Duration::from_millis(10)),
             Some(Ending::Code(0)) => return Ok(()),
             Some(Ending::Code(code)) => break format!("failed with status {code}"),
             Some(Ending::Signal(signal)) => break format!("was ended by signal {signal}"),

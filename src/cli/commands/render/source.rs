@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Select;
 
-use super::template::{Template, TemplateError};
+use super::template::{Rendered, Template};
 use crate::cli::failure::{Failure, exit};
 use crate::error::{Error, ErrorKind};
 use crate::mirror::PREFIXES_MAX;
@@ -39,18 +39,12 @@ impl Source {
             let view = store.latest().wait().inspect_err(|error| {
                 self.mirror.take_if(|_| matches!(error, Error::Stopped { .. }));
             })?;
-            match self.template.render(&view) {
-                Ok(_) if is_empty(&store, &view)? => {
-                    let what = "the store is empty; check --endpoints";
-                    return Err(Failure::with_code(what, exit::SERVER_ERROR));
+            match self.template.render(&view)? {
+                Rendered::Needs(key) => drop(self.connect(extended(&self.prefixes, key))?),
+                Rendered::Text(_) if is_empty(&store, &view)? => {
+                    return Err(Failure::with_code("the store is empty", exit::SERVER_ERROR));
                 }
-                Ok(text) => return Ok((text, view.index().get())),
-                Err(TemplateError { unmirrored: Some((key, place)), .. }) => {
-                    self.connect(extended(&self.prefixes, &key)).map_err(Failure::from).map_err(|why| {
-                        Failure::with_code(format_args!("{place}: {}", why.text().trim_end()), why.code())
-                    })?;
-                }
-                Err(error) => return Err(error.failure),
+                Rendered::Text(text) => return Ok((text, view.index().get())),
             }
         }
     }
@@ -62,11 +56,10 @@ impl Source {
             select.recv(watch.receiver());
         }
         let ready = select.ready_timeout(timeout);
-        match (&self.mirror, ready) {
-            (Some((_, watches)), Ok(number)) => watches[number].try_iter().count() > 0,
-            (Some((store, _)), Err(_)) => !store.status().problems.is_empty(),
-            (None, _) => false,
-        }
+        self.mirror.as_ref().is_some_and(|(store, watches)| match ready {
+            Ok(number) => watches[number].try_iter().count() > 0,
+            Err(_) => !store.status().problems.is_empty(),
+        })
     }
 
     /// Replaces the mirror. After an error, the old one stays.
@@ -92,19 +85,9 @@ fn is_empty(store: &Store, view: &View) -> Result<bool, Error> {
     }
 }
 
-/// Returns prefixes that cover `prefixes` and `key`. If they are too many, the directory with most of them replaces those.
-pub(super) fn extended(prefixes: &[Key], key: &Key) -> Vec<Key> {
-    let with =
-        |key: &Key| prefixes.iter().filter(|other| !other.is_below(key)).chain([key]).cloned().collect();
-    let mut all: Vec<Key> = with(key);
-    if all.len() > PREFIXES_MAX {
-        let count = |directory: &Key| all.iter().filter(|key| key.is_below(directory)).count();
-        let shared = all.iter().flat_map(|key| successors(key.parent(), Key::parent));
-        let shared = shared.filter(|directory| !directory.is_root() && count(directory) > 1);
-        let fullest =
-            shared.max_by_key(|directory| (count(directory), directory.len())).unwrap_or_else(Key::root);
-        all.retain(|key| !key.is_below(&fullest));
-        all.push(fullest);
-    }
-    all
+/// Returns `prefixes` with `key`. If they are too many, the nearest directory above `key` that has others replaces them.
+pub(super) fn extended(prefixes: &[Key], key: Key) -> Vec<Key> {
+    let with = |key: Key| prefixes.iter().filter(|old| !old.is_below(&key)).chain([&key]).cloned().collect();
+    let mut choices = successors(Some(key), Key::parent).map(with);
+    choices.find(|all: &Vec<Key>| all.len() <= PREFIXES_MAX).expect("the root replaces all")
 }

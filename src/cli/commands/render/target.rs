@@ -6,7 +6,7 @@
 //!   .spinney-state.NAME   a `State`, as JSON; its lock orders the processes that write NAME
 //! ```
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{self, Path, PathBuf};
@@ -17,15 +17,15 @@ use tempfile::NamedTempFile;
 use crate::os::calls::inherit_owner;
 
 /// Size of the state file. It is constant and less than a sector, so one write replaces it as a whole.
-const STATE_BYTES: usize = 64;
+const STATE_BYTES: usize = 128;
 
 /// Knowledge that has to survive a restart.
 #[derive(Clone, Copy, Default, PartialEq, Deserialize, Serialize)]
 pub(super) struct State {
     /// Index of the newest view that was rendered.
     pub(super) index: u64,
-    /// Whether the file has changed since the last successful reload.
-    pub(super) needs_reload: bool,
+    /// Index at which the file was replaced, until a reload has succeeded.
+    pub(super) reload_for: Option<u64>,
 }
 
 /// The file, locked against other processes of `render`.
@@ -39,14 +39,18 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
         // This also refuses a loop of links.
-        if metadata(path)?.is_some_and(|metadata| !metadata.is_file()) {
+        if path.try_exists()? && !path.is_file() {
             return Err(io::Error::other("exists, and is not a file"));
         }
         let mut path = path::absolute(path)?;
         while let Ok(link) = fs::read_link(&path) {
+            if path.starts_with("/proc") || path.starts_with("/dev/fd") {
+                return Err(io::Error::other("names an open descriptor; give a file, or - for stdout"));
+            }
             path.set_file_name(link);
         }
-        let state_path = path.with_file_name(format!(".spinney-state.{}", name(&path)));
+        let (directory, name) = beside(&path, "state");
+        let state_path = directory.join(name);
         let mut options = File::options();
         options.read(true).write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
         let state_file = options.open(&state_path)?;
@@ -56,17 +60,17 @@ impl Target {
             0 => State::default(),
             _ => serde_json::from_reader(&state_file).map_err(damaged)?,
         };
-        inherit_owner(&state_file, &fs::metadata(directory(&path))?)?;
+        inherit_owner(&state_file, &fs::metadata(directory)?)?;
         Ok(Self { path, state, state_path, state_file })
     }
 
     /// Writes `text` to a temporary file with the mode and owner of the target. Returns `None` if the target has it.
     pub(super) fn stage(&self, text: &str) -> io::Result<Option<NamedTempFile>> {
-        let old = metadata(&self.path)?;
+        let old = self.path.try_exists()?.then(|| fs::metadata(&self.path)).transpose()?;
         if old.is_some() && fs::read(&self.path)? == text.as_bytes() {
             return Ok(None);
         }
-        let (name, directory) = (format!(".spinney-new.{}", name(&self.path)), directory(&self.path));
+        let (directory, name) = beside(&self.path, "new");
         // A process that was killed may have left it.
         let _ = fs::remove_file(directory.join(&name));
         // Only the owner can read a temporary file.
@@ -87,28 +91,21 @@ impl Target {
         self.record(state)?;
         new.persist(&self.path).inspect_err(|_| drop(self.record(previous)))?;
         // Some file systems cannot sync a directory, and need no sync.
-        let _ = File::open(directory(&self.path)).and_then(|directory| directory.sync_all());
+        let _ = File::open(self.path.with_file_name("")).and_then(|directory| directory.sync_all());
         Ok(())
     }
 
     pub(super) fn record(&mut self, state: State) -> io::Result<()> {
-        if std::mem::replace(&mut self.state, state) == state {
-            return Ok(());
+        if std::mem::replace(&mut self.state, state) != state {
+            let text = format!("{:STATE_BYTES$}", serde_json::to_string(&state)?);
+            self.state_file.write_all_at(text.as_bytes(), 0)?;
+            self.state_file.sync_data()?;
         }
-        self.state_file
-            .write_all_at(format!("{:STATE_BYTES$}", serde_json::to_string(&state)?).as_bytes(), 0)?;
-        self.state_file.sync_data()
+        Ok(())
     }
 }
 
-fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
-    path.try_exists()?.then(|| fs::metadata(path)).transpose()
-}
-
-fn name(path: &Path) -> impl std::fmt::Display {
-    path.file_name().unwrap_or_default().display()
-}
-
-fn directory(path: &Path) -> &Path {
-    path.parent().unwrap_or(path)
+/// Returns the directory of `path`, and the name of one of its hidden companions.
+fn beside(path: &Path, kind: &str) -> (PathBuf, String) {
+    (path.with_file_name(""), format!(".spinney-{kind}.{}", path.file_name().unwrap_or_default().display()))
 }

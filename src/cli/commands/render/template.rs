@@ -4,8 +4,8 @@ use std::error::Error as _;
 use std::path::Path;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Kwargs, Value};
-use minijinja::{AutoEscape, Environment, ErrorKind, State, UndefinedBehavior, context};
+use minijinja::value::{Kwargs, Rest, StringInput, Value, ValueKind};
+use minijinja::{AutoEscape, Environment, ErrorKind, State, UndefinedBehavior, context, filters};
 
 use crate::cli::failure::Failure;
 use crate::error::Error;
@@ -13,26 +13,21 @@ use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::View;
 
-/// Maximum work of one rendering. An instruction, a node or 64 bytes cost one, so memory is limited to 128 MB.
+/// Maximum work of one rendering. An instruction, a node or 64 bytes cost one, so memory and text are limited to 128 MB.
 const FUEL_MAX: u64 = 2_000_000;
-/// Maximum depth of loops and macro calls, far below the size of the stack.
-const RECURSION_MAX: usize = 100;
-/// Maximum size of the text, far above that of a configuration.
-const TEXT_BYTES_MAX: usize = 16 << 20;
+/// Maximum nesting of a value for a filter: minijinja's own limit for loops and macros, which the stack allows.
+const DEPTH_MAX: usize = 500;
 
 type Result<T, E = minijinja::Error> = std::result::Result<T, E>;
 
-/// A compiled template.
-pub(super) struct Template {
-    name: String,
-    environment: Environment<'static>,
-}
+/// An environment with one compiled template.
+pub(super) struct Template(Environment<'static>);
 
-/// Reason why a template gives no text.
-pub(super) struct TemplateError {
-    pub(super) failure: Failure,
-    /// Key that the template reads and the view does not cover, with the path and line of that read.
-    pub(super) unmirrored: Option<(Key, String)>,
+/// Result of a template without errors.
+pub(super) enum Rendered {
+    Text(String),
+    /// The template reads this key, which the view does not cover.
+    Needs(Key),
 }
 
 impl Template {
@@ -47,15 +42,14 @@ impl Template {
         // Errors then name the undefined value.
         environment.set_debug(true);
         environment.set_fuel(Some(FUEL_MAX));
-        environment.set_recursion_limit(RECURSION_MAX);
+        environment.add_filter("join", join);
         environment.add_filter("shell", shell);
         ["json", "tojson", "yaml"].into_iter().for_each(|name| environment.add_filter(name, json));
-        let added = environment.add_template_owned(name.clone(), source);
-        added.map_err(|error| describe(&name, &error).failure)?;
-        Ok(Self { name, environment })
+        environment.add_template_owned(name.clone(), source).map_err(|error| failure(&name, &error))?;
+        Ok(Self(environment))
     }
 
-    pub(super) fn render(&self, view: &View) -> Result<String, TemplateError> {
+    pub(super) fn render(&self, view: &View) -> Result<Rendered, Failure> {
         let [of_get, of_list, of_tree] = [(); 3].map(|()| view.clone());
         let functions = context! {
             get => Value::from_function(move |key: String, default| get(&of_get, &key, default)),
@@ -64,18 +58,20 @@ impl Template {
                 tree(state, &of_tree.get(&dir).map_err(|error| unread(&dir, error))?)
             }),
         };
-        let text = self.environment.get_template(&self.name).and_then(|template| template.render(functions));
-        let limited = text.and_then(|text| match text.len() {
-            ..=TEXT_BYTES_MAX => Ok(text),
-            bytes => Err(invalid(format!("the text has {bytes} bytes, more than {TEXT_BYTES_MAX}"))),
-        });
-        limited.map_err(|error| describe(&self.name, &error))
+        let (name, template) = self.0.templates().next().expect("`load` has added one");
+        template.render(functions).map(Rendered::Text).or_else(|error| {
+            match error.source().and_then(|source| source.downcast_ref()) {
+                Some(Error::NotMirrored { key }) => Ok(Rendered::Needs(key.clone())),
+                _ => Err(failure(name, &error)),
+            }
+        })
     }
 }
 
-fn get(view: &View, key: &str, default: Option<Value>) -> Result<Value> {
-    match (view.get(key), default) {
-        (Err(Error::KeyNotFound { .. }), Some(default)) => Ok(default),
+/// Returns a value. An `Option` as the default would take `none` for a missing argument.
+fn get(view: &View, key: &str, default: Rest<Value>) -> Result<Value> {
+    match (view.get(key), &default[..]) {
+        (Err(Error::KeyNotFound { .. }), [default]) => Ok(default.clone()),
         (node, _) => text(&node.map_err(|error| unread(key, error))?),
     }
 }
@@ -86,26 +82,22 @@ fn list(state: &State, view: &View, directory: &str) -> Result<Vec<Value>> {
         nodes => nodes.map_err(|error| unread(directory, error))?,
     };
     let item = |node: &Node| {
-        charge(state, node)?;
-        let value = if node.is_dir() { Value::UNDEFINED } else { text(node)? };
-        Ok(context! { name => node.name(), key => node.key().as_str(), value })
+        let value = (!node.is_dir()).then(|| tree(state, node)).transpose()?.map(|value| ("value", value));
+        let names = [("name", node.name().into()), ("key", node.key().as_str().into())];
+        Ok(Value::from_pairs(names.into_iter().chain(value)))
     };
     nodes.iter().map(item).collect()
 }
 
-/// Returns a directory as nested maps. `KEY_PARTS_MAX` limits the recursion.
+/// Returns the text of a file, or a directory as nested maps. `KEY_PARTS_MAX` limits the recursion.
 fn tree(state: &State, node: &Node) -> Result<Value> {
-    charge(state, node)?;
+    // minijinja counts only the top level of a function's result.
+    state.consume_fuel(4 + (node.key().len() + node.value().len()) as u64 / 64)?;
     if !node.is_dir() {
         return text(node);
     }
     let children = node.children().map(|child| Ok((child.name(), tree(state, child)?)));
     children.collect::<Result<Vec<_>>>().map(Value::from_pairs)
-}
-
-/// Takes the fuel for a copy of `node`. minijinja counts only the top level of a function's result.
-fn charge(state: &State, node: &Node) -> Result<()> {
-    state.consume_fuel(4 + (node.key().len() + node.value().len()) as u64 / 64)
 }
 
 fn text(node: &Node) -> Result<Value> {
@@ -125,18 +117,34 @@ fn shell(text: String) -> Result<String> {
 }
 
 /// Writes `value` as JSON that is YAML, too: the characters that YAML forbids or takes for line breaks are escaped.
-fn json(value: &Value, indent: Option<Value>, options: Kwargs) -> Result<String> {
-    if value.is_undefined() {
-        return Err(ErrorKind::UndefinedError.into());
-    }
+fn json(state: &State, value: &Value, indent: Option<Value>, options: Kwargs) -> Result<String> {
+    check_defined(state, value, 0)?;
     let mut text = String::new();
-    for character in minijinja::filters::tojson(value, indent, options)?.to_string().chars() {
+    for character in filters::tojson(value, indent, options)?.to_string().chars() {
         match u32::from(character) {
             n @ (0x7f..=0x9f | 0x2028 | 0x2029 | 0xfeff | 0xfffe | 0xffff) => text += &format!("\\u{n:04x}"),
             _ => text.push(character),
         }
     }
     Ok(text)
+}
+
+fn join(state: &mut State, value: &Value, joiner: Option<StringInput>, options: Kwargs) -> Result<Value> {
+    check_defined(state, value, 0)?;
+    filters::join(state, value, joiner, None, options)
+}
+
+/// Refuses an undefined item, which minijinja's filters would write as `null` or as nothing.
+fn check_defined(state: &State, value: &Value, depth: usize) -> Result<()> {
+    state.consume_fuel(1)?;
+    let check = |item: Value| check_defined(state, &item, depth + 1);
+    match value.kind() {
+        _ if depth > DEPTH_MAX => Err(invalid(format!("a value has more than {DEPTH_MAX} levels"))),
+        ValueKind::Undefined => Err(ErrorKind::UndefinedError.into()),
+        ValueKind::Seq | ValueKind::Iterable => value.try_iter()?.try_for_each(check),
+        ValueKind::Map => value.try_iter()?.try_for_each(|name| check(value.get_item(&name)?)),
+        _ => Ok(()),
+    }
 }
 
 fn unread(key: &str, error: Error) -> minijinja::Error {
@@ -152,15 +160,10 @@ fn invalid(what: String) -> minijinja::Error {
 }
 
 /// Converts an error without minijinja's debug output, which shows values.
-fn describe(name: &str, error: &minijinja::Error) -> TemplateError {
-    let place = error.line().map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"));
-    let what = match error.kind() {
-        ErrorKind::OutOfFuel => format!("the template needs more than {FUEL_MAX} steps"),
-        kind => error.detail().map_or_else(|| kind.to_string(), str::to_owned),
-    };
-    let unmirrored = match error.source().and_then(|source| source.downcast_ref()) {
-        Some(Error::NotMirrored { key }) => Some((key.clone(), place.clone())),
-        _ => None,
-    };
-    TemplateError { failure: Failure::plain(format_args!("{place}: {what}")), unmirrored }
+fn failure(name: &str, error: &minijinja::Error) -> Failure {
+    let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
+    Failure::plain(match (error.kind(), error.detail()) {
+        (ErrorKind::OutOfFuel, _) => format!("{name}{line}: the template needs more than {FUEL_MAX} steps"),
+        (kind, detail) => format!("{name}{line}: {}", detail.unwrap_or(&kind.to_string())),
+    })
 }

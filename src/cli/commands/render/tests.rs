@@ -14,7 +14,7 @@ fn after_reading(keys: impl IntoIterator<Item = String>) -> Vec<Key> {
     let mut prefixes = Vec::new();
     for key in keys.into_iter().map(|key| Key::parse(&key).unwrap()) {
         if !covers(&prefixes, &key) {
-            let next = extended(&prefixes, &key);
+            let next = extended(&prefixes, key.clone());
             assert!(next.len() <= PREFIXES_MAX);
             assert!(prefixes.iter().chain([&key]).all(|key| covers(&next, key)), "{next:?}");
             let is_exact = next.iter().all(|prefix| *prefix == key || prefixes.contains(prefix));
