@@ -86,12 +86,15 @@ impl Failure {
     }
 }
 
-/// Error of a mirror. Its message names options of the library, for which the program has flags.
+/// Replaces the options of the library in a mirror's message by the flags of the program.
+pub(crate) fn with_flags(text: &str) -> String {
+    text.replace("`Connector::user`", "--username").replace("`ClientTls::with_client_auth`", "--cert-file")
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let code = if error.kind() == Unavailable { exit::BAD_CONNECTION } else { exit::SERVER_ERROR };
-        let text = explain(&error).replace("`Connector::user`", "--username");
-        Self::with_code(text.replace("`ClientTls::with_client_auth`", "--cert-file and --key-file"), code)
+        Self::with_code(with_flags(&explain(&error)), code)
     }
 }
 

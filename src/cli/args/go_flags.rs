@@ -104,6 +104,13 @@ impl<'a> Reader<'a> {
         if self.only_arguments {
             self.arguments.push(word);
         } else if word == "--" {
+            // The first word of a wrapper's command must not become its key or value.
+            let mut left = self.command.get_positionals().skip(self.arguments.len()).peekable();
+            if let Some(missing) = left.next_if(|arg| arg.is_required_set())
+                && left.any(Arg::is_trailing_var_arg_set)
+            {
+                return Err(self.wrong(format!("{missing} is missing before --")));
+            }
             self.only_arguments = true;
         } else if let Some(flag) = flag(&word) {
             match self.find(flag.name) {

@@ -23,7 +23,7 @@ pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Ending
     let store = context.mirror(&[&flags.key])?;
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
     let ending = acquire(&store, &mut wrapper, flags).and_then(|lock| match lock {
-        Some(lock) => hold(&mut wrapper, flags, &lock),
+        Some(lock) => hold(&store, &mut wrapper, flags, &lock),
         None => Ok(wrapper.stopped_by.map_or(Ending::Code(exit::LOCK_BUSY), Ending::Signal)),
     });
     store.close_after_releases();
@@ -60,7 +60,7 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
 }
 
 /// Runs the command. Its supervisor always knows until when the lock is certain to be held.
-fn hold(wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -> Result<Ending, Failure> {
+fn hold(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -> Result<Ending, Failure> {
     // The clock is read first, so a pause between the two calls makes the deadline earlier.
     let deadline = || now() + lock.remaining();
     let token = [("SPINNEY_LOCK_TOKEN".to_owned(), lock.token().to_string().into())].into();
@@ -71,6 +71,7 @@ fn hold(wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -> Result<Ending
         lost.take_if(|lost| wrapper.poll(lost).is_ready());
         job.send(Order::Deadline(deadline()));
         wrapper.wait(Some(&job), Some(now() + plan.margin / 4));
+        wrapper.report(store);
         let Some(ending) = job.ending()? else { continue };
         if ending == Ending::Expired {
             note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));

@@ -35,8 +35,7 @@ fn keep(context: &CommandContext, store: &mut Store, flags: &Register) -> Result
         claim =
             if is_wanted { claim.advance(&wrapper, store, flags, is_first)? } else { Claim::Absent(now()) };
         is_first &= !matches!(claim, Claim::Held(..));
-        let retry = if let Claim::Absent(at) | Claim::Taken(at) = claim { Some(at) } else { None };
-        wrapper.wait(job.as_ref(), next_check.into_iter().chain(retry.filter(|_| is_wanted)).min());
+        wrapper.wait(job.as_ref(), next_check.into_iter().chain([now() + RETRY_PAUSE]).min());
         let ending = match &job {
             Some(job) => job.ending()?,
             None => wrapper.stopped_by.map(Ending::Signal),

@@ -13,7 +13,10 @@ use crate::cli::wrap::{self, Ending, Order, Plan, RETRY_PAUSE, Wrapper, note, no
 use crate::store::{Store, parse};
 
 pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure> {
-    let dir = parse(&run.env)?;
+    let [dir] = &run.env[..] else {
+        return Err(Failure::plain("--env takes one directory; nest a second `run`"));
+    };
+    let dir = parse(dir)?;
     let Some(prefix) = run.prefix.clone().or_else(|| default_prefix(&dir)) else {
         return Err(Failure::plain(format_args!("the name of {dir} is no prefix; set --prefix")));
     };
@@ -43,7 +46,7 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
         while let Poll::Ready(Some(_)) = wrapper.poll(poll_fn(|task| watch.poll_recv(task))) {
             debounce.change(now());
         }
-        // A mirror that stops wakes no watch.
+        // A problem of the mirror wakes no watch.
         wrapper.wait(Some(&job), debounce.deadline().or(Some(now() + RETRY_PAUSE)));
         match job.ending()? {
             Some(_) if is_restarting && wrapper.stopped_by.is_none() => {

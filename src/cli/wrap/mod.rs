@@ -30,7 +30,7 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use super::args::Supervision;
 use super::context::CommandContext;
-use super::failure::{Failure, exit};
+use super::failure::{Failure, exit, with_flags};
 use super::signals::{self, Signal};
 use crate::problem::ProblemKind;
 use crate::store::Store;
@@ -48,6 +48,8 @@ pub(super) struct Wrapper<'a> {
     context: &'a CommandContext,
     flags: &'a Supervision,
     events: Arc<Events>,
+    /// Last problem of the mirror that was printed.
+    problem: Option<(ProblemKind, String)>,
     /// First signal that has asked this process to stop.
     pub(super) stopped_by: Option<i32>,
 }
@@ -58,7 +60,7 @@ impl<'a> Wrapper<'a> {
         // Replaces the handler that process 1 has.
         signals::handle(|_| {})?;
         family::adopt_orphans();
-        Ok(Self { context, flags, events: Events::new()?, stopped_by: None })
+        Ok(Self { context, flags, events: Events::new()?, problem: None, stopped_by: None })
     }
 
     /// Returns the command line for a [`Job`] that runs `program`, with the connection settings in its environment.
@@ -75,11 +77,20 @@ impl<'a> Wrapper<'a> {
         Ok(Job::start(command, &self.flags.command, Plan { grace: self.flags.kill_after, ..plan })?)
     }
 
-    /// Replaces `store` by a new mirror of `key` if it has stopped, because the cluster has lost data. Returns whether it did.
-    pub(super) fn reconnect(&self, store: &mut Store, key: &str) -> bool {
-        let has_stopped = store.engine().log_status().1.iter().any(|it| it.kind == ProblemKind::Stopped);
+    /// Prints a problem of the mirror when it begins, and when it is over. Call this about once per second.
+    pub(super) fn report(&mut self, store: &Store) {
+        let problem = store.engine().log_status().1.pop().map(|problem| (problem.kind, problem.text));
+        if problem != self.problem {
+            note(with_flags(problem.as_ref().map_or("connected again", |(_, text)| text)));
+            self.problem = problem;
+        }
+    }
+
+    /// Reports, and replaces `store` by a new mirror of `key` if the cluster has lost data. Returns whether it did.
+    pub(super) fn reconnect(&mut self, store: &mut Store, key: &str) -> bool {
+        self.report(store);
+        let has_stopped = matches!(self.problem, Some((ProblemKind::Stopped, _)));
         let Some(Ok(new)) = has_stopped.then(|| self.context.mirror(&[key])) else { return false };
-        note("the cluster has lost data; continuing with its current content");
         *store = new;
         true
     }

@@ -81,3 +81,17 @@ fn a_service_outlasts_a_cluster_that_loses_its_data_and_follows_the_new_one() {
     new.store.set("/app/a", 2).unwrap();
     site.wait_for("log", "start 1\nstart 2\n");
 }
+
+#[test]
+fn a_wrapper_that_loses_its_rights_says_so_and_keeps_its_command() {
+    let site = Site::new();
+    site.script("job", "echo up > log; await done; exit 3");
+    let mut job = site.start("spinney register /web/1 h:80 --ttl 600 -- sh job");
+    site.wait_for("log", "up");
+    wait_until("the key is registered", || site.store.get("/web/1").is_ok());
+    assert_eq!(site.run("spinney role add guest").0, 0);
+    site.server.enable_authentication("reader", "/app/*");
+    site.wait_for("stderr", "--username");
+    site.touch("done");
+    assert_eq!(job.code(), Some(3));
+}

@@ -69,7 +69,8 @@ impl Site {
     /// Runs `line`. Returns its exit code, and stdout followed by stderr.
     fn run(&self, line: &str) -> (i32, String) {
         let output = self.shell(line).run();
-        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code().unwrap(), without_outages(&text))
     }
 
     /// Starts the program in `line`. Its stderr goes to the file `stderr`.
@@ -131,6 +132,12 @@ impl Drop for Running {
     }
 }
 
+/// Removes the lines that a wrapper prints when a busy machine has made it connect again.
+fn without_outages(text: &str) -> String {
+    let is_outage = |line: &str| line.contains("mirror may be old") || line.contains("connected again");
+    text.split_inclusive('\n').filter(|line| !is_outage(line)).collect()
+}
+
 /// Returns whether a process exists, and is no zombie.
 fn is_alive(process: Pid) -> bool {
     fs::read_to_string(format!("/proc/{}/stat", process.as_raw_pid()))
@@ -164,9 +171,15 @@ fn the_status_of_the_command_is_passed_on_and_those_of_the_wrapper_differ() {
         }
     }
     assert_eq!(site.run("spinney lock --ttl 600 /job -- sh -c 'kill -9 $$'"), (137, String::new()));
-    for line in
-        ["lock /job", "lock --ttl 1 /job -- true", "register --ttl 1 /key 1 -- true", "lock /app/a -- true"]
-    {
+    for line in [
+        "lock /job",
+        "lock -- true true",
+        "register /key -- true",
+        "run --env /app --env /app -- true",
+        "lock --ttl 1 /job -- true",
+        "register --ttl 1 /key 1 -- true",
+        "lock /app/a -- true",
+    ] {
         assert_eq!(site.run(&format!("spinney {line}")).0, 125, "{line}");
     }
 }

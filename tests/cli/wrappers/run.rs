@@ -3,6 +3,7 @@
 use rustix::process::Signal;
 
 use super::Site;
+use crate::support::wait_until;
 
 #[test]
 fn without_on_change_the_command_replaces_the_wrapper_and_values_stay_text() {
@@ -49,7 +50,7 @@ fn a_restart_waits_for_the_old_command_and_takes_the_newest_values() {
     site.wait_for("log", "stop");
     site.store.set("/app/a", 3).unwrap();
     // The second note shows that the wrapper has seen the second change.
-    site.wait_for("stderr", &"spinney: /app has changed: restarting the command\n".repeat(2));
+    wait_until("the second note", || site.read("stderr").matches("restarting the command").count() == 2);
     site.touch("go");
     site.wait_for("log", "start 3");
 

@@ -17,8 +17,8 @@ use crate::cli::wrap::debounce::Debounce;
     spinney run --env /app --on-change restart -- ./server")]
 pub(crate) struct Run {
     /// Directory whose keys become variables: /app/db/url is APP__DB__URL
-    #[arg(long, value_name = "DIR")]
-    pub(crate) env: String,
+    #[arg(long, value_name = "DIR", required = true)]
+    pub(crate) env: Vec<String>,
     /// Start of the variables' names; '' for none [default: the directory's name]
     #[arg(long, value_name = "NAME", value_parser = prefix)]
     pub(crate) prefix: Option<String>,
