@@ -52,7 +52,7 @@ function topBar(route) {
   });
   const tone = live.error ? "bad" : live.hasLeader ? "good" : "warn";
   return h("header.top",
-    h("a.brand", { href: href("keys") }, icon("logo"), h("span", "Spinney")),
+    h("a.brand", { href: href("keys"), "aria-label": "Spinney" }, icon("logo"), h("span", "Spinney")),
     h("nav", { "aria-label": "Views" }, tabs),
     maySeeKeys() && searchBox(route.text),
     h("div.status",
@@ -67,8 +67,8 @@ function searchBox(text) {
     location.hash = href("search", "/", String(new FormData(event.target).get("q")));
   };
   const label = "Search names and values";
-  return h("form.search", { role: "search", onsubmit }, icon("search"),
-    h("input", { name: "q", value: text, "aria-label": label, placeholder: label, autocomplete: "off" }),
+  return h("form.search", { role: "search", autocomplete: "off", onsubmit }, icon("search"),
+    h("input", { name: "q", value: text, "aria-label": label, placeholder: label, maxlength: 256 }),
     h("kbd", { "aria-hidden": true }, "/"));
 }
 

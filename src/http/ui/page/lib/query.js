@@ -5,7 +5,7 @@ import { redraw, remember, remembered } from "./frame.js";
 import { isRelated } from "./keys.js";
 
 /** Pause between two reads of a query, unless the user waits. A slow read is followed by a longer one. */
-const [PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR] = [900, 8000, 5];
+const [PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR] = [900, 8000, 15];
 
 class Query {
   /** @type {Loaded<any>} */

@@ -33,8 +33,8 @@ export function loaded({ data, error }, show) {
   if (data) return show(data);
   if (!error) return h("p.loading", { role: "status" }, "Loading…");
   if (error.isTemporary) return empty("bad", inline(error.message), "The page tries again by itself.");
-  const title = error.code === CODE.denied ? "Your roles do not allow this" : inline(error.message);
-  return empty("bad", title, "Choose another key, or log in as another user.");
+  if (error.code !== CODE.denied) return empty("bad", inline(error.message), "Try another key or text.");
+  return empty("lock", "Your roles do not allow this", "Choose another key, or log in as another user.");
 }
 
 /** The heading of a view, with a link for each directory above. @param {string} view @param {string} key */

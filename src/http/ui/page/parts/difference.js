@@ -11,7 +11,7 @@ import { masked } from "./value.js";
 /** @typedef {import("../lib/diff.js").Line} Line */
 
 /** Unchanged lines around a change. */
-const CONTEXT_LINES = 3;
+const CONTEXT_LINES = 2;
 const LINES_PER_PAGE = 60;
 
 /** A piece of a long line. It ends at a space or comma, so that an edit seldom moves later pieces. */
@@ -80,7 +80,7 @@ function withContext(lines) {
 
 /** @param {number | Line & {other?: string}} line */
 function row(line) {
-  if (typeof line === "number") return h("div.gap", count(line, "unchanged line"));
+  if (typeof line === "number") return h("div.gap.muted", count(line, "unchanged line"));
   const tag = { same: "div", removed: "del", added: "ins" }[line.kind];
   const [words, others] = [line.text, line.other].map((text) => text?.match(/\w+|[^\n]/gu) ?? []);
   const [start, end] = commonEnds(words, others);

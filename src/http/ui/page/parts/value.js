@@ -36,7 +36,7 @@ export function valueView(node) {
   const choices = forms.map((other) =>
     h("button", { "aria-pressed": other === form, onclick: () => change(state, { form: other }) }, other));
   return h("div.card.value",
-    h("header", h("div.choice", choices), h("span.muted.grow", size(node.size ?? 0)), buttons),
+    h("header", h("div.choice.grow", choices), buttons, h("span.muted", size(node.size ?? 0))),
     whole.length > 0 ? content : h("p.muted", "The value is empty."));
 }
 

@@ -19,7 +19,9 @@ export function settingsView({ key }) {
   if (!dir) return [heading("settings", key), loaded(outlines[0], () => choice(dirs))];
 
   const settings = query(`settings ${dir}`, path("settings", whole(dir)), POLLED);
-  const show = (/** @type {Settings} */ data) => [replicas(data), unknownKeys(data), origins(data)];
+  const latest = path("history", whole(dir), { edits: true, recursive: true, limit: 1 });
+  const edit = query(latest, latest, { follows: dir }).data?.edits[0];
+  const show = (/** @type {Settings} */ data) => [replicas(data, edit), unknownKeys(data), origins(data)];
   return [heading("settings", dir), loaded(settings, show)];
 }
 
@@ -34,20 +36,19 @@ function choice(dirs) {
 const names = (list) => list.map(({ member, mirrors }, i) =>
   [i > 0 && ", ", mirrors ? `${count(mirrors, "mirror")} of ` : "", inline(member)]);
 
-/** @param {Settings} settings */
-function replicas({ members }) {
-  const newest = Math.max(...members.map(({ index }) => index));
+/** @param {Settings} settings @param {Edit} [latest] The latest edit of the directory. */
+function replicas({ members }, latest) {
   const rows = members.map((replica) => {
     const { member, mirrors, index, problem } = replica;
     const state = !replica.is_reachable ? badge("warn", "unreachable")
       : problem ? badge("bad", `refuses edit ${problem.index}`)
-      : index < newest ? badge("warn", "behind") : badge("good", "up to date");
+      : latest && index <= latest.previous ? badge("warn", "behind") : badge("good", "up to date");
     const reason = problem && h("p.reason", keyLink(problem.key), ": ", inline(problem.reason));
-    const guard = replica.has_guard ? "Refuses bad edits" : h("span.muted", "None");
+    const guard = replica.has_guard ? "on" : h("span.muted", "off");
     return { key: `${member} ${mirrors}`, cells: [h("b", names([replica])), [state, reason], guard, index] };
   });
   return section("Replicas", "A replica that refuses an edit keeps the settings from before it.",
-    rows.length > 0 ? paged(["Replica", "State.wide", "Guard", "Active edit.number"], rows)
+    rows.length > 0 ? paged(["Replica", "State.wide", "Guard.mode", "At index.number"], rows)
       : notice("info", "No replica follows these settings now.", "Start the program to see its state."));
 }
 
@@ -59,7 +60,7 @@ function unknownKeys({ unknown, unreported }) {
   const rows = Object.entries(unknown).map(([key, nearest]) =>
     ({ key, cells: [keyLink(key), nearest ? ["Did you mean ", keyLink(nearest), "?"] : "No similar name"] }));
   return rows.length > 0 && section("Unknown keys", "No replica reads these keys, so they have no effect.",
-    paged(["Unknown key", "Nearest name.wide"], rows));
+    paged(["Name", "Nearest known name.wide"], rows));
 }
 
 /** @param {Settings} settings */

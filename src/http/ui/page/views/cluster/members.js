@@ -24,14 +24,17 @@ function show(cluster) {
   const self = members.find(({ id }) => id === cluster.member);
   return [
     h("p.facts", h("span", count(members.length, "member")), h("span", count(voters, "voter")),
-      h("span", `Term ${cluster.term}`), h("span", count(cluster.counters.files, "value")),
+      h("span", `Term ${cluster.term}`),
       problems.length === 0 && cluster.leader && badge("good", "no problems")),
-    problems.map(({ text, remedy }) => notice("warn", inline(text), remedy && inline(remedy))),
-    charts(cluster),
+    problems.map(({ text, remedy }) => notice("warn", prose(text), remedy && prose(remedy))),
     section("Members", self && ["As ", memberName(self), " sees them. Lag counts entries of the log."],
       picture(cluster)),
+    section("Activity", "While this page is open, up to the last two minutes.", charts(cluster)),
   ];
 }
+
+/** Shows a message of the server, which has commands in backticks. @param {string} text */
+const prose = (text) => text.split("`").map((part, i) => h(i % 2 === 1 ? "code" : "span", inline(part)));
 
 /** Draws the leader, and a link from it to each other member. @param {Cluster} cluster */
 function picture(cluster) {
