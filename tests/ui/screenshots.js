@@ -75,15 +75,15 @@ const load = setInterval(() => {
 const SCENES = {
   login: (page) => button(page, "Log in").click(),
   keys: (page) => logIn(page, "root").then(() => see(page, "Log out")).then(() => go(page, "keys/shop")),
-  large: (page) => go(page, "keys/sessions"),
+  history: (page) => go(page, "history/shop"),
+  revert: (page) => button(page, "Revert…").nth(1).click(),
+  large: (page) => page.keyboard.press("Escape").then(() => go(page, "keys/sessions")),
   json: (page) => go(page, "keys/shop/routes"),
   hex: (page) => go(page, "keys/shop/logo"),
   marks: (page) => go(page, "keys/uploads"),
   missing: (page) => go(page, "keys/shop/nothing"),
   search: (page) => go(page, "search?q=db"),
-  history: (page) => go(page, "history/shop"),
-  revert: (page) => button(page, "Revert…").nth(1).click(),
-  settings: (page) => page.keyboard.press("Escape").then(() => go(page, "settings/app")),
+  settings: (page) => go(page, "settings/app"),
   locks: (page) => go(page, "locks"),
   cluster: (page) => go(page, "cluster"),
   async editor(page) {
@@ -108,7 +108,7 @@ const SCENES = {
 
 /** @type {Record<string, import("./support/tab.js").Options>} */
 const LOOKS = {
-  light: isReadme ? { viewport: { width: 1100, height: 700 } } : DESKTOP,
+  light: isReadme ? { viewport: { width: 1100, height: 720 } } : DESKTOP,
   dark: { ...DESKTOP, colorScheme: "dark" },
   phone: PHONE,
 };
@@ -127,6 +127,7 @@ try {
       if (!wanted.test(`${name}-${look}`)) continue;
       await page.mouse.move(0, 0);
       await sleep(700);
+      await page.locator(".loading").waitFor({ state: "detached" });
       await page.screenshot({ path: join(dir, isReadme ? "web-page.png" : `${name}-${look}.png`) });
     }
     faults.forEach((fault) => console.error(fault));

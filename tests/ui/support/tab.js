@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
-import { WAIT_MS } from "./cluster.js";
+import { WAIT_MS, eventually } from "./cluster.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 /** @typedef {import("playwright-core").BrowserContextOptions} Options */
@@ -19,8 +19,8 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
  * With the variable `SPINNEY_PAGE_DIR`, the files come from there, so an edit of them needs no build.
  * @param {import("playwright-core").Browser} browser @param {string} url @param {Options} [options]
  */
-export async function openTab(browser, url, options = DESKTOP) {
-  const context = await browser.newContext({ locale: "en-GB", timezoneId: "UTC", ...options });
+export async function openTab(browser, url, options = {}) {
+  const context = await browser.newContext({ locale: "en-GB", timezoneId: "UTC", ...DESKTOP, ...options });
   context.setDefaultTimeout(WAIT_MS);
   const { origin } = new URL(url);
   const dir = process.env.SPINNEY_PAGE_DIR;
@@ -89,3 +89,13 @@ export async function assertAccessible(page) {
     .filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.tagName));
   assert.deepEqual(tooWide, []);
 }
+
+/** The row of a key in the view, as opposed to the tree. @param {Page} page @param {string} key */
+export const row = (page, key) => page.locator(`main tr[data-key="${key}"]`);
+
+/**
+ * Waits until the elements have these texts, in this order.
+ * @param {import("playwright-core").Locator} elements @param {string[]} texts
+ */
+export const expectTexts = (elements, texts) =>
+  eventually(async () => assert.deepEqual(await elements.allTextContents(), texts));

@@ -1,0 +1,92 @@
+// The views of locks and of the cluster, and the page while members fail.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { PROGRAM, eventually, start } from "./support/cluster.js";
+import { client } from "./support/store.js";
+import { suite } from "./support/suite.js";
+import { assertAccessible, button, edit, expectTexts, row, see } from "./support/tab.js";
+
+const { cluster, open, store } = await suite();
+
+test("locks have holders and waiters, and a lock ends after a confirmation", async (t) => {
+  const page = await open(t, "locks");
+  await see(page, "No locks and no registrations");
+  const hold = (/** @type {string[]} */ ...args) => {
+    const program = start(PROGRAM, ["--endpoints", cluster.urls[0], ...args, "--ttl", "120", "--", "cat"]);
+    t.after(program.kill);
+  };
+  hold("lock", "/jobs/nightly");
+  await expectTexts(page.locator("td.state"), ["holds"]);
+  hold("lock", "/jobs/nightly");
+  hold("register", "/services/web", "10.0.0.1:80");
+  await expectTexts(page.locator("td.state"), ["holds", "waits"]);
+  await see(row(page, "/services/web"), "10.0.0.1:80");
+
+  /** @type {{key: string}[]} */
+  const contenders = (await store.node("/jobs/nightly")).nodes;
+  const tokens = contenders.map(({ key }) => String(Number(key.slice(-20))));
+  await expectTexts(page.locator("[data-title=Token]"), tokens);
+  assert.match(await page.locator("[data-title=Age]").first().innerText(), /\d+s$/);
+  await assertAccessible(page);
+
+  await button(page, "End…").click();
+  await see(page, "End the lock /jobs/nightly?");
+  await button(page, "Cancel").click();
+  assert.ok(await store.node(contenders[0].key));
+  await button(page, "End…").click();
+  await button(page, "End the lock").click();
+  await expectTexts(page.locator("[data-title=Token]"), [tokens[1]]);
+  await expectTexts(page.locator("td.state"), ["holds"]);
+});
+
+test("the cluster has a picture and charts, and the leadership moves", async (t) => {
+  const page = await open(t, "cluster");
+  const leader = await cluster.leader();
+  await expectTexts(page.locator(".leader h3"), [cluster.names[leader]]);
+  await expectTexts(page.locator(".link"), ["in sync", "in sync"]);
+  await eventually(async () => {
+    await store.set({ "/charts": "x" });
+    const figures = await page.locator(".chart strong").allTextContents();
+    assert.match(figures.join(" | "), /^(?!0\/s)[\d.,]+\/s \| [\d.,]+ ms \| [\d.,]+ K?i?B$/);
+  });
+  assert.equal(await page.locator(".chart path.line").count(), 3);
+
+  const next = (leader + 1) % 3;
+  await button(page.locator(`[data-member=${cluster.names[next]}]`), "Make leader…").click();
+  await button(page, "Transfer leadership").click();
+  await expectTexts(page.locator(".leader h3"), [cluster.names[next]]);
+  assert.equal(await cluster.leader(), next);
+});
+
+test("the page continues by itself after the leader, the majority and its member were killed", async (t) => {
+  await store.set({ "/survivor": "before" });
+  const leader = await cluster.leader();
+  const [own, third] = [(leader + 1) % 3, (leader + 2) % 3];
+  const url = cluster.urls[own];
+  const [page, overview] = [await open(t, "keys", { url }), await open(t, "cluster", { url })];
+  await edit(page, "/survivor", "typed meanwhile");
+
+  await cluster.kill(leader);
+  await see(overview.locator(".notice strong"), `${cluster.names[leader]} is unreachable`);
+  await see(overview.locator("main .notice p"), /start/i);
+  await expectTexts(overview.locator(".link.broken"), ["unreachable"]);
+  await assertAccessible(overview);
+
+  await cluster.kill(third);
+  await see(page, "The cluster has no leader.");
+  await see(overview.locator(".picture"), "No leader");
+  await overview.close();
+
+  await cluster.kill(own);
+  await see(page, "The member is unreachable.");
+  await button(page, "Review").click();
+  await see(page, "The edits cannot be checked now.");
+
+  await cluster.heal();
+  await page.locator(".banner .notice").waitFor({ state: "detached" });
+  await button(page, "Save").click();
+  await expectTexts(page.locator("pre"), ["typed meanwhile"]);
+  await client(url).set({ "/survivor": "live again" });
+  await expectTexts(page.locator("pre"), ["live again"]);
+});

@@ -1,0 +1,201 @@
+// The view of keys: the tree, values, search, and what they do with unusual names and values.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer, request } from "node:http";
+import { test } from "node:test";
+import { eventually, freePort } from "./support/cluster.js";
+import { suite } from "./support/suite.js";
+import { button, expectTexts, go, row, save, see } from "./support/tab.js";
+
+const { cluster, open, store } = await suite();
+
+test("the tree and the table follow changes, and TTLs count down", async (t) => {
+  await store.set({ "/live/a": "1", "/live/b": "2" });
+  const page = await open(t, "keys/live");
+  const inTree = page.locator(".tree [data-key^='/live/'] .label");
+  await expectTexts(inTree, ["a", "b"]);
+
+  await store.txn([{ remove: "/live/a" }, { set: "/live/b", value: "new" }]);
+  await store.txn([{ set: "/live/c", value: "3", ttl: 3000 }]);
+  await expectTexts(inTree, ["b", "c"]);
+  await expectTexts(page.locator("main td.preview"), ["new", "3"]);
+
+  const seconds = async () => {
+    const text = await row(page, "/live/c").locator(".ttl").innerText();
+    const [, minutes, rest] = /^(\d+)m (\d+)s$/.exec(text) ?? assert.fail(text);
+    return Number(minutes) * 60 + Number(rest);
+  };
+  const first = await seconds();
+  assert.ok(first > 2900 && first <= 3001, `${first}`);
+  await eventually(async () => assert.ok((await seconds()) < first));
+});
+
+test("a value is shown before it is edited, and JSON is indented without a change of it", async (t) => {
+  await store.set({ "/shown/json": '{"id":12345678901234567890,"2":[],"1":["a,b"]}' });
+  const page = await open(t, "keys/shown");
+  await row(page, "/shown/json").getByRole("link").click();
+  const indented = '{\n  "id": 12345678901234567890,\n  "2": [],\n  "1": [\n    "a,b"\n  ]\n}';
+  await expectTexts(page.locator("pre"), [indented]);
+  assert.match(page.url(), /#\/keys\/shown\/json$/);
+  assert.equal(await page.locator("textarea").count(), 0);
+  await button(page, "Hex").click();
+  await see(page, "7b 22 69 64 22 3a");
+
+  await store.remove("/shown/json");
+  await see(page, "This key does not exist");
+});
+
+test("a large directory is paged, and the tree turns to the key of the URL", async (t) => {
+  const name = (/** @type {number} */ i) => `/large/k${String(i).padStart(4, "0")}`;
+  await store.txn(Array.from({ length: 2000 }, (_, i) => ({ set: name(i), value: `${i}` })));
+  const page = await open(t, `keys${name(1500)}`);
+  await expectTexts(page.locator(".tree [aria-selected=true] .label"), ["k1500"]);
+  await page.getByRole("treeitem", { name: "1,500 before" }).click();
+  await page.getByRole("treeitem", { name: "k1475" }).waitFor();
+
+  await go(page, "keys/large");
+  await see(page, "1–50 of 2,000");
+  await button(page, "Next page").click();
+  await row(page, name(50)).waitFor();
+  await page.getByLabel("Jump to a name").fill("k199");
+  await see(page, "1,991–2,000 of 2,000");
+  assert.ok((await page.locator("[data-key]").count()) < 100);
+});
+
+test("search finds names and values, and says when it stops", async (t) => {
+  await store.set({ "/find/Needle": "x", "/find/deep/down": "a needle in hay", "/find/other": "hay" });
+  await store.txn(Array.from({ length: 250 }, (_, i) => ({ set: `/straws/${i}`, value: "straw" })));
+  const page = await open(t, "keys");
+  await page.getByLabel("Search names and values").fill("needle");
+  await page.keyboard.press("Enter");
+  await expectTexts(page.locator("main .label"), ["/find/Needle", "/find/deep/down"]);
+  await expectTexts(page.locator("main mark"), ["Needle", "needle"]);
+  await go(page, "search?q=straw");
+  await see(page, "The search stopped at its limit.");
+  await go(page, "search/find?q=straw");
+  await see(page, "Nothing found");
+});
+
+test("a directory gets a TTL, and is downloaded", async (t) => {
+  await store.set({ "/pack/a": "1", "/pack/_hidden": "2" });
+  const page = await open(t, "keys/pack");
+  await button(page, "Set TTL").click();
+  await page.getByLabel("TTL in seconds").fill("5000");
+  await page.keyboard.press("Enter");
+  await see(page, "Expires in");
+  assert.ok((await store.node("/pack")).ttl > 4000);
+
+  await button(page, "Download").click();
+  const [download] = await Promise.all([
+    page.waitForEvent("download"),
+    button(page.getByRole("dialog"), "Download").click(),
+  ]);
+  assert.equal(download.suggestedFilename(), "pack.json");
+  const { node } = JSON.parse(readFileSync(await download.path(), "utf8"));
+  assert.deepEqual(node.nodes.map((/** @type {any} */ child) => child.value).sort(), ["1", "2"]);
+});
+
+test("markup, line breaks and direction marks stay text, and each such key has a URL", async (t) => {
+  const markup = "<img src=x onerror=alert(1)>";
+  const shown = [
+    [markup, markup],
+    ["a\nb", "a\\nb"],
+    ["a?b#c%41 +&", "a?b#c%41 +&"],
+    ["bill\u202Efdp.exe", "billU+202Efdp.exe"],
+    ["raw\u{10FFFF}", "raw\\xFF"],
+  ];
+  await store.txn(shown.map(([name]) => ({ set: `/odd/${name}`, value: `${markup}\u2067\0` })), markup);
+  const page = await open(t, "keys/odd");
+  await expectTexts(page.locator("main .label"), shown.map(([, text]) => text));
+  for (const [i, [, text]] of shown.entries()) {
+    await go(page, "keys/odd");
+    await page.locator("main a.node").nth(i).click();
+    await expectTexts(page.locator("h1 > bdi"), [text]);
+    await expectTexts(page.locator("pre"), [`${markup}U+2067U+0000`]);
+  }
+  await page.reload();
+  await button(page, "Delete").click();
+  await save(page);
+  assert.equal((await store.node("/odd")).nodes.length, shown.length - 1);
+
+  for (const route of ["history/odd", "search/odd?q=img"]) {
+    await go(page, route);
+    await see(page.locator("main"), "billU+202Efdp.exe");
+    assert.equal(await page.locator("img").count(), 0);
+    assert.doesNotMatch(await page.locator("body").innerText(), /[\u202E\u2067]/);
+  }
+});
+
+test("bytes that are not UTF-8 are shown and edited as hex, and CR LF survives an edit", async (t) => {
+  await store.txn([{ set: "/bytes/raw", base64: "/wBB" }, { set: "/bytes/dos", value: "a\r\nb" }]);
+  const page = await open(t, "keys/bytes/raw");
+  await see(page, "ff 00 41");
+  await button(page, "Edit").click();
+  await page.locator("textarea").fill("ff 00 4");
+  await see(page, "Hex needs two digits");
+  await page.locator("textarea").fill("ff 00 42");
+  await go(page, "keys/bytes/dos");
+  await button(page, "Edit").click();
+  await page.locator("textarea").fill("a\nb\nc");
+  await save(page);
+  assert.equal((await store.call("GET", "spinney/v1/nodes/bytes/raw")).node.base64, "/wBC");
+  assert.equal(await store.get("/bytes/dos"), "a\r\nb\r\nc");
+
+  await go(page, "history/bytes/raw");
+  await expectTexts(page.locator("ins"), ["ff 00 42", "ff 00 41"]);
+});
+
+test("a value of 1 MB is shown in pages, and its review finds the change", async (t) => {
+  const value = `${"0123456789abcde ".repeat(1 << 16)}end`;
+  await store.set({ "/huge": value });
+  const page = await open(t, "keys/huge");
+  await see(page, "1–20,000 of 1,048,579");
+  await button(page, "Edit").click();
+  await page.locator("textarea").press("Control+End");
+  await page.keyboard.insertText("s");
+  await button(page, "Review").click();
+  await expectTexts(page.locator("ins mark"), ["ends"]);
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit");
+  assert.ok((await store.get("/huge")) === `${value}s`);
+});
+
+test("the keyboard reaches a key, edits it, and saves it", async (t) => {
+  await store.set({ "/0keyboard/a": "1", "/0keyboard/b": "2" });
+  const page = await open(t, "keys");
+  const press = async (/** @type {string[]} */ ...keys) => {
+    for (const key of keys) await page.keyboard.press(key);
+  };
+  await page.getByRole("treeitem", { name: "0keyboard" }).waitFor();
+  await press("/", "Tab", "ArrowDown", "ArrowRight");
+  await page.locator(".tree [data-key='/0keyboard/b']").waitFor();
+  await press("ArrowDown", "ArrowDown", "Enter");
+  await button(page, "Edit").waitFor();
+  await press("e", "End", "0", "Control+Enter");
+  await see(page, "The dry run has passed.");
+  await press("Enter");
+  await see(page, "Saved 1 edit");
+  assert.equal(await store.get("/0keyboard/b"), "20");
+});
+
+test("the page works below a path", async (t) => {
+  const prefix = "/admin/store";
+  const proxy = createServer((incoming, outgoing) => {
+    const { method, headers, url = "" } = incoming;
+    if (!url.startsWith(prefix)) return outgoing.writeHead(404).end();
+    const forwarded = request(cluster.urls[0] + url.slice(prefix.length), { method, headers }, (response) =>
+      response.pipe(outgoing.writeHead(response.statusCode ?? 502, response.headers)));
+    outgoing.on("close", () => forwarded.destroy());
+    return incoming.pipe(forwarded.on("error", () => outgoing.destroy()));
+  });
+  const port = await freePort();
+  await once(proxy.listen(port, "127.0.0.1"), "listening");
+  t.after(() => proxy.close().closeAllConnections());
+
+  const page = await open(t, "keys/mounted", { url: `http://127.0.0.1:${port}${prefix}` });
+  await see(page, "This key does not exist");
+  await store.set({ "/mounted": "here" });
+  await expectTexts(page.locator("pre"), ["here"]);
+});

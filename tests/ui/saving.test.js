@@ -1,0 +1,174 @@
+// Saving and undoing: reviews, conflicts, the history, and reverts.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { eventually } from "./support/cluster.js";
+import { suite } from "./support/suite.js";
+import { button, edit, expectTexts, go, save, see } from "./support/tab.js";
+
+const { cluster, open, store } = await suite();
+
+/** @param {import("./support/tab.js").Page} page @param {string} dir @param {string} name */
+async function create(page, dir, name) {
+  await go(page, `keys${dir}`);
+  await button(page, "New key").click();
+  await page.getByLabel("Name", { exact: true }).fill(name);
+  await button(page, "Continue").click();
+}
+
+test("several edits are reviewed, and written as one transaction with a note", async (t) => {
+  await store.set({ "/many/port": "80", "/many/old/a": "1", "/many/lease": "x" });
+  const page = await open(t, "keys/many");
+  await edit(page, "/many/port", "8080");
+  await create(page, "/many", "db/url");
+  await page.locator("textarea").fill("postgres://db");
+  await create(page, "/many", "empty/");
+  await see(page, "will be created as a directory");
+  await go(page, "keys/many/old");
+  await button(page, "Delete").click();
+  await go(page, "keys/many/port");
+  assert.equal(await page.locator("textarea").inputValue(), "8080");
+
+  await button(page, "Review").click();
+  await see(page, "The dry run has passed.");
+  await expectTexts(page.locator("dialog del"), ["80"]);
+  await expectTexts(page.locator("dialog ins"), ["postgres://db", "8080"]);
+  assert.equal(await store.get("/many/port"), "80");
+  await page.getByLabel("Note").fill("move the port");
+  await button(page, "Save").click();
+  await see(page, "Saved 4 edits");
+
+  const { edits } = await store.call("GET", "spinney/v1/history/many?edits=true&recursive=true");
+  assert.deepEqual([edits[0].note, edits[0].changes.length], ["move the port", 4]);
+  assert.deepEqual([await store.get("/many/port"), await store.node("/many/old")], ["8080", undefined]);
+  assert.equal((await store.node("/many/empty")).dir, true);
+});
+
+test("a TTL is set, stays during an edit of the value, and is removed", async (t) => {
+  await store.set({ "/ttl": "a" });
+  const page = await open(t, "keys/ttl");
+  await button(page, "Edit").click();
+  await page.getByLabel("TTL in seconds").fill("soon");
+  await see(page, "Type the TTL in whole seconds");
+  await page.getByLabel("TTL in seconds").fill("5000");
+  await save(page);
+  await see(page, "Expires in");
+
+  await edit(page, "/ttl", "b");
+  await save(page);
+  await expectTexts(page.locator("pre"), ["b"]);
+  const { ttl } = await store.node("/ttl");
+  assert.ok(ttl > 4000 && ttl < 5100, `${ttl}`);
+
+  await button(page, "Edit").click();
+  await page.getByLabel("TTL in seconds").fill("");
+  await save(page);
+  assert.equal((await store.node("/ttl")).ttl, undefined);
+});
+
+test("of two tabs that edit one key, the second sees both versions and keeps its text", async (t) => {
+  await store.set({ "/both/key": "base", "/both/other": "1" });
+  const first = await open(t, "keys/both", { url: cluster.urls[1] });
+  const second = await open(t, "keys/both");
+  await edit(first, "/both/key", "from the first");
+  await edit(second, "/both/other", "2");
+  await edit(second, "/both/key", "from the second");
+  await button(second, "Review").click();
+  await see(second, "The dry run has passed.");
+  await save(first);
+
+  await button(second, "Save").click();
+  await expectTexts(second.locator(".conflict ins"), ["from the first", "from the second"]);
+  assert.deepEqual([await store.get("/both/key"), await store.get("/both/other")], ["from the first", "1"]);
+  await button(second, "Cancel").click();
+  assert.equal(await second.locator("textarea").inputValue(), "from the second");
+
+  await button(second, "Review").click();
+  await button(second, "Keep mine").click();
+  await button(second, "Save").click();
+  await expectTexts(first.locator("pre"), ["from the second"]);
+  assert.equal(await store.get("/both/other"), "2");
+});
+
+test("text that is typed during a slow save is kept, and an untouched editor is not", async (t) => {
+  await store.set({ "/slow/a": "1", "/slow/b": "1" });
+  const page = await open(t, "keys/slow/b");
+  await button(page, "Edit").click();
+  await edit(page, "/slow/a", "2");
+  await button(page, "Review").click();
+  await see(page, "The dry run has passed.");
+  /** @type {import("playwright-core").Route[]} */
+  const held = [];
+  await page.route(/\/txn/, (route) => held.push(route));
+  await button(page, "Save").click();
+  await button(page, "Cancel").click();
+  await page.locator("textarea").fill("3");
+  await eventually(() => held[0].continue());
+  await see(page, "Saved 1 edit");
+  assert.deepEqual([await store.get("/slow/a"), await page.locator("textarea").inputValue()], ["2", "3"]);
+  await go(page, "keys/slow/./b");
+  await expectTexts(page.locator("pre"), ["1"]);
+});
+
+test("a new key and a deleted directory overwrite no edit of another client", async (t) => {
+  await store.set({ "/race/dir/a": "1" });
+  const page = await open(t, "keys/race/dir");
+  await button(page, "Delete").click();
+  await create(page, "/race", "new");
+  await page.locator("textarea").fill("mine");
+  await store.set({ "/race/dir/b": "2", "/race/new": "theirs" });
+
+  await button(page, "Review").click();
+  await see(page, "2 keys have changed since you began.");
+  await button(page.locator("dialog [data-key='/race/dir']"), "Keep theirs").click();
+  await see(page, "1 key has changed since you began.");
+  await button(page, "Keep theirs").click();
+  await expectTexts(page.locator("pre"), ["theirs"]);
+  assert.equal(await store.get("/race/dir/b"), "2");
+});
+
+test("the history has time, author, note and difference, and a revert has a preview", async (t) => {
+  await store.set({ "/undo/a": "one", "/undo/sub/b": "kept" }, "first");
+  await store.txn([{ set: "/undo/a", value: "two" }, { remove: "/undo/sub", recursive: true }], "second");
+  const page = await open(t, "history/undo");
+  await expectTexts(page.locator(".timeline h2"), ["second", "first"]);
+  const newest = page.locator(".timeline li").first();
+  await expectTexts(newest.locator("del, ins"), ["one", "two"]);
+  await see(newest, "member n1");
+  const time = Date.parse((await newest.locator("time").getAttribute("datetime")) ?? "");
+  assert.ok(Math.abs(time - Date.now()) < 600_000);
+
+  await button(newest, "Revert…").click();
+  await see(page, "Revert /undo to before");
+  await see(page.locator("dialog ins"), "kept");
+  assert.equal(await store.get("/undo/a"), "two");
+
+  // A revert writes nothing that its preview has not shown.
+  await store.set({ "/undo/late": "three" });
+  await button(page, "Revert").click();
+  await see(page, "The keys changed meanwhile");
+  await see(page, "This also undoes later edits of 1 other key.");
+  await see(page.locator("dialog .change").first(), "three");
+  assert.equal(await store.get("/undo/late"), "three");
+
+  await page.getByLabel("Note").fill("back & forth");
+  await button(page, "Revert").click();
+  await expectTexts(page.locator(".timeline h2"), ["back & forth", "No note", "second", "first"]);
+  const values = await Promise.all(["a", "sub/b", "late"].map((name) => store.get(`/undo/${name}`)));
+  assert.deepEqual(values, ["one", "kept", undefined]);
+});
+
+test("the history is paged, and restores a deleted key", async (t) => {
+  for (let i = 1; i <= 16; i += 1) await store.set({ "/gone": `v${i}` });
+  await store.remove("/gone");
+  const page = await open(t, "keys/gone");
+  await page.getByRole("link", { name: "Its history" }).click();
+  await button(page, "Older").click();
+  await expectTexts(page.locator("ins"), ["v2", "v1"]);
+  await button(page, "Newer").click();
+  await see(page, "deleted");
+  await button(page, "Revert…").first().click();
+  await button(page, "Revert").click();
+  await see(page, "Reverted /gone");
+  assert.equal(await store.get("/gone"), "v16");
+});

@@ -1,0 +1,94 @@
+// Typed settings, guards and secrets, with the programs in `examples/`.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { eventually, example, freePort, start } from "./support/cluster.js";
+import { client } from "./support/store.js";
+import { suite } from "./support/suite.js";
+import { assertAccessible, button, edit, expectTexts, go, row, save, see } from "./support/tab.js";
+
+// The TTLs of `examples/service` need a short election timeout. A member alone loses no election by it.
+const { cluster, open, store } = await suite({ members: 1, electionMs: 300 });
+
+/**
+ * Starts `examples/settings`, which has a store and a guard of its own, and serves the page.
+ * @param {import("node:test").TestContext} t @param {Record<string, string>} [variables]
+ */
+async function startSettings(t, variables) {
+  const address = `127.0.0.1:${await freePort()}`;
+  t.after(start(example("settings"), [address], variables).kill);
+  const [url, own] = [`http://${address}`, client(`http://${address}`)];
+  await eventually(() => own.set({ "/app/limits/free": "100" }));
+  return { url, own };
+}
+
+test("a replica that refuses an edit is shown with its reason", async (t) => {
+  const page = await open(t, "settings");
+  await see(page, "No settings here");
+  const { index: good } = await store.set({ "/app/job_seconds": "7" });
+  t.after(start(example("service"), [cluster.urls[0]]).kill);
+  await see(page, "1 mirror of n1");
+  await see(page, "up to date");
+  await store.set({ "/app/greeting": "Hello" });
+  await expectTexts(row(page, "/app/greeting").locator(".badge"), ["store"]);
+  await see(page, "up to date");
+
+  const { index: bad } = await store.set({ "/app/job_seconds": "0" });
+  await see(page, `refuses edit ${bad}`);
+  await see(page, "job_seconds is 0, but the job needs a pause");
+  const active = Number(await page.locator("[data-title='At index']").innerText());
+  assert.ok(good <= active && active < bad, `${active}`);
+  await assertAccessible(page);
+});
+
+test("settings have origins, and unknown keys the nearest name", async (t) => {
+  const { url, own } = await startSettings(t, { APP__GREETING: "Hi" });
+  await own.set({ "/app/greting": "Hello" });
+  const page = await open(t, "settings/app/limits", { url });
+  await expectTexts(row(page, "/app/greeting").locator(".badge"), ["environment"]);
+  await expectTexts(row(page, "/app/limits/free").locator(".badge"), ["store"]);
+  await see(row(page, "/app/greting"), "Did you mean /app/greeting?");
+});
+
+test("a guard refuses an edit in the dry run, and the text stays", async (t) => {
+  const { url, own } = await startSettings(t);
+  const page = await open(t, "keys", { url });
+  await edit(page, "/app/limits/free", "0");
+  await button(page, "Review").click();
+  await see(page, 'the limit 0 stops all clients of the kind "free"');
+  assert.ok(await button(page, "Save").isDisabled());
+  await page.getByLabel("Note").press("Enter");
+  await button(page, "Cancel").click();
+  assert.equal(await page.locator("textarea").inputValue(), "0");
+  assert.equal(await own.get("/app/limits/free"), "100");
+
+  await page.locator("textarea").fill("5");
+  await save(page);
+  assert.equal(await own.get("/app/limits/free"), "5");
+});
+
+test("a secret is masked in each view until it is asked for", async (t) => {
+  const { url, own } = await startSettings(t);
+  await own.set({ "/app/token": "hunter2" });
+  const node = () => own.call("GET", "spinney/v1/nodes/app/token");
+  await eventually(async () => assert.ok((await node()).node.secret));
+  const page = await open(t, "keys", { url });
+  for (const route of ["keys/app", "search?q=token", "history/app", "keys/app/token"]) {
+    await go(page, route);
+    await page.getByLabel("Hidden secret").waitFor();
+    assert.doesNotMatch(await page.content(), /hunter2/);
+  }
+  await button(page, "Reveal").click();
+  await expectTexts(page.locator("pre"), ["hunter2"]);
+  await edit(page, "/app/token", "hunter3");
+  await button(page, "Review").click();
+  await button(page.getByRole("dialog"), "Reveal").click();
+  await expectTexts(page.locator("del, ins"), ["hunter2", "hunter3"]);
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit");
+
+  await go(page, "history/app/token");
+  await button(page, "Revert…").first().click();
+  await page.getByRole("dialog").getByLabel("Hidden secret").waitFor();
+  assert.doesNotMatch(await page.content(), /hunter/);
+});
