@@ -325,7 +325,7 @@ fn an_unreachable_empty_or_older_store_is_refused() {
     site.write("out", "by hand");
     let (other, address) = (Store::in_memory(), free_addresses(1)[0]);
     let url = std::mem::replace(&mut site.url, format!("http://{address}"));
-    site.refuses(&["--total-timeout", "100ms"], 2, &address.to_string());
+    site.refuses(&["--total-timeout", "100ms"], 2, "not connected");
     let _other_server = serve_at(&other, address);
     site.refuses(&[], 4, "the store is empty");
 

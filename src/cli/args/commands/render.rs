@@ -7,7 +7,7 @@ use super::wrappers::Quiet;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  spinney render app.conf.j2 app.conf\n  \
-    spinney render --watch --reload 'nginx -s reload' web.conf.j2 /etc/nginx/conf.d/web.conf")]
+    spinney render --watch --reload 'nginx -s reload' web.j2 web.conf")]
 pub(crate) struct Render {
     /// Jinja template, with the functions get, list and tree, and the filters shell, json and yaml
     pub(crate) template: PathBuf,
