@@ -368,10 +368,6 @@ impl Engine {
         dispatch!(self, _engine => false, _ => true)
     }
 
-    pub(crate) fn is_standalone(&self) -> bool {
-        matches!(self.kind, EngineKind::Standalone(_))
-    }
-
     /// Whether this store has an edit log, or is a mirror that is connected to a member.
     pub(crate) fn reaches_edits(&self) -> bool {
         dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())

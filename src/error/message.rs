@@ -29,7 +29,7 @@ impl fmt::Display for Error {
             }
             Self::InvalidRequest { reason } => f.write_str(reason),
             Self::HistoryGone { oldest } => {
-                write!(f, "the history reaches back only to index {oldest} (setting `edits` or setting `edit_bytes`)")
+                write!(f, "the history reaches back only to index {oldest} (setting `edits` or setting `history_bytes`)")
             }
             Self::Refused { key, reason } => write!(f, "refused: {key}: {reason}"),
             Self::Unreadable { key, reason } => write!(f, "cannot read {key}: {reason}"),

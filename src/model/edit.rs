@@ -21,7 +21,7 @@ pub struct Edit {
     pub previous: Index,
     /// Log time of the edit.
     pub time: Timestamp,
-    /// `None` for a store without a name, and for a directory that has expired in a cluster.
+    /// `None` for a store without a name, and for a directory that has expired.
     pub author: Option<Author>,
     /// Text of [`Transaction::note`](crate::Transaction::note).
     pub note: Option<String>,

@@ -99,6 +99,8 @@ pub struct ReplicaConfig {
     pub history: HistoryLimits,
     /// Limits of the edit log.
     pub edits: EditLimits,
+    /// Author of the edits of a store without a cluster, whose membership has no name.
+    pub name: Option<String>,
     /// Size of the full log segments at which a snapshot is taken. Default: 64 MiB.
     pub log_bytes: u64,
     /// Whether the log may in addition grow by the size of the tree. A snapshot then never takes more space
@@ -123,6 +125,7 @@ impl Default for ReplicaConfig {
             wal: WalConfig::default(),
             history: HistoryLimits::default(),
             edits: EditLimits::default(),
+            name: None,
             log_bytes: 64 << 20,
             log_grows: false,
             log_entries: 1_000_000,

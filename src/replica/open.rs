@@ -163,6 +163,7 @@ pub(crate) fn recover(
         Some(mark) => Recovered::load(disk, recovery, mark, config)?,
         None => Recovered::start(start, config),
     };
+    recovered.replicated.name.clone_from(&config.name);
     let next = recovered.snapshot.index.next();
     if recovery.first_index() > next {
         return Err(damaged("the snapshot before the first log entry is missing"));
@@ -193,12 +194,13 @@ pub(crate) fn recover(
 impl Recovered {
     /// State of a member without a log.
     pub(crate) fn start(known: InitialState, config: &ReplicaConfig) -> Self {
-        let replicated = AppliedState::new(
+        let mut replicated = AppliedState::new(
             AppliedProposals::default(),
             known.membership(),
             EntryId::default(),
             Timestamp::default(),
         );
+        replicated.name.clone_from(&config.name);
         let history = History::new(config.history, Index::default());
         let edits = EditLog::new(config.edits, Index::default());
         Self { known, tree: Tree::new(), history, edits, replicated, snapshot: EntryId::default() }

@@ -151,32 +151,18 @@ pub(crate) fn open_moved<R: Read>(
 }
 
 fn load(reader: &mut impl Read, mut loader: Loader, meta: SnapshotMeta) -> io::Result<LoadedSnapshot> {
-    let mut loaded = LoadedSnapshot::default();
-    read(reader, &mut loader, Some(&mut loaded))?;
-    loaded.tree = loader.finish(meta.index, meta.time);
-    let mut edits = Vec::new();
-    for block in loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX) {
-        if block.key() == EDITS_KEY {
-            edits.extend_from_slice(block.node.value());
-        }
-    }
-    // Without blocks, the edits begin after the snapshot.
-    loaded.edits = match edits.is_empty() {
-        true => EditLog::new(EditLimits::default(), meta.index),
-        false => EditLog::decode(&edits, meta.index)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
-    };
-    Ok(loaded)
+    let loaded = read(reader, &mut loader, meta.index)?;
+    Ok(LoadedSnapshot { tree: loader.finish(meta.index, meta.time), ..loaded })
 }
 
-/// Checks a whole snapshot as [`open`] does, without loading it into memory. Also returns the number of its
+/// Checks a whole snapshot as [`open`] does, without loading its tree into memory. Also returns the number of its
 /// files.
 pub(crate) fn check<R: Read>(
     snapshot: SnapshotReader<R>,
 ) -> Result<(SnapshotHeader, SnapshotMeta, usize), WalError> {
-    open_with(snapshot, |_, reader| {
+    open_with(snapshot, |meta, reader| {
         let mut loader = Loader::counting();
-        read(reader, &mut loader, None)?;
+        read(reader, &mut loader, meta.index)?;
         Ok(loader.files())
     })
 }
@@ -198,32 +184,34 @@ fn open_with<R: Read, T>(
     Ok((header, meta, read))
 }
 
-/// Reads the output of [`SnapshotContent::write`]: nodes into `loader`, and the other parts into `loaded`. If
-/// `loaded` is `None`, the other parts are only checked.
+/// Reads the output of [`SnapshotContent::write`] for a tree at `index`. The nodes go into `loader`, and the result has the
+/// other parts.
 ///
 /// Returns the errors of `reader`, and [`io::ErrorKind::InvalidData`] with an [`ImageError`] if the content
 /// is impossible.
-fn read(
-    reader: &mut impl Read,
-    loader: &mut Loader,
-    mut loaded: Option<&mut LoadedSnapshot>,
-) -> io::Result<()> {
-    let mut part = Vec::new();
+fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result<LoadedSnapshot> {
+    let invalid = |error: ImageError| io::Error::new(io::ErrorKind::InvalidData, error);
+    let (mut loaded, mut part) = (LoadedSnapshot::default(), Vec::new());
     while read_part(reader, &mut part)? {
-        let mut unused = (Vec::new(), AppliedProposals::default());
-        let (history, proposals) = match &mut loaded {
-            Some(loaded) => (&mut loaded.history, &mut loaded.applied_proposals),
-            None => (&mut unused.0, &mut unused.1),
-        };
         let taken = match part.split_first() {
-            Some((&CHANGES, changes)) => decode_changes(changes, history).map_err(ImageError::Decode),
+            Some((&CHANGES, changes)) => {
+                decode_changes(changes, &mut loaded.history).map_err(ImageError::Decode)
+            }
             Some((&NODES, nodes)) => loader.chunk(nodes),
             Some((&SESSIONS, bytes)) => codec::decode(bytes)
-                .map(|applied_proposals| *proposals = applied_proposals)
+                .map(|applied_proposals| loaded.applied_proposals = applied_proposals)
                 .map_err(ImageError::Decode),
             _ => Err(ImageError::Unknown),
         };
-        taken.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        taken.map_err(invalid)?;
     }
-    Ok(())
+    let blocks = loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX);
+    let mut edits = Vec::new();
+    blocks.filter(|block| block.key() == EDITS_KEY).for_each(|block| edits.extend(block.node.value()));
+    // Without blocks, the edits begin after the snapshot.
+    loaded.edits = match edits.is_empty() {
+        true => EditLog::new(EditLimits::default(), index),
+        false => EditLog::decode(&edits, index).map_err(invalid)?,
+    };
+    Ok(loaded)
 }

@@ -189,6 +189,8 @@ pub(super) struct AppliedState {
     applier: Applier,
     /// Signature of each member of `membership` that has written. All its edits share it.
     signatures: BTreeMap<Option<MemberId>, Arc<Signature>>,
+    /// See [`ReplicaConfig::name`](super::ReplicaConfig::name).
+    pub(super) name: Option<String>,
 }
 
 /// Results of callers' commands, in order: the changes, or the error of the tree.
@@ -214,6 +216,7 @@ impl AppliedState {
             time,
             applier: Applier::default(),
             signatures: BTreeMap::new(),
+            name: None,
         }
     }
 
@@ -269,7 +272,7 @@ impl AppliedState {
             // The proposals of an only member have no id.
             let contact = member.map_or(contacts.values().next(), |member| contacts.get(&member));
             let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
-            Arc::new(Signature { author: name.map(Author::Member), note: None })
+            Arc::new(Signature { author: name.or(self.name.clone()).map(Author::Member), note: None })
         }))
     }
 

@@ -74,20 +74,14 @@ impl Builder {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn history_bytes(mut self, bytes: usize) -> Self {
-        self.config.history.bytes = bytes;
+        (self.config.history.bytes, self.config.edits.bytes) = (bytes, bytes / 2);
         self
     }
 
-    /// Maximum number of [edits](Store::edits) that are kept. Default: 10,000.
+    /// Maximum number of [edits](Store::edits) that are kept. Default: 10,000. Their memory is at most half of
+    /// [`Builder::history_bytes`], in addition to it.
     pub fn edits(mut self, edits: usize) -> Self {
         self.config.edits.edits = edits;
-        self
-    }
-
-    /// Maximum memory of the kept edits in bytes, with their old values and deleted directories. Default: 32 MiB. This
-    /// memory is not part of [`Builder::tree_bytes`].
-    pub fn edit_bytes(mut self, bytes: usize) -> Self {
-        self.config.edits.bytes = bytes;
         self
     }
 

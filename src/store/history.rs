@@ -11,7 +11,7 @@ use super::{Store, View, Waiter, parse};
 use crate::error::Error;
 #[cfg(feature = "connect")]
 use crate::mirror::{Ask, Reply};
-use crate::model::edit::{Author, Edit};
+use crate::model::edit::Edit;
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -46,7 +46,10 @@ impl Store {
         Waiter::new(async move {
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
-                return mirror.edits(key?).await;
+                let Reply::Edits(edits) = mirror.ask(Ask::Edits(key?)).await? else {
+                    unreachable!("the session checks the kind")
+                };
+                return Ok(edits.into_iter().map(|sent| sent.0).collect());
             }
             let filter = Filter { key: key?, recursive: true, hidden: false };
             Ok(store.newest_edits(&filter, store.index(), usize::MAX).1.into_iter().rev().collect())
@@ -55,15 +58,10 @@ impl Store {
 
     /// Returns the oldest index that the edits reach, and up to `limit` edits until the index `until`, newest first.
     pub(crate) fn newest_edits(&self, filter: &Filter, until: Index, limit: usize) -> (Index, Vec<Edit>) {
+        // Writes reach the edit log before the history.
+        self.view_with_history(Index::new(u64::MAX));
         let log = self.engine().state().edits();
-        let mut edits: Vec<_> = log.edits(until, |change| filter.matches_key(change)).take(limit).collect();
-        // The log of a store without a cluster does not have its name.
-        if let Some(name) = self.engine().config().name.as_ref().filter(|_| self.engine().is_standalone()) {
-            for edit in &mut edits {
-                edit.author.get_or_insert_with(|| Author::Member(name.clone()));
-            }
-        }
-        (log.oldest(), edits)
+        (log.oldest(), log.edits(until, |change| filter.matches_key(change)).take(limit).collect())
     }
 
     /// Returns the changes at and below `key` that the store still has, oldest first. As in a recursive watch,

@@ -11,7 +11,7 @@ use crate::model::event::Change;
 use crate::model::ids::{Index, LogIndex, Term, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{self, Command, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES};
+use crate::tree::{self, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES};
 use crate::wal::Identity;
 use crate::watch::{Past, Watch, WatchRequest};
 
@@ -56,15 +56,33 @@ impl Store {
         }
     }
 
-    /// Sets the author of `command`, in place of any that it names, and adds `note`. While a member does not know
-    /// signatures, this member is the author.
+    /// Sets the author of `command`, in place of any that it names, and adds `note`. A write that is no edit gets no
+    /// author, and neither does any write while a member does not know signatures.
     pub(crate) fn sign(&self, command: Command, author: Option<Author>, note: Option<String>) -> Command {
+        let author = author.filter(|_| command.operations().any(|operation| self.may_edit(operation)));
         let author = author.filter(|_| self.engine().knows_version(VERSION_WITH_SIGNATURES));
         if author.is_none() && note.is_none() && !matches!(command, Command::Signed(_)) {
             return command;
         }
         let signed = Signed::from(command);
         Signed { signature: Signature { author, note: note.or(signed.signature.note) }, ..signed }.into()
+    }
+
+    /// Whether `operation` can be an edit, as far as this member's tree tells.
+    fn may_edit(&self, operation: OperationRef<'_>) -> bool {
+        let current = self
+            .engine()
+            .tree()
+            .get(operation.key())
+            .ok()
+            .map(|node| (node.is_dir(), node.deadline().is_some()));
+        match operation {
+            OperationRef::Delete(_) => current != Some((false, true)),
+            // A TTL that long may never end.
+            _ if operation.ttl_ms().is_none_or(|ttl_ms| ttl_ms > u64::MAX / 2) => true,
+            OperationRef::Put(_) => matches!(current, Some((_, false))),
+            OperationRef::CreateInOrder(_) => false,
+        }
     }
 
     /// Returns the changes that the transaction in `command` would make now, if the guards agree.

@@ -210,6 +210,14 @@ pub(crate) enum OperationRef<'a> {
 }
 
 impl<'a> OperationRef<'a> {
+    fn of(operation: &'a Operation) -> Self {
+        match operation {
+            Operation::Put(put) => Self::Put(put),
+            Operation::Delete(delete) => Self::Delete(delete),
+            Operation::CreateInOrder(create) => Self::CreateInOrder(create),
+        }
+    }
+
     /// Key of the node, or of the directory in which it is created.
     pub(crate) fn key(self) -> &'a Key {
         match self {
@@ -223,7 +231,7 @@ impl<'a> OperationRef<'a> {
     }
 
     /// TTL that the operation sets.
-    #[cfg(feature = "connect")]
+    #[cfg(any(feature = "connect", feature = "http"))]
     pub(crate) fn ttl_ms(self) -> Option<u64> {
         match self {
             Self::Put(Put { ttl_ms, .. }) | Self::CreateInOrder(CreateInOrder { ttl_ms, .. }) => *ttl_ms,
@@ -246,11 +254,7 @@ impl<'a> OperationRef<'a> {
 impl Transaction {
     /// Iterates over the operations.
     pub(crate) fn iter(&self) -> impl Iterator<Item = OperationRef<'_>> + Clone {
-        self.operations.iter().map(|operation| match operation {
-            Operation::Put(put) => OperationRef::Put(put),
-            Operation::Delete(delete) => OperationRef::Delete(delete),
-            Operation::CreateInOrder(create) => OperationRef::CreateInOrder(create),
-        })
+        self.operations.iter().map(OperationRef::of)
     }
 }
 
@@ -335,7 +339,8 @@ impl Command {
             Self::CreateInOrder(create) => Some(OperationRef::CreateInOrder(create)),
             Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Signed(_) | Self::Expire => None,
         };
-        only.into_iter().chain(self.transaction().into_iter().flat_map(Transaction::iter))
+        let several = self.transaction().map_or(&[][..], |transaction| &transaction.operations);
+        only.into_iter().chain(several.iter().map(OperationRef::of))
     }
 
     /// Oldest version of the protocol between members that knows the command.

@@ -23,11 +23,11 @@ use crate::node::{NODE_BYTES, Node};
 /// Length that a node's key has beyond that of its directory, if it is created in order.
 const IN_ORDER_NAME_BYTES: usize = 21;
 
-/// Returns an upper bound of [`growth`] in any tree. It takes one pass over the keys, and allocates nothing.
+/// Returns an upper bound of [`growth`] in any tree. It reads no key, and allocates nothing.
 pub(crate) fn growth_bound<'a>(operations: impl Iterator<Item = OperationRef<'a>>) -> usize {
     let path = |key: &str, more_parts: usize, more_bytes: usize| {
-        let parts = key.bytes().filter(|byte| *byte == b'/').count() + more_parts;
-        parts.saturating_mul(NODE_BYTES + key.len() + more_bytes)
+        // Each part has a slash and at least one more byte.
+        (key.len() / 2 + more_parts).saturating_mul(NODE_BYTES + key.len() + more_bytes)
     };
     let bound = |operation| match operation {
         OperationRef::Delete(_) => 0,

@@ -90,8 +90,10 @@ fn a_history_names_removed_keys_and_ends_with_its_limit() {
     let url = ["--endpoints", server.url.as_str()];
     let on = |words: &[&str]| run(spinney(), &[&url, words].concat(), "");
     assert_eq!(on(&["history", "/x"]), (0, String::new(), "/x has not changed since index 4\n".to_owned()));
-    let (gone, future) =
-        ("the history reaches back only to index 4 (--edits or --edit-bytes)", "has not reached the index");
+    let (gone, future) = (
+        "the history reaches back only to index 4 (--edits or --history-bytes)",
+        "has not reached the index",
+    );
     for (words, cause) in [
         (&["get", "--at", "3", "/d"][..], gone),
         (&["revert", "/d", "--to", "3"], gone),

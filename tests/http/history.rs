@@ -206,7 +206,8 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
     assert_eq!(call_as(address, CAT, "POST", "/spinney/v1/txn", Some(named)).0, 400);
     let noted = json!({"operations": [{"set": "/app/port", "value": "83"}], "note": "txn"});
     call_as(address, CAT, "POST", "/spinney/v1/txn", Some(noted));
-    call_as(address, ROOT, "DELETE", "/v2/keys/app/port", None);
+    call_as(address, ROOT, "PUT", "/v2/keys/app/port?value=84&ttl=900", None);
+    call_as(address, AMY, "DELETE", "/v2/keys/app/port", None);
     let (_, found) = call_as(address, AMY, "GET", "/spinney/v1/history/app/port?edits=true&limit=4", None);
     let signature = |edit: &Value| json!([edit["authorKind"], edit["author"], edit["note"]]);
     assert_eq!(

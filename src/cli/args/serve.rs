@@ -243,12 +243,9 @@ pub(crate) struct StoreLimits {
     /// Maximum memory for these changes
     #[arg(long, env = "ETCD_HISTORY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "64M")]
     pub(crate) history_bytes: u64,
-    /// Number of edits that `history`, `diff` and `revert` reach back over
+    /// Number of edits that `history`, `diff` and `revert` reach back over, within half of --history-bytes
     #[arg(long, env = "ETCD_EDITS", value_name = "EDITS", default_value_t = 10_000)]
     pub(crate) edits: usize,
-    /// Maximum memory for these edits
-    #[arg(long, env = "ETCD_EDIT_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "32M")]
-    pub(crate) edit_bytes: u64,
     /// Maximum memory for all large requests and responses together; beyond it, they wait or get status 503
     #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "256M")]
     pub(crate) buffer_bytes: u64,

@@ -17,13 +17,10 @@ use crate::settings::REDACTED;
 pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), Failure> {
     let (cluster, key) = (context.cluster()?, diff.key.as_encoded_bytes());
     let state = |at: Option<u64>| {
-        let get = |recursive| {
-            cluster.get(&Get { key, recursive, quorum: true, at, ..Get::default() }, context.deadline())
-        };
+        let get = |recursive| Get { key, recursive, quorum: true, at, ..Get::default() };
+        let read = |recursive| cluster.get(&get(recursive), context.deadline());
         // The user may have the permission to read this key, but not those below it.
-        let only_file = |error| get(false).ok().filter(|answer| !answer.node.dir).ok_or(error);
-        match get(true).or_else(|error| if error.code() == Some(110) { only_file(error) } else { Err(error) })
-        {
+        match read(false).and_then(|answer| if answer.node.dir { read(true) } else { Ok(answer) }) {
             Ok(answer) => Ok(flatten(answer.node)),
             Err(error) if matches!(error.code(), Some(100 | 104)) => Ok(BTreeMap::new()),
             Err(error) => Err(at_index_failure(&error, &diff.key)),

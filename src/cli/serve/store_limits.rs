@@ -54,7 +54,6 @@ impl StoreLimits {
             .history(self.history)
             .history_bytes(size(self.history_bytes))
             .edits(self.edits)
-            .edit_bytes(size(self.edit_bytes))
     }
 
     /// Returns the maximum size of a request body, at least `default`. A byte of a value may take three bytes

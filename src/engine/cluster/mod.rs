@@ -168,8 +168,12 @@ impl ClusterEngine {
             return Ok(());
         }
         let status = self.status.lock();
-        // The version of a member that is down may be unknown. If the log has a signature, that member has known it.
-        let has_known = |peer: &PeerStatus| peer.version == 0 && self.shared.state.edits().was_signed();
+        // The version of a voter that is down may be unknown. If the log has a signature, the voter has read it.
+        let has_known = |peer: &PeerStatus| {
+            peer.version == 0
+                && status.membership.is_voter(peer.member)
+                && self.shared.state.edits().was_signed
+        };
         let older = status.peers_with_versions().find(|peer| peer.version < version && !has_known(peer));
         match older {
             Some(peer) => Err(Error::NotUpgraded { member: status.name_of(peer.member) }),

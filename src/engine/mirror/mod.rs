@@ -43,7 +43,6 @@ use super::result::responder::{Responder, ResultIfDropped};
 use super::shared::{Deadline, Shared};
 use crate::error::Error;
 use crate::mirror::{Ask, Followed, Prefixes, Reply};
-use crate::model::edit::Edit;
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
@@ -217,13 +216,6 @@ impl MirrorEngine {
             let Reply::Node(node) = reply.await? else { unreachable!("the session checks the kind") };
             Ok(node)
         }
-    }
-
-    /// Asks the member for the edits at and below `key`.
-    pub(crate) async fn edits(&self, key: Key) -> Result<Vec<Edit>, Error> {
-        let reply = self.ask(Ask::Edits(key)).await?;
-        let Reply::Edits(edits) = reply else { unreachable!("the session checks the kind") };
-        Ok(edits.into_iter().map(|sent| sent.0).collect())
     }
 
     /// Has the member revert `dir` to `index`.

@@ -69,7 +69,9 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
-    let (LoadedSnapshot { tree, edits, .. }, backed_up) = read_backup(reader)?;
+    let (LoadedSnapshot { tree, mut edits, .. }, backed_up) = read_backup(reader)?;
+    // The new cluster may get members of earlier versions.
+    edits.was_signed = false;
     // The snapshot covers one entry that was never written, and the log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(path, true)?);

@@ -89,6 +89,7 @@ pub(in crate::engine) fn replica_config(config: &StoreConfig) -> replica::Replic
         wal: wal_config(config),
         history: config.history,
         edits: config.edits,
+        name: config.name.clone(),
         log_bytes: config.log_bytes,
         log_grows: config.log_grows,
         log_entries: u64::MAX,

@@ -29,13 +29,11 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
 async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8>, ApiError> {
     let is_outline =
         parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "outline=true"));
-    if !auth::may_access(context, parts, path, !is_outline).await {
-        return Err(ApiError::unauthorized());
-    }
+    auth::authorize(context, parts, path, !is_outline).await?;
     let key = parse_key(path)?;
     let body = if is_outline {
         let mut outline = Outline::read(&context.store().view(), &key);
-        if !auth::may_access(context, parts, path, true).await {
+        if auth::authorize(context, parts, path, true).await.is_err() {
             // The user learns nothing about the keys below this one.
             let secrets = outline.is_secret(&key).then_some(key).into_iter().collect();
             outline = Outline { secrets, ..Outline::default() };

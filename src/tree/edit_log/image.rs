@@ -53,7 +53,6 @@ impl EditLog {
     pub fn decode(mut bytes: &[u8], index: Index) -> Result<Self, ImageError> {
         let (oldest, was_signed) = take(&mut bytes)?;
         let mut log = Self::new(EditLimits::NONE, oldest);
-        log.was_signed = was_signed;
         let mut last = oldest;
         while !bytes.is_empty() {
             let (signature, count): (_, u64) = take(&mut bytes)?;
@@ -63,7 +62,7 @@ impl EditLog {
             }
             log.push(effects.into_iter(), Arc::new(signature));
         }
-        if last <= index { Ok(log) } else { Err(ImageError::Indexes) }
+        if last <= index { Ok(Self { was_signed, ..log }) } else { Err(ImageError::Indexes) }
     }
 }
 

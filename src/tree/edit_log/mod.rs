@@ -25,7 +25,7 @@ use crate::node::Node;
 pub struct EditLimits {
     /// Maximum number of edits. Default: 10,000.
     pub edits: usize,
-    /// Maximum memory of their nodes and notes in bytes. Default: 32 MiB, which fits into a frame to a mirror.
+    /// Maximum memory of their nodes and notes in bytes. Default: 32 MiB, half of what the history of watchers has.
     pub bytes: usize,
 }
 
@@ -50,7 +50,7 @@ pub struct EditLog {
     /// Index of the oldest state that undoing the records leads to.
     oldest: Index,
     /// Whether an edit has ever come from a [`Signed`](super::Signed) command. All members knew that command then.
-    was_signed: bool,
+    pub(crate) was_signed: bool,
 }
 
 /// One edit. Most have a single change, and so need no allocation.
@@ -108,12 +108,13 @@ impl EditLog {
         for Effect { change, removed } in once(&mut first).chain(&mut rest) {
             bytes += change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes);
             let Some(directory) = removed else { continue };
-            let add =
-                |sum: usize, node: &Node| Some(sum + node.bytes()).filter(|sum| *sum <= self.limits.bytes);
+            let add = |sum: usize, node: &Node| {
+                Some(sum + node.bytes()).filter(|sum| *sum <= self.limits.bytes / 2)
+            };
             let with_content = directory.descendants_with_hidden().try_fold(bytes, add);
             match with_content {
                 Some(sum) => bytes = sum,
-                // The directory would push out all edits. Without its content, only its own past is lost.
+                // The directory would push out most edits. Without its content, only its own past is lost.
                 None => *removed = None,
             }
         }
@@ -135,12 +136,6 @@ impl EditLog {
     #[must_use]
     pub fn oldest(&self) -> Index {
         self.oldest
-    }
-
-    /// Whether all members have known [`Signed`](super::Signed) commands at some time.
-    #[must_use]
-    pub fn was_signed(&self) -> bool {
-        self.was_signed
     }
 
     /// Iterates over the edits up to the index `until`, newest first, each with its changes that are `wanted`.

@@ -84,7 +84,7 @@ fn a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl() {
 
 #[test]
 fn a_directory_beyond_the_limit_of_bytes_loses_only_its_own_past() {
-    let store = Store::builder().history(0).edit_bytes(20_000).open().unwrap();
+    let store = Store::builder().history(0).history_bytes(40_000).open().unwrap();
     (0..5).for_each(|n| drop(store.set(format!("/large/{n}"), "x".repeat(5_000)).unwrap()));
     let before = store.set("/app", 1).unwrap().index();
     store.set("/app", 2).unwrap();
@@ -128,4 +128,19 @@ fn edits_survive_restarts_snapshots_backups_and_imports() {
     check(&store);
     store.revert("/app", good).wait().unwrap();
     assert_eq!(store.get("/app/_key").unwrap().text(), Some("1"));
+}
+
+#[cfg(feature = "cluster")]
+#[test]
+fn a_backup_has_the_name_of_a_store_without_a_cluster() {
+    let (store, restored) = (Store::builder().member("old").open().unwrap(), directory());
+    store.set("/a", 1).unwrap();
+    let mut backup = Vec::new();
+    store.backup(&mut backup).unwrap();
+    Store::restore(&backup[..], restored.path()).unwrap();
+    let store = patiently(|| Store::builder().dir(restored.path()).member("new").open()).unwrap();
+    store.set("/a", 2).unwrap();
+    let edits = store.edits("/a").wait().unwrap();
+    let authors: Vec<_> = edits.iter().map(|edit| edit.author.as_ref().unwrap().to_string()).collect();
+    assert_eq!(authors, ["member old", "member new"]);
 }

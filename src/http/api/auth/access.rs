@@ -72,16 +72,6 @@ impl Principal {
     }
 }
 
-/// Whether [`authorize`] accepts a request.
-pub(in crate::http) async fn may_access(
-    context: &ApiContext,
-    parts: &Parts,
-    path: &[u8],
-    recursive: bool,
-) -> bool {
-    authorize(context, parts, path, recursive).await.is_ok()
-}
-
 /// Checks that a request may access the key at `path`, the decoded path after `/v2/keys`. Returns the user of a write.
 pub(in crate::http) async fn authorize(
     context: &ApiContext,

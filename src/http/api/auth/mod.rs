@@ -27,7 +27,7 @@ use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 #[cfg(feature = "ui")]
 pub(super) use access::whoami;
-pub(super) use access::{KeyRights, WriteRights, authorize, is_root, may_access};
+pub(super) use access::{KeyRights, WriteRights, authorize, is_root};
 use failure::Failure;
 
 /// Resource below `/v2/auth`.

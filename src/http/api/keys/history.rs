@@ -72,22 +72,21 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
         return read_at(context, key, scope, index).await;
     }
     let (store, filter) = (context.store(), Filter { key, recursive: scope.recursive, hidden: scope.hidden });
+    let index = store.index();
     let body: Body = if read.flag("edits")? {
-        let until = read.number("until", 203)?.map_or(store.index(), Index::new);
-        let limit =
-            usize::try_from(read.number("limit", 209)?.unwrap_or(EDITS_PER_PAGE)).unwrap_or(usize::MAX);
+        let until = read.number("until", 203)?.map_or(index, Index::new);
+        let limit = read.number("limit", 209)?.unwrap_or(EDITS_PER_PAGE).try_into().unwrap_or(usize::MAX);
         let (oldest, mut edits) = store.newest_edits(&filter, until, limit.saturating_add(1));
         let has_more = edits.len() > limit;
         edits.truncate(limit);
         encode::edits(oldest, has_more, edits).into()
     } else {
         let recent = store.recorded_changes(&filter.key, scope.recursive);
-        let (oldest, edits) =
-            store.newest_edits(&Filter { hidden: false, ..filter }, store.index(), usize::MAX);
+        let (oldest, edits) = store.newest_edits(&Filter { hidden: false, ..filter }, index, usize::MAX);
         let (oldest, changes) = (oldest.min(recent.0), Store::prepend_edits(edits.into_iter().rev(), recent));
         encode::changes("oldest", oldest, changes, true).into()
     };
-    Ok(success(context, StatusCode::OK, body, store.index()))
+    Ok(success(context, StatusCode::OK, body, index))
 }
 
 /// Responds with the node that was at `key` after the change `index`.
@@ -135,10 +134,8 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
         return Err(ApiError::new(101, key_encoding::to_wire(&key), context.store().index()));
     }
     let changes = changes.inspect_err(|error| context.stats().count_failed_proposal(error))?;
-    let index = changes
-        .last()
-        .filter(|_| !is_dry_run)
-        .map_or_else(|| context.store().index(), |change| change.index());
+    let last = changes.last().filter(|_| !is_dry_run);
+    let index = last.map_or_else(|| context.store().index(), |change| change.index());
     let body = encode::changes("index", index, changes, false);
     Ok(success(context, StatusCode::OK, body, index))
 }

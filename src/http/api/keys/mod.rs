@@ -97,8 +97,8 @@ async fn read_form(
         return Ok(Bytes::new());
     }
     // A client without rights gets no buffers. For other requests, invalid parameters come first, as in etcd.
-    if !memory::is_small(body) && !auth::may_access(context, parts, path, false).await {
-        return Err(ApiError::unauthorized());
+    if !memory::is_small(body) {
+        auth::authorize(context, parts, path, false).await?;
     }
     Ok(context.read_body(body).await?)
 }

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::http::api::auth::KeyRights;
 use crate::http::api::context::ApiContext;
 use crate::mirror::{Ask, ConnectionId, FRAME_BYTES_MAX, Reply, SentEdit};
+use crate::model::codec;
 use crate::model::edit::Author;
 use crate::model::event::Change;
 use crate::node::Node;
@@ -161,7 +162,8 @@ impl<'a> Requests<'a> {
 impl Finished {
     /// Replaces a result that may not fit into a frame by an error. Returns the maximum size of the result.
     pub(super) fn limit_size(&mut self) -> usize {
-        let mut bytes = 0;
+        let edits = if let Ok(Reply::Edits(edits)) = &self.result { &edits[..] } else { &[] };
+        let mut bytes = edits.iter().map(|sent| codec::encoded_len(&(&sent.0.author, &sent.0.note))).sum();
         let mut exceeds = |node: &Node| {
             bytes += node.bytes();
             bytes > FRAME_BYTES_MAX

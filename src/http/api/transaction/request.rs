@@ -316,7 +316,7 @@ mod tests {
             {"remove": "/c", "dir": true}], "checks": [{"key": "/d", "absent": false}], "index": 7}"#;
         let mut items = Vec::new();
         let options = parse(body.as_bytes(), |Item { key, action }| items.push((key, action)));
-        assert_eq!(options, Ok(Options { index: Some(7), dry_run: false }));
+        assert_eq!(options, Ok(Options { index: Some(7), dry_run: false, note: None }));
         let expected = [
             ("/a", Action::Set { value: b"A".to_vec(), ttl: None }),
             ("/b", Action::Mkdir { ttl: Some(3) }),

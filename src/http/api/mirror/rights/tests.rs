@@ -127,7 +127,7 @@ fn each_request_needs_its_right() {
         let check = Check { key: key(path), expect: Expect::Unchanged { since: Index::new(1), nodes: 1 } };
         Ask::Write(Command::Transaction(Transaction { checks: vec![check], operations: Vec::new() }))
     };
-    let kinds: [(&dyn Fn(&'static str) -> Ask, _); 6] = [
+    let kinds: [(&dyn Fn(&'static str) -> Ask, _); 8] = [
         (&write, ["/app", "/exact", "/write"].as_slice()),
         (&remove_all, &["/app", "/write"]),
         (&unchanged, &["/app", "/read", "/write"]),
