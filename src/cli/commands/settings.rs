@@ -20,7 +20,11 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
     }
     if found.members.is_empty() {
         let dir = settings.dir.to_string_lossy();
-        return Err(Failure::plain(format_args!("no member has settings in {}", terminal::name(&dir))));
+        let outline = cluster.outline(dir.as_bytes(), context.deadline()).unwrap_or_default();
+        let known: Vec<_> = outline.directories.iter().map(ToString::to_string).collect();
+        let hint = format!("; replicas report only while they run, and have used {}", terminal::list(&known));
+        let (dir, hint) = (terminal::name(&dir), if known.is_empty() { "" } else { &hint });
+        return Err(Failure::plain(format_args!("no member has settings in {dir}{hint}")));
     }
     for member in &found.members {
         let guard = if member.has_guard { "guard" } else { "no guard" };
