@@ -24,8 +24,12 @@ pub(super) fn check<T: Settings>(
         |field: &str| overview[field].as_object().unwrap().keys().map(|key| key[DIR.len()..].to_owned());
     let is_buffered = ["Flattened", "Tagged"].iter().any(|name| std::any::type_name::<T>().ends_with(name));
 
+    // An empty directory provides no key below it.
+    let closed = |(path, value): (&String, &Option<String>)| {
+        format!("{path}{}", if value.is_some() { "" } else { "/." })
+    };
     let layers_in_order = [("environment", &layers.variables), ("store", &stored), ("file", &layers.in_file)]
-        .map(|(name, layer)| (name, plain_paths(layer.keys())));
+        .map(|(name, layer)| (name, plain_paths(layer.iter().map(closed))));
     let origin =
         |path: &str| layers_in_order.iter().find(|(_, layer)| has(layer, path)).map(|(name, _)| *name);
     let value = Keys::of(&*live.load()).files("");
