@@ -35,6 +35,8 @@ mod startup;
 mod transport;
 #[cfg(feature = "ui")]
 mod ui;
+#[cfg(feature = "v3")]
+mod v3;
 
 pub use api::cors::Cors;
 #[cfg(feature = "cli")]

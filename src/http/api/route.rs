@@ -23,6 +23,8 @@ pub(crate) enum Route<'a> {
     Status(Report),
     #[cfg(feature = "ui")]
     Browse(Browse<'a>),
+    #[cfg(feature = "v3")]
+    V3,
     /// A path with `.`, `..` or `//`. The field is its clean form.
     Unclean(Vec<u8>),
     /// The target `*`.
@@ -103,6 +105,8 @@ impl<'a> Route<'a> {
             b"/spinney/v1/cluster" => Self::Browse(Browse::Cluster),
             #[cfg(feature = "ui")]
             b"/spinney/v1/whoami" => Self::Browse(Browse::Whoami),
+            #[cfg(feature = "v3")]
+            _ if crate::http::v3::has_path(path) => Self::V3,
             _ => Self::Unknown,
         }
     }

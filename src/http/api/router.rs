@@ -16,6 +16,8 @@ use crate::http::transport::busy_poll::Load;
 use crate::http::transport::certificate_user::CertificateUser;
 use crate::http::transport::connection::Handler;
 use crate::http::transport::hosts::HostWhitelist;
+#[cfg(feature = "v3")]
+use crate::http::transport::memory::Account;
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::request_body;
 use crate::http::transport::response::{self, ApiResponse};
@@ -50,8 +52,13 @@ impl Handler for ApiRouter {
         };
         let route = Route::of(&parts.method, &path);
         let is_open = route.is_open_to_all_pages();
-        let expansion = if matches!(route, Route::Keys(_)) { FORM_EXPANSION } else { JSON_EXPANSION };
-        let account = context.memory().meter(&mut body, expansion);
+        let account = match route {
+            Route::Keys(_) => context.memory().meter(&mut body, FORM_EXPANSION),
+            // Only the method tells whether the body has an end.
+            #[cfg(feature = "v3")]
+            Route::V3 => Account::default(),
+            _ => context.memory().meter(&mut body, JSON_EXPANSION),
+        };
         let response = if is_unlisted && !is_open {
             let message =
                 "web pages of other sites may use this path only if setting `cors` lists them by name";
@@ -118,6 +125,8 @@ async fn dispatch(
         Route::Status(report) => status::handle(context, &parts.method, report).await,
         #[cfg(feature = "ui")]
         Route::Browse(resource) => Box::pin(super::browse::handle(context, parts, resource)).await,
+        #[cfg(feature = "v3")]
+        Route::V3 => Box::pin(crate::http::v3::handle(context, parts, body, load)).await,
         Route::Unclean(clean) => redirect(parts, &clean),
         Route::Asterisk => close_with_bad_request(Response::new(Body::empty())),
         #[cfg(feature = "ui")]

@@ -94,6 +94,7 @@ impl ConnectionState {
         self.requests.store(self.requests() + 1, Ordering::Relaxed);
         self.is_body_unread.store(has_body, Ordering::Relaxed);
         self.is_urgent.store(false, Ordering::Relaxed);
+        self.set_waiting(false);
     }
 
     pub(crate) fn set_urgent(&self) {
@@ -118,6 +119,13 @@ impl ConnectionState {
 
     pub(crate) fn is_half_closed(&self) -> bool {
         self.is_half_closed.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the client has closed its sending side. Only the task of the connection may poll this.
+    #[cfg(feature = "v3")]
+    pub(crate) async fn half_closed(&self) {
+        self.set_waiting(true);
+        std::future::poll_fn(|_| if self.is_half_closed() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     pub(crate) fn abort(&self) {

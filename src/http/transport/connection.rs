@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
 use axum::http::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
-use axum::http::{Request, StatusCode, Version};
+use axum::http::{Method, Request, StatusCode, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -69,6 +69,11 @@ pub(crate) struct Shutdown(watch::Receiver<bool>);
 impl Shutdown {
     pub(crate) fn has_begun(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
+    }
+
+    #[cfg(feature = "v3")]
+    pub(crate) async fn begun(mut self) {
+        wait_for_stop(&mut self.0).await;
     }
 }
 
@@ -158,7 +163,12 @@ async fn serve_http<S: Transport, H: Handler>(
             if let Some(user) = user {
                 request.extensions_mut().insert(user);
             }
-            if request.headers().contains_key(AUTHORIZATION) {
+            // A call of the v3 API may have a password in its body, and may wait before its response begins.
+            let may_be_call = cfg!(feature = "v3") && request.method() == Method::POST;
+            if may_be_call {
+                request.extensions_mut().insert(shutdown.clone());
+            }
+            if may_be_call || request.headers().contains_key(AUTHORIZATION) {
                 request.extensions_mut().insert(Client { address, connection: Arc::clone(&state) });
             }
             let mut response = for_connection(handler.handle(request, load).await, &state);

@@ -141,7 +141,7 @@ pub(crate) struct MemoryBudget {
 }
 
 /// Reservations of a request, from [`MemoryBudget::meter`]. They are empty until the body is read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[must_use = "pass it to `admit`"]
 pub(crate) struct Account(Option<Arc<Mutex<Reserved>>>);
 

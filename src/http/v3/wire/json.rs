@@ -1,0 +1,110 @@
+//! JSON, as etcd's gateway writes and reads messages.
+//!
+//! Bytes are in base64, numbers in quotes, and fields with default values are omitted. The decoder also accepts names in
+//! camel case, numbers without quotes, enumerations by number, `null`, and unknown fields.
+
+use std::io::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use serde_json::Value as Json;
+
+use super::schema::{DEPTH_MAX, Malformed, Message, Slot, Value, append};
+
+/// Appends `message` to `out`.
+pub(crate) fn encode(message: &dyn Message, out: &mut Vec<u8>) {
+    out.push(b'{');
+    let start = out.len();
+    message.visit(&mut |_, name, value| {
+        if !value.is_default() {
+            let open = if out.len() == start { "\"" } else { ",\"" };
+            [open, name, "\":"].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+            write_value(value, out);
+        }
+    });
+    out.push(b'}');
+}
+
+/// Sets the fields of `message` that `input` has. An empty input has none.
+pub(crate) fn decode(message: &mut dyn Message, input: &[u8]) -> Result<(), Malformed> {
+    match serde_json::Deserializer::from_slice(input).into_iter().next() {
+        None | Some(Ok(Json::Null)) => Ok(()),
+        Some(Ok(json @ Json::Object(_))) => read_field(Slot::Message(message), "", &json, 0, &mut 0),
+        Some(_) => Err(Malformed::Syntax),
+    }
+}
+
+fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
+    // Writing to a vector cannot fail.
+    match value {
+        Value::Absent => {}
+        Value::Bool(is_true) => _ = write!(out, "{is_true}"),
+        Value::Signed(number) => _ = write!(out, "\"{number}\""),
+        Value::Unsigned(number) => _ = write!(out, "\"{number}\""),
+        Value::Enum(_, name) => _ = write!(out, "\"{name}\""),
+        Value::Bytes(bytes) => _ = write!(out, "\"{}\"", STANDARD.encode(bytes)),
+        Value::Text(text) => _ = serde_json::to_writer(out, text),
+        Value::Message(message) => encode(message, out),
+        Value::List(list) => {
+            for (position, item) in (0..).map_while(|position| list.item(position)).enumerate() {
+                out.push(if position == 0 { b'[' } else { b',' });
+                write_value(item, out);
+            }
+            out.push(b']');
+        }
+    }
+}
+
+fn read_field(
+    slot: Slot<'_>,
+    name: &'static str,
+    json: &Json,
+    depth: usize,
+    items: &mut usize,
+) -> Result<(), Malformed> {
+    let invalid = Malformed::Field(name);
+    match (slot, json) {
+        (Slot::Bool(field), Json::Bool(is_true)) => *field = *is_true,
+        (Slot::Signed(field), Json::String(text)) => *field = text.parse().or(Err(invalid))?,
+        (Slot::Signed(field), _) => *field = json.as_i64().ok_or(invalid)?,
+        (Slot::Unsigned(field), Json::String(text)) => *field = text.parse().or(Err(invalid))?,
+        (Slot::Unsigned(field), _) => *field = json.as_u64().ok_or(invalid)?,
+        (Slot::Enum(field), _) => {
+            let by_name = field.names().iter().position(|name| json == name).map(|number| number as u64);
+            by_name.or(json.as_u64()).and_then(|number| field.select(number)).ok_or(invalid)?;
+        }
+        (Slot::Bytes(field), Json::String(text)) => {
+            let text = text.trim_end_matches('=').replace(['\r', '\n'], "");
+            let bytes = STANDARD_NO_PAD.decode(&text).or_else(|_| URL_SAFE_NO_PAD.decode(&text));
+            *field = bytes.or(Err(invalid))?.into();
+        }
+        (Slot::Text(field), Json::String(text)) => field.clone_from(text),
+        (Slot::Message(_), _) if depth == DEPTH_MAX => return Err(Malformed::TooDeep),
+        (Slot::Message(message), Json::Object(object)) => {
+            for (given, json) in object.iter().filter(|(_, json)| !json.is_null()) {
+                if let Some((tag, name)) = message.names().iter().find(|(_, name)| is_spelling(given, name))
+                    && let Some(slot) = message.field(*tag)
+                {
+                    read_field(slot, name, json, depth + 1, items)?;
+                }
+            }
+        }
+        (Slot::List(list), Json::Array(array)) => {
+            for json in array {
+                read_field(append(list, items)?, name, json, depth, items)?;
+            }
+        }
+        _ => return Err(invalid),
+    }
+    Ok(())
+}
+
+/// Whether `given` is `name`, or `name` in camel case.
+fn is_spelling(given: &str, name: &str) -> bool {
+    let mut letters = name.bytes();
+    let camel_case = std::iter::from_fn(|| match letters.next()? {
+        b'_' => letters.next().map(|letter| letter.to_ascii_uppercase()),
+        letter => Some(letter),
+    });
+    given == name || given.bytes().eq(camel_case)
+}

@@ -1,0 +1,147 @@
+//! Protobuf, the encoding of messages in gRPC.
+//!
+//! ```text
+//!   field    │ tag << 3 | 0 │ number │                 A number has 7 bits per byte, the lowest first.
+//!            │ tag << 3 | 2 │ length │ bytes │         The bytes are a text, a message, or packed numbers.
+//! ```
+//! Unknown fields are skipped. Decoded bytes share the buffer of the input.
+
+use bytes::{Buf as _, Bytes};
+
+use super::schema::{DEPTH_MAX, Malformed, Message, Slot, Value, append};
+
+const NUMBER: u64 = 0;
+const FIXED_64: u64 = 1;
+const DELIMITED: u64 = 2;
+const FIXED_32: u64 = 5;
+
+/// Content of a field in the input.
+enum Raw {
+    Number(u64),
+    Delimited(Bytes),
+    /// No known field has a fixed size.
+    Fixed,
+}
+
+/// Appends `message` to `out`.
+pub(crate) fn encode(message: &dyn Message, out: &mut Vec<u8>) {
+    message.visit(&mut |tag, _, value| {
+        if !value.is_default() {
+            write_field(tag, value, out);
+        }
+    });
+}
+
+/// Sets the fields of `message` that `input` has.
+pub(crate) fn decode(message: &mut dyn Message, input: Bytes) -> Result<(), Malformed> {
+    read_message(message, input, 1, &mut 0)
+}
+
+fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
+    let mut write = |kind: u64, number: u64, bytes: &[u8]| {
+        write_number(u64::from(tag) << 3 | kind, out);
+        write_number(number, out);
+        out.extend_from_slice(bytes);
+    };
+    match value {
+        Value::Absent => {}
+        Value::Bool(is_true) => write(NUMBER, u64::from(*is_true), &[]),
+        Value::Signed(number) => write(NUMBER, number.cast_unsigned(), &[]),
+        Value::Unsigned(&number) | Value::Enum(number, _) => write(NUMBER, number, &[]),
+        Value::Bytes(bytes) => write(DELIMITED, bytes.len() as u64, bytes),
+        Value::Text(text) => write(DELIMITED, text.len() as u64, text.as_bytes()),
+        Value::List(list) => (0..).map_while(|at| list.item(at)).for_each(|item| write_field(tag, item, out)),
+        Value::Message(message) => {
+            // The length is known only afterwards, and most lengths fit in one byte.
+            write(DELIMITED, 0, &[]);
+            let start = out.len();
+            encode(message, out);
+            let end = out.len();
+            write_number((end - start) as u64, out);
+            let more = out.len() - end - 1;
+            out[start - 1] = out.remove(end);
+            out[start..].rotate_right(more);
+        }
+    }
+}
+
+fn write_number(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+fn read_message(
+    message: &mut dyn Message,
+    mut input: Bytes,
+    depth: usize,
+    items: &mut usize,
+) -> Result<(), Malformed> {
+    if depth > DEPTH_MAX {
+        return Err(Malformed::TooDeep);
+    }
+    while !input.is_empty() {
+        let (tag, raw) = read_raw(&mut input).ok_or(Malformed::Syntax)?;
+        if let Some((_, name)) = message.names().iter().find(|(known, _)| *known == tag)
+            && let Some(slot) = message.field(tag)
+        {
+            read_field(slot, name, raw, depth, items)?;
+        }
+    }
+    Ok(())
+}
+
+fn read_field(
+    slot: Slot<'_>,
+    name: &'static str,
+    raw: Raw,
+    depth: usize,
+    items: &mut usize,
+) -> Result<(), Malformed> {
+    let invalid = Malformed::Field(name);
+    match (slot, raw) {
+        (Slot::Bool(field), Raw::Number(number)) => *field = number != 0,
+        (Slot::Signed(field), Raw::Number(number)) => *field = number.cast_signed(),
+        (Slot::Unsigned(field), Raw::Number(number)) => *field = number,
+        (Slot::Enum(field), Raw::Number(number)) => field.select(number).ok_or(invalid)?,
+        (Slot::Bytes(field), Raw::Delimited(bytes)) => *field = bytes,
+        (Slot::Text(field), Raw::Delimited(bytes)) => {
+            *field = String::from_utf8(bytes.into()).or(Err(invalid))?
+        }
+        (Slot::Message(field), Raw::Delimited(bytes)) => read_message(field, bytes, depth + 1, items)?,
+        (Slot::List(list), Raw::Delimited(mut packed)) if list.has_numbers() => {
+            while !packed.is_empty() {
+                let number = Raw::Number(read_number(&mut packed).ok_or(invalid)?);
+                read_field(append(list, items)?, name, number, depth, items)?;
+            }
+        }
+        (Slot::List(list), raw) => read_field(append(list, items)?, name, raw, depth, items)?,
+        _ => return Err(invalid),
+    }
+    Ok(())
+}
+
+/// Reads the tag and the content of the next field.
+fn read_raw(input: &mut Bytes) -> Option<(u32, Raw)> {
+    let key = read_number(input)?;
+    let raw = match key & 7 {
+        NUMBER => Raw::Number(read_number(input)?),
+        DELIMITED => {
+            let length = usize::try_from(read_number(input)?).ok().filter(|length| *length <= input.len())?;
+            Raw::Delimited(input.split_to(length))
+        }
+        FIXED_64 => input.try_get_u64_le().ok().map(|_| Raw::Fixed)?,
+        FIXED_32 => input.try_get_u32_le().ok().map(|_| Raw::Fixed)?,
+        _ => return None,
+    };
+    Some((u32::try_from(key >> 3).ok().filter(|tag| *tag > 0)?, raw))
+}
+
+fn read_number(input: &mut Bytes) -> Option<u64> {
+    let last = input.iter().take(10).position(|byte| *byte < 0x80)?;
+    let number = input[..=last].iter().rfold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
+    input.advance(last + 1);
+    Some(number)
+}

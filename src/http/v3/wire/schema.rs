@@ -1,0 +1,278 @@
+//! Messages as lists of typed fields. [`protobuf`](super::protobuf) and [`json`](super::json) read and write them
+//! through this view, so a message is declared once, and neither encoding has code for each message.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+/// Maximum depth of messages within a message. A nested transaction takes two levels.
+pub(crate) const DEPTH_MAX: usize = 66;
+
+/// Maximum number of items in all lists of a request. Two bytes can become an operation of 150 bytes, so the size of
+/// a request does not bound its memory.
+pub(crate) const ITEMS_MAX: usize = 16_384;
+
+/// A message of etcd's API.
+pub(crate) trait Message: Send + Sync {
+    /// Returns the tag and the JSON name of each field.
+    fn names(&self) -> &'static [(u32, &'static str)];
+    /// Calls `visit` with the tag, the JSON name and the value of each field.
+    fn visit(&self, visit: &mut dyn FnMut(u32, &str, Value<'_>));
+    /// Returns the field with this tag, for a decoder to set.
+    fn field(&mut self, tag: u32) -> Option<Slot<'_>>;
+}
+
+/// Type of a field.
+pub(crate) trait Field: Default {
+    fn value(&self) -> Value<'_>;
+    fn slot(&mut self) -> Slot<'_>;
+}
+
+/// Content of a field, for an encoder.
+#[derive(Clone, Copy)]
+pub(crate) enum Value<'a> {
+    Absent,
+    Bool(&'a bool),
+    Signed(&'a i64),
+    Unsigned(&'a u64),
+    Enum(u64, &'static str),
+    Bytes(&'a Bytes),
+    Text(&'a String),
+    Message(&'a dyn Message),
+    List(&'a dyn List),
+}
+
+/// Place of a field, for a decoder.
+pub(crate) enum Slot<'a> {
+    Bool(&'a mut bool),
+    Signed(&'a mut i64),
+    Unsigned(&'a mut u64),
+    Enum(&'a mut dyn Enum),
+    Bytes(&'a mut Bytes),
+    Text(&'a mut String),
+    Message(&'a mut dyn Message),
+    List(&'a mut dyn List),
+}
+
+/// An enumeration whose numbers count from 0.
+pub(crate) trait Enum {
+    fn names(&self) -> &'static [&'static str];
+    /// Selects the variant with this number. Returns `None` if there is none.
+    fn select(&mut self, number: u64) -> Option<()>;
+}
+
+/// A repeated field.
+pub(crate) trait List {
+    fn item(&self, position: usize) -> Option<Value<'_>>;
+    /// Appends an item with the default value.
+    fn append(&mut self) -> Slot<'_>;
+    /// Whether the items are numbers, which protobuf may pack into one field.
+    fn has_numbers(&self) -> bool;
+}
+
+impl Value<'_> {
+    /// Whether both encodings omit a field with this value.
+    pub(crate) fn is_default(self) -> bool {
+        match self {
+            Self::Absent | Self::Bool(false) | Self::Signed(0) | Self::Unsigned(0) | Self::Enum(0, _) => true,
+            Self::Bytes(bytes) => bytes.is_empty(),
+            Self::Text(text) => text.is_empty(),
+            Self::List(list) => list.item(0).is_none(),
+            _ => false,
+        }
+    }
+}
+
+/// Returns about the size of a message in protobuf, without encoding it.
+pub(crate) fn estimated_bytes(message: &dyn Message) -> usize {
+    fn of(value: Value<'_>) -> usize {
+        4 + match value {
+            Value::Bytes(bytes) => bytes.len(),
+            Value::Text(text) => text.len(),
+            Value::Message(message) => estimated_bytes(message),
+            Value::List(list) => (0..).map_while(|position| list.item(position)).map(of).sum(),
+            _ => 0,
+        }
+    }
+    let mut bytes = 0;
+    message.visit(&mut |_, _, value| bytes += of(value));
+    bytes
+}
+
+/// Reason why a request is no message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Malformed {
+    Syntax,
+    /// The field with this name has a value of another type, or an unknown one.
+    Field(&'static str),
+    TooDeep,
+    TooManyItems,
+}
+
+impl fmt::Display for Malformed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Syntax => f.write_str("the request is not a well-formed message"),
+            Self::Field(name) => write!(f, "the field \"{name}\" has an invalid value"),
+            Self::TooDeep => write!(f, "the request nests more than {DEPTH_MAX} messages"),
+            Self::TooManyItems => write!(f, "the lists of the request have more than {ITEMS_MAX} items"),
+        }
+    }
+}
+
+/// Appends an item to `list`, and adds it to the `items` of the whole request.
+pub(crate) fn append<'a>(list: &'a mut dyn List, items: &mut usize) -> Result<Slot<'a>, Malformed> {
+    *items += 1;
+    if *items > ITEMS_MAX { Err(Malformed::TooManyItems) } else { Ok(list.append()) }
+}
+
+impl<T: Field> List for Vec<T> {
+    fn item(&self, position: usize) -> Option<Value<'_>> {
+        self.get(position).map(T::value)
+    }
+
+    fn append(&mut self) -> Slot<'_> {
+        let position = self.len();
+        self.push(T::default());
+        self[position].slot()
+    }
+
+    fn has_numbers(&self) -> bool {
+        !matches!(T::default().value(), Value::Bytes(_) | Value::Text(_) | Value::Message(_))
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn value(&self) -> Value<'_> {
+        self.as_ref().map_or(Value::Absent, T::value)
+    }
+
+    fn slot(&mut self) -> Slot<'_> {
+        self.get_or_insert_default().slot()
+    }
+}
+
+/// Implements [`Field`] for types that a variant of [`Value`] and [`Slot`] holds as they are.
+macro_rules! fields {
+    ($($(for<$item:ident>)? $variant:ident($type:ty)),*) => {$(
+        impl$(<$item: Field>)? Field for $type {
+            fn value(&self) -> Value<'_> {
+                Value::$variant(self)
+            }
+
+            fn slot(&mut self) -> Slot<'_> {
+                Slot::$variant(self)
+            }
+        }
+    )*};
+}
+
+fields!(Bool(bool), Signed(i64), Unsigned(u64), Bytes(Bytes), Text(String));
+fields!(for<T> List(Vec<T>));
+
+/// Declares structs. A field is its tag, its name, its JSON name if that differs, and its type.
+macro_rules! messages {
+    ($($(#[$doc:meta])* $name:ident { $($tag:literal $field:ident $($json:literal)?: $type:ty),* $(,)? })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub(crate) struct $name {
+            $(pub(crate) $field: $type,)*
+        }
+
+        fields!(Message($name));
+
+        #[allow(unused_variables, reason = "a message may have no fields")]
+        impl Message for $name {
+            fn names(&self) -> &'static [(u32, &'static str)] {
+                const { &[$(($tag, [$($json,)? stringify!($field)][0])),*] }
+            }
+
+            fn visit(&self, visit: &mut dyn FnMut(u32, &str, Value<'_>)) {
+                $(visit($tag, [$($json,)? stringify!($field)][0], self.$field.value());)*
+            }
+
+            fn field(&mut self, tag: u32) -> Option<Slot<'_>> {
+                match tag {
+                    $($tag => Some(self.$field.slot()),)*
+                    _ => None,
+                }
+            }
+        }
+    )*};
+}
+
+/// Declares messages of which one field is set, as enums. `Empty` is the message without any.
+macro_rules! choices {
+    ($($name:ident { $($tag:literal $json:literal $variant:ident($type:ty)),* $(,)? })*) => {$(
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub(crate) enum $name {
+            #[default]
+            Empty,
+            $($variant($type),)*
+        }
+
+        fields!(Message($name));
+
+        impl Message for $name {
+            fn names(&self) -> &'static [(u32, &'static str)] {
+                &[$(($tag, $json)),*]
+            }
+
+            fn visit(&self, visit: &mut dyn FnMut(u32, &str, Value<'_>)) {
+                match self {
+                    Self::Empty => {}
+                    $(Self::$variant(message) => visit($tag, $json, message.value()),)*
+                }
+            }
+
+            fn field(&mut self, tag: u32) -> Option<Slot<'_>> {
+                *self = match tag {
+                    $($tag => Self::$variant(Default::default()),)*
+                    _ => return None,
+                };
+                match self {
+                    Self::Empty => None,
+                    $(Self::$variant(message) => Some(message.slot()),)*
+                }
+            }
+        }
+    )*};
+}
+
+/// Declares enumerations. Each variant has its JSON name, and its position is its number.
+macro_rules! enums {
+    ($($name:ident { $($variant:ident $json:literal),* })*) => {$(
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum $name {
+            $($variant,)*
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                [$(Self::$variant),*][0]
+            }
+        }
+
+        impl Enum for $name {
+            fn names(&self) -> &'static [&'static str] {
+                &[$($json),*]
+            }
+
+            fn select(&mut self, number: u64) -> Option<()> {
+                [$(Self::$variant),*].get(usize::try_from(number).ok()?).map(|variant| *self = *variant)
+            }
+        }
+
+        impl Field for $name {
+            fn value(&self) -> Value<'_> {
+                Value::Enum(*self as u64, self.names()[*self as usize])
+            }
+
+            fn slot(&mut self) -> Slot<'_> {
+                Slot::Enum(self)
+            }
+        }
+    )*};
+}
+
+pub(super) use {choices, enums, fields, messages};

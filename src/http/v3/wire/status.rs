@@ -1,0 +1,97 @@
+//! Errors of calls: gRPC's codes, and etcd's texts. Clients compare the texts, so they must not change.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use axum::http::StatusCode;
+
+use super::schema::Malformed;
+
+/// gRPC's code of an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Code {
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    Unauthenticated = 16,
+}
+
+impl Code {
+    /// Returns the status by which etcd's gateway reports this code.
+    pub(crate) fn http_status(self) -> StatusCode {
+        match self {
+            Self::Unknown | Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::InvalidArgument | Self::OutOfRange | Self::FailedPrecondition => StatusCode::BAD_REQUEST,
+            Self::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::PermissionDenied => StatusCode::FORBIDDEN,
+            Self::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+            Self::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
+        }
+    }
+}
+
+/// Error of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Status {
+    pub(crate) code: Code,
+    pub(crate) message: Cow<'static, str>,
+}
+
+/// Declares the errors of etcd's package `rpctypes`.
+macro_rules! etcd_errors {
+    ($($name:ident: $code:ident $text:literal,)*) => {$(
+        pub(crate) const $name: Self =
+            Self { code: Code::$code, message: Cow::Borrowed(concat!("etcdserver: ", $text)) };
+    )*};
+}
+
+impl Status {
+    etcd_errors! {
+        EMPTY_KEY: InvalidArgument "key is not provided",
+        KEY_NOT_FOUND: InvalidArgument "key not found",
+        VALUE_PROVIDED: InvalidArgument "value is provided",
+        LEASE_PROVIDED: InvalidArgument "lease is provided",
+        TOO_MANY_OPS: InvalidArgument "too many operations in txn request",
+        DUPLICATE_KEY: InvalidArgument "duplicate key given in txn request",
+        REQUEST_TOO_LARGE: InvalidArgument "request is too large",
+        TOO_MANY_REQUESTS: ResourceExhausted "too many requests",
+        COMPACTED: OutOfRange "mvcc: required revision has been compacted",
+        FUTURE_REV: OutOfRange "mvcc: required revision is a future revision",
+        NO_SPACE: ResourceExhausted "mvcc: database space exceeded",
+        LEASE_NOT_FOUND: NotFound "requested lease not found",
+        LEASE_EXIST: FailedPrecondition "lease already exists",
+        LEASE_TTL_TOO_LARGE: OutOfRange "too large lease TTL",
+        USER_EMPTY: InvalidArgument "user name is empty",
+        AUTH_FAILED: InvalidArgument "authentication failed, invalid user ID or password",
+        AUTH_NOT_ENABLED: FailedPrecondition "authentication is not enabled",
+        INVALID_AUTH_TOKEN: Unauthenticated "invalid auth token",
+        PERMISSION_DENIED: PermissionDenied "permission denied",
+        NO_LEADER: Unavailable "no leader",
+        STOPPED: Unavailable "server stopped",
+        TIMEOUT: Unavailable "request timed out",
+    }
+
+    pub(crate) fn new(code: Code, message: impl fmt::Display) -> Self {
+        Self { code, message: message.to_string().into() }
+    }
+}
+
+impl From<Malformed> for Status {
+    fn from(malformed: Malformed) -> Self {
+        match malformed {
+            Malformed::TooManyItems => Self::TOO_MANY_OPS,
+            _ => Self::new(Code::InvalidArgument, malformed),
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Streams of messages, as a handler sees them.
+//!
+//! ```text
+//!   request body ─► Requests ─► handler ─► Responses ─► buffer ─► response body
+//! ```
+//! The response body polls the handler, and sends what it has written as one frame. So a stream needs no task and no
+//! queue, a slow client pauses its handler, and the handler is dropped when the client leaves.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::Body;
+use axum::http::HeaderMap;
+use bytes::{Bytes, BytesMut};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use parking_lot::Mutex;
+
+use super::encoding::{Encoding, Splitter, error_line, trailers};
+use super::schema::{Malformed, Message};
+use super::status::{Code, Status};
+use crate::http::transport::memory::{MemoryBudget, Reservation, SMALL_BYTES_MAX};
+
+/// Size of the unsent responses from which a handler waits. Larger frames would save no system calls.
+const UNSENT_BYTES_MAX: usize = 64 << 10;
+
+/// The messages that a client sends.
+pub(crate) struct Requests<M> {
+    encoding: Encoding,
+    /// `None` after its end.
+    body: Option<Body>,
+    received: BytesMut,
+    splitter: Splitter,
+    message_bytes_max: usize,
+    memory: MemoryBudget,
+    /// Memory of a large message while it arrives.
+    reservation: Reservation,
+    message: PhantomData<M>,
+}
+
+impl<M: Message + Default> Requests<M> {
+    pub(crate) fn new(
+        encoding: Encoding,
+        body: Body,
+        message_bytes_max: usize,
+        memory: MemoryBudget,
+    ) -> Self {
+        let (body, (received, splitter, reservation, message)) = (Some(body), Default::default());
+        Self { encoding, body, received, splitter, message_bytes_max, memory, reservation, message }
+    }
+
+    /// Returns the next message, or `None` once the client has closed its side. Cancelling the call loses nothing.
+    pub(crate) async fn next(&mut self) -> Result<Option<M>, Status> {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<M>, Status>> {
+        loop {
+            let length = self.splitter.length(self.encoding, &self.received)?;
+            if length.unwrap_or(self.received.len()) > self.message_bytes_max {
+                return Poll::Ready(Err(Status::REQUEST_TOO_LARGE));
+            }
+            if let Some(length) = length.filter(|length| *length <= self.received.len()) {
+                // A watch keeps its key, which must not keep the whole buffer.
+                let (input, mut message) =
+                    (Bytes::copy_from_slice(&self.received.split_to(length)), M::default());
+                if length > SMALL_BYTES_MAX {
+                    (self.received, self.reservation) = (self.received[..].into(), Reservation::default());
+                }
+                return Poll::Ready(self.encoding.decode(&mut message, input).map(|()| Some(message)));
+            }
+            if self.received.len() > SMALL_BYTES_MAX {
+                let bytes = self.received.len().saturating_mul(self.encoding.expansion());
+                self.memory.grow_body(&mut self.reservation, bytes).or(Err(Status::TOO_MANY_REQUESTS))?;
+            }
+            let Some(body) = &mut self.body else {
+                let is_whole = self.received.trim_ascii().is_empty();
+                return Poll::Ready(if is_whole { Ok(None) } else { Err(Malformed::Syntax.into()) });
+            };
+            match ready!(Pin::new(body).poll_frame(context)) {
+                Some(Ok(frame)) => self.received.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Some(Err(error)) => return Poll::Ready(Err(Status::new(Code::Unavailable, error))),
+                None => self.body = None,
+            }
+        }
+    }
+}
+
+/// The messages that a client gets.
+pub(crate) struct Responses<M> {
+    encoding: Encoding,
+    unsent: Arc<Mutex<Vec<u8>>>,
+    message: PhantomData<M>,
+}
+
+impl<M: Message> Responses<M> {
+    /// Sends a message. Waits first if the client has yet to read many earlier ones.
+    pub(crate) async fn send(&self, message: &M) {
+        // No waker is needed: the body returns a frame, so it is polled again.
+        poll_fn(
+            |_| if self.unsent.lock().len() < UNSENT_BYTES_MAX { Poll::Ready(()) } else { Poll::Pending },
+        )
+        .await;
+        let (open, close) = if self.encoding == Encoding::Json { ("{\"result\":", "}\n") } else { ("", "") };
+        let mut unsent = self.unsent.lock();
+        unsent.extend_from_slice(open.as_bytes());
+        self.encoding.encode(message, &mut unsent);
+        unsent.extend_from_slice(close.as_bytes());
+    }
+}
+
+/// Returns the body of a call that has one response.
+pub(crate) fn response_body(encoding: Encoding, message: &dyn Message, capacity: usize) -> Body {
+    let mut out = Vec::with_capacity(capacity);
+    encoding.encode(message, &mut out);
+    let trailers = (encoding == Encoding::Grpc).then(|| trailers(None));
+    Body::new(ResponseBody { encoding, handler: None, unsent: Arc::new(Mutex::new(out)), trailers })
+}
+
+/// Returns the body of a call whose responses `handler` sends.
+pub(crate) fn stream_body<M, F>(encoding: Encoding, handler: impl FnOnce(Responses<M>) -> F) -> Body
+where
+    F: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    let unsent = Arc::default();
+    let handler =
+        Box::pin(handler(Responses { encoding, unsent: Arc::clone(&unsent), message: PhantomData }));
+    Body::new(ResponseBody { encoding, handler: Some(handler), unsent, trailers: None })
+}
+
+type Handler = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
+
+struct ResponseBody {
+    encoding: Encoding,
+    /// `None` after its end.
+    handler: Option<Handler>,
+    unsent: Arc<Mutex<Vec<u8>>>,
+    trailers: Option<HeaderMap>,
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(Poll::Ready(result)) = self.handler.as_mut().map(|handler| handler.as_mut().poll(context))
+        {
+            self.handler = None;
+            match (self.encoding, result.err()) {
+                (Encoding::Grpc, error) => self.trailers = Some(trailers(error.as_ref())),
+                (Encoding::Json, Some(error)) => self.unsent.lock().extend(error_line(&error).bytes()),
+                (Encoding::Json, None) => {}
+            }
+        }
+        let unsent = std::mem::take(&mut *self.unsent.lock());
+        match self.handler {
+            _ if !unsent.is_empty() => Poll::Ready(Some(Ok(Frame::data(unsent.into())))),
+            Some(_) => Poll::Pending,
+            None => Poll::Ready(self.trailers.take().map(Frame::trailers).map(Ok)),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        if self.handler.is_some() {
+            SizeHint::new()
+        } else {
+            SizeHint::with_exact(self.unsent.lock().len() as u64)
+        }
+    }
+}
