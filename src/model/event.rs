@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::ids::{Index, Timestamp};
 use super::key::Key;
+use super::stamp::Revision;
 use crate::node::Node;
 
 /// Type of a change. `Display` gives etcd's name.
@@ -113,6 +114,17 @@ pub struct Effect {
     /// A directory that was deleted, with its content: watchers below it need an event, too, and the history
     /// needs it to undo the change. `None` in a history that no longer has it.
     pub removed: Option<Node>,
+    /// Revision of the command, if the change puts or deletes keys of the v3 API. 0 for all other changes, such as a
+    /// renewal or the move of a file.
+    pub revision: Revision,
+}
+
+impl Effect {
+    /// Creates an effect without a revision.
+    #[must_use]
+    pub fn new(change: Arc<Change>, removed: Option<Node>) -> Self {
+        Self { change, removed, revision: 0 }
+    }
 }
 
 /// Writes a struct with `action` (etcd's name), `index`, `node`, `prev_node`, `time` and `refresh`.

@@ -10,3 +10,4 @@ pub(crate) mod key;
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
 mod rfc3339;
+pub(crate) mod stamp;

@@ -1,9 +1,9 @@
 //! Nodes: the immutable, shared elements of the tree.
 //!
 //! ```text
-//!   Node ──► NodeData { key, created, modified, deadline, content }
-//!                                                            ├─ File(value)
-//!                                                            └─ Directory(children) ──► Node, Node, …
+//!   Node ──► NodeData { key, created, modified, deadline, stamp, content }
+//!                                                                   ├─ File(value)
+//!                                                                   └─ Directory(children) ──► Node, Node, …
 //! ```
 //! The tree is copy-on-write. A write copies the changed node and the directories above it, unless no other
 //! handle shares them. So a clone of the root is a consistent view of the whole tree.
@@ -20,10 +20,11 @@ use std::time::Duration;
 
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
-pub(crate) use children::{Children, Named};
+pub(crate) use children::{Children, Iter as ChildIter, Named};
 
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::{self, Key};
+use crate::model::stamp::{LeaseId, Stamp};
 
 /// File or directory at one index. It never changes, and cloning it copies no value.
 ///
@@ -47,6 +48,8 @@ pub(crate) struct NodeData {
     pub(crate) created: Index,
     pub(crate) modified: Index,
     pub(crate) deadline: Deadline,
+    /// Boxed, so that it takes one word in a store without v3. `tree::v3` says what it means for a directory.
+    pub(crate) stamp: Option<Box<Stamp>>,
     pub(crate) content: Content,
 }
 
@@ -92,19 +95,56 @@ impl Node {
         deadline: Option<Timestamp>,
         value: Box<[u8]>,
     ) -> Self {
-        Self::new(NodeData {
-            key,
-            created,
-            modified,
-            deadline: deadline.into(),
-            content: Content::File(value),
-        })
+        Self::stamped_file(key, created, modified, deadline, value, None)
+    }
+
+    pub(crate) fn stamped_file(
+        key: Key,
+        created: Index,
+        modified: Index,
+        deadline: Option<Timestamp>,
+        value: Box<[u8]>,
+        stamp: Option<Box<Stamp>>,
+    ) -> Self {
+        let content = Content::File(value);
+        Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp, content })
     }
 
     /// Creates a directory without children.
     pub(crate) fn directory(key: Key, created: Index, modified: Index, deadline: Option<Timestamp>) -> Self {
         let content = Content::Directory(Children::default());
-        Self::new(NodeData { key, created, modified, deadline: deadline.into(), content })
+        Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp: None, content })
+    }
+
+    /// Returns the node with this stamp.
+    pub(crate) fn with_stamp(mut self, stamp: Stamp) -> Self {
+        self.make_mut().stamp = Some(Box::new(stamp));
+        self
+    }
+
+    /// Stamp that the node has stored.
+    pub(crate) fn own_stamp(&self) -> Option<&Stamp> {
+        self.0.stamp.as_deref()
+    }
+
+    /// Stamp of a file, as the v3 API shows it.
+    pub(crate) fn stamp(&self) -> Stamp {
+        *self.own_stamp().unwrap_or(&Stamp::INITIAL)
+    }
+
+    /// Lease of the v3 API that the file is attached to.
+    pub(crate) fn lease(&self) -> Option<LeaseId> {
+        self.own_stamp().map(|stamp| stamp.lease).filter(|&lease| lease != 0)
+    }
+
+    /// Returns the directory with the mark that a put of the v3 API has created it.
+    pub(crate) fn marked(self) -> Self {
+        self.with_stamp(Stamp::MISSING)
+    }
+
+    /// Whether this is a directory that a put of the v3 API has created.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.own_stamp() == Some(&Stamp::MISSING)
     }
 
     /// Returns the node for a change. It is copied first if it is shared; the copy shares its children.
@@ -121,7 +161,13 @@ impl Node {
     pub(crate) fn without_children(&self) -> Self {
         match &self.0.content {
             Content::Directory(children) if !children.is_empty() => {
-                Self::directory(self.0.key.clone(), self.0.created, self.0.modified, self.deadline())
+                let (key, stamp) = (self.0.key.clone(), self.0.stamp.clone());
+                Self::new(NodeData {
+                    key,
+                    stamp,
+                    content: Content::Directory(Children::default()),
+                    ..*self.0
+                })
             }
             _ => self.clone(),
         }
@@ -405,6 +451,9 @@ impl fmt::Debug for Node {
         debug.field("created", &self.created().get()).field("modified", &self.modified().get());
         if let Some(deadline) = self.deadline() {
             debug.field("deadline", &deadline.get());
+        }
+        if let Some(stamp) = self.own_stamp() {
+            debug.field("stamp", stamp);
         }
         debug.finish()
     }

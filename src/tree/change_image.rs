@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::codec::{self, DecodeError, Slice};
+use super::image::ContentImage;
+use crate::model::codec::{self, DecodeError};
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
@@ -29,7 +30,7 @@ pub(crate) struct NodeImage<'a> {
     modified: Index,
     deadline: Option<Timestamp>,
     #[serde(borrow)]
-    value: Option<Slice<'a>>,
+    content: ContentImage<'a>,
 }
 
 /// Appends `change` to `bytes`.
@@ -64,16 +65,11 @@ impl<'a> NodeImage<'a> {
             created: node.created(),
             modified: node.modified(),
             deadline: node.deadline(),
-            value: (!node.is_dir()).then(|| Slice(node.value())),
+            content: ContentImage::of(node),
         }
     }
 
     pub(crate) fn into_node(self) -> Node {
-        match self.value {
-            Some(Slice(value)) => {
-                Node::file(self.key, self.created, self.modified, self.deadline, value.into())
-            }
-            None => Node::directory(self.key, self.created, self.modified, self.deadline),
-        }
+        self.content.into_node(self.key, self.created, self.modified, self.deadline)
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::v3;
 use crate::model::edit::Signature;
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -16,6 +17,9 @@ pub const ADVANCED_INDEX_MAX: Index = Index::new(1 << 53);
 
 /// First version of the protocol between members with [`Command::Signed`].
 pub const VERSION_WITH_SIGNATURES: u16 = 4;
+
+/// First version of the protocol between members with [`Command::V3`].
+pub const VERSION_WITH_V3: u16 = 5;
 
 /// Change of the tree that is applied completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +39,8 @@ pub enum Command {
     AdvanceIndex(AdvanceIndex),
     /// Runs a transaction that has an author or a note.
     Signed(Box<Signed>),
+    /// Runs a request of etcd's v3 API, or enables that API.
+    V3(Box<v3::Command>),
 }
 
 /// Writes the node at `key`. When it creates the node, it also creates missing directories above it.
@@ -121,6 +127,8 @@ pub struct AdvanceIndex {
 }
 
 /// Transaction with all options. Each command converts to it, and back to the oldest command with the same effect.
+///
+/// The exception is [`Command::V3`], which becomes an empty transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     /// Conditions and operations.
@@ -139,7 +147,7 @@ impl From<Command> for Signed {
             Command::Delete(delete) => (one(Operation::Delete(delete)), None),
             Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
             Command::Transaction(transaction) => (transaction, None),
-            Command::Expire => (Transaction::default(), None),
+            Command::Expire | Command::V3(_) => (Transaction::default(), None),
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
             Command::Signed(signed) => return *signed,
         };
@@ -304,7 +312,7 @@ impl Command {
                 Some(transaction)
             }
             Self::Signed(signed) => Some(&signed.transaction),
-            Self::Put(_) | Self::Delete(_) | Self::CreateInOrder(_) | Self::Expire => None,
+            Self::Put(_) | Self::Delete(_) | Self::CreateInOrder(_) | Self::Expire | Self::V3(_) => None,
         }
     }
 
@@ -326,18 +334,25 @@ impl Command {
         {
             return None;
         }
-        let Self::Signed(signed) = self else { return Some(member) };
-        let Signature { author, note } = std::mem::take(&mut signed.signature);
+        let Signature { author, note } = match self {
+            Self::Signed(signed) => std::mem::take(&mut signed.signature),
+            Self::V3(command) if command.author.is_some() => {
+                Signature { author: command.author.take(), note: None }
+            }
+            _ => return Some(member),
+        };
         Some(Arc::new(Signature { author: author.or_else(|| member.author.clone()), note }))
     }
 
-    /// Iterates over the operations: the only one, or those of the transaction.
+    /// Iterates over the operations: the only one, or those of the transaction. [`Command::V3`] has none.
     pub(crate) fn operations(&self) -> impl Iterator<Item = OperationRef<'_>> + Clone {
         let only = match self {
             Self::Put(put) => Some(OperationRef::Put(put)),
             Self::Delete(delete) => Some(OperationRef::Delete(delete)),
             Self::CreateInOrder(create) => Some(OperationRef::CreateInOrder(create)),
-            Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Signed(_) | Self::Expire => None,
+            Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Signed(_) | Self::Expire | Self::V3(_) => {
+                None
+            }
         };
         let several = self.transaction().map_or(&[][..], |transaction| &transaction.operations);
         only.into_iter().chain(several.iter().map(OperationRef::of))
@@ -348,6 +363,7 @@ impl Command {
     pub fn protocol_version(&self) -> u16 {
         let is_new = |check: &Check| matches!(check.expect, Expect::Unchanged { .. });
         match self {
+            Self::V3(_) => VERSION_WITH_V3,
             Self::Signed(_) => VERSION_WITH_SIGNATURES,
             _ if self.transaction().is_some_and(|transaction| transaction.checks.iter().any(is_new)) => 3,
             Self::AdvanceIndex(_) => 2,
@@ -358,6 +374,9 @@ impl Command {
     /// Whether the command can only free space. A full disk still accepts such commands.
     #[must_use]
     pub fn is_freeing(&self) -> bool {
-        self.operations().all(OperationRef::is_delete)
+        match self {
+            Self::V3(command) => command.action.is_freeing(),
+            _ => self.operations().all(OperationRef::is_delete),
+        }
     }
 }

@@ -38,7 +38,7 @@ impl Tree {
         self.remove(&existing, Action::Expire)
     }
 
-    fn remove(&mut self, existing: &Node, action: Action) -> Effect {
+    pub(super) fn remove(&mut self, existing: &Node, action: Action) -> Effect {
         let index = self.take_index();
         self.nodes.remove(existing.key());
         let (key, created) = (existing.key().clone(), existing.created());
@@ -49,6 +49,6 @@ impl Tree {
             Node::file(key, created, index, None, Box::default())
         };
         let change = Change::new(action, node, Some(existing.without_children()), self.time);
-        Effect { change: Arc::new(change), removed: existing.is_dir().then(|| existing.clone()) }
+        Effect::new(Arc::new(change), existing.is_dir().then(|| existing.clone()))
     }
 }

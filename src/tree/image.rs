@@ -5,17 +5,19 @@
 //!
 //! ```text
 //!   chunk  │ node │ node │ …            a little over 64 KiB; the log frames and checks it
-//!   node   │ depth │ name │ created │ modified │ deadline? │ value?        no value: a directory
+//!   node   │ depth │ name │ created │ modified │ deadline? │ content
 //! ```
-//! Fields are encoded by `codec`. The root, at depth 0 and without a name, is not written.
+//! Fields are encoded by `codec`. The root, at depth 0 and without a name, is written only if it has a stamp.
 
 use serde::{Deserialize, Serialize};
 
 use super::Tree;
 use super::nodes::Nodes;
+use super::v3::REVISION_MAX;
 use crate::model::codec::{self, DecodeError, Slice};
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::{Key, SHARED_BYTES_MIN};
+use crate::model::stamp::Stamp;
 use crate::node::{Children, Content, Node};
 
 /// Minimum size of a chunk, except for the last one. The node that reaches it ends the chunk.
@@ -30,7 +32,46 @@ struct NodeImage<'a> {
     modified: Index,
     deadline: Option<Timestamp>,
     #[serde(borrow)]
-    value: Option<Slice<'a>>,
+    content: ContentImage<'a>,
+}
+
+/// Serialised content and stamp of a node. Only a store with v3 has the last two variants.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum ContentImage<'a> {
+    Directory,
+    File(#[serde(borrow)] Slice<'a>),
+    StampedDirectory(Stamp),
+    StampedFile(Slice<'a>, Stamp),
+}
+
+impl<'a> ContentImage<'a> {
+    pub(super) fn of(node: &'a Node) -> Self {
+        match (node.content(), node.own_stamp()) {
+            (Content::Directory(_), None) => Self::Directory,
+            (Content::File(value), None) => Self::File(Slice(value)),
+            (Content::Directory(_), Some(&stamp)) => Self::StampedDirectory(stamp),
+            (Content::File(value), Some(&stamp)) => Self::StampedFile(Slice(value), stamp),
+        }
+    }
+
+    pub(super) fn into_node(
+        self,
+        key: Key,
+        created: Index,
+        modified: Index,
+        deadline: Option<Timestamp>,
+    ) -> Node {
+        match self {
+            Self::Directory => Node::directory(key, created, modified, deadline),
+            Self::File(value) => Node::file(key, created, modified, deadline, value.0.into()),
+            Self::StampedDirectory(stamp) => {
+                Node::directory(key, created, modified, deadline).with_stamp(stamp)
+            }
+            Self::StampedFile(value, stamp) => {
+                Node::stamped_file(key, created, modified, deadline, value.0.into(), Some(Box::new(stamp)))
+            }
+        }
+    }
 }
 
 /// Reason why bytes are not a serialised tree.
@@ -72,7 +113,8 @@ impl<'a> NodeImages<'a> {
     /// Serialises the nodes below `root`. Each chunk starts with the byte `first`, which distinguishes it
     /// from other kinds of chunks.
     pub fn new(root: &'a Node, first: u8) -> Self {
-        Self { nodes: Box::new(root.descendants_with_hidden()), first }
+        let stamped_root = root.own_stamp().map(|_| root);
+        Self { nodes: Box::new(stamped_root.into_iter().chain(root.descendants_with_hidden())), first }
     }
 }
 
@@ -88,7 +130,7 @@ impl Iterator for NodeImages<'_> {
                 created: node.created(),
                 modified: node.modified(),
                 deadline: node.deadline(),
-                value: (!node.is_dir()).then(|| Slice(node.value())),
+                content: ContentImage::of(node),
             };
             codec::encode_into(&image, &mut chunk);
             if chunk.len() >= CHUNK_BYTES {
@@ -156,6 +198,12 @@ impl Loader {
     fn node(&mut self, image: &NodeImage<'_>) -> Result<(), ImageError> {
         let misplaced = || ImageError::Misplaced { name: image.name.to_owned() };
         let depth = usize::from(image.depth);
+        if let (0, "", ContentImage::StampedDirectory(stamp)) = (depth, image.name, image.content)
+            && (1..=REVISION_MAX).contains(&stamp.mod_revision)
+        {
+            self.path[0].make_mut().stamp = Some(Box::new(stamp));
+            return Ok(());
+        }
         if depth == 0 || depth > self.path.len() {
             return Err(misplaced());
         }
@@ -171,13 +219,18 @@ impl Loader {
             Some((from, to)) => to.after(deadline.since(from)),
             None => deadline,
         });
-        match image.value {
-            Some(Slice(value)) => {
-                self.files += 1;
-                let value = if self.only_counts { Box::default() } else { value.into() };
-                self.append(Node::file(key, image.created, image.modified, deadline, value));
+        let content = match image.content {
+            ContentImage::File(_) | ContentImage::StampedFile(..) if self.only_counts => {
+                ContentImage::File(Slice(&[]))
             }
-            None => self.path.push(Node::directory(key, image.created, image.modified, deadline)),
+            content => content,
+        };
+        let node = content.into_node(key, image.created, image.modified, deadline);
+        if node.is_dir() {
+            self.path.push(node);
+        } else {
+            self.files += 1;
+            self.append(node);
         }
         Ok(())
     }

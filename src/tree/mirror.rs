@@ -78,7 +78,7 @@ impl Tree {
             _ => return false,
         }
         let removed = existing.filter(|existing| is_removal && existing.is_dir());
-        effects.push(Effect { change: Arc::clone(change), removed });
+        effects.push(Effect::new(Arc::clone(change), removed));
         true
     }
 }

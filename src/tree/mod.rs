@@ -6,6 +6,7 @@
 //!   nodes        root ─► directories ─► files         the only state; views share it
 //!   path index   full path ─► the same file nodes     derived: for point reads
 //!   timers       timer wheel with all deadlines       derived: for expiry
+//!   attachments  lease of the v3 API ─► its files     derived: for the end of a lease
 //! ```
 //! This module reads no clock, does no I/O, uses no random numbers and depends on no hash order. Two trees
 //! that apply the same commands at the same times are equal, and so are their results and events.
@@ -18,7 +19,8 @@
 //! - `path_index` contains exactly the files below `nodes`, and `timers` exactly the nodes with a deadline. Until the
 //!   last edit of `nodes` is processed, this does not hold, and reads search the nodes.
 //!
-//! The semantics are etcd v2's, including every peculiarity that clients can see.
+//! The semantics are etcd v2's, including every peculiarity that clients can see. [`v3`] shows the same nodes to
+//! clients of etcd's v3 API.
 
 mod change_image;
 mod command;
@@ -38,6 +40,7 @@ mod tests;
 mod timers;
 mod transaction;
 mod undo;
+pub mod v3;
 pub mod wheel;
 
 use std::cmp::Reverse;
@@ -50,7 +53,7 @@ pub(crate) use change_image::{decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    Put, PutMode, Signed, Transaction, VERSION_WITH_SIGNATURES, Value,
+    Put, PutMode, Signed, Transaction, VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
 };
 pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
@@ -82,6 +85,9 @@ pub struct Tree {
     path_index: PathIndex,
     nodes: Nodes,
     timers: Timers,
+    attachments: v3::Attachments,
+    /// Root before the running transaction, if that has several operations.
+    before: Option<Node>,
     /// Nodes that were removed from the timers and have not expired yet. Empty between commands.
     due: BinaryHeap<Reverse<Due>>,
     index: Index,
@@ -107,13 +113,21 @@ impl Default for Tree {
 impl Tree {
     /// Creates an empty tree at index 0.
     pub fn new() -> Self {
+        let root = Node::directory(Key::root(), Index::default(), Index::default(), None);
+        Self { timers: Timers::new(), ..Self::scratch(root, Index::default(), Timestamp::default()) }
+    }
+
+    /// Creates a tree for a preview. Nothing is derived from its nodes, so the caller must not process its edits.
+    fn scratch(root: Node, index: Index, time: Timestamp) -> Self {
         Self {
-            nodes: Nodes::new(Node::directory(Key::root(), Index::default(), Index::default(), None)),
+            nodes: Nodes::new(root),
             path_index: PathIndex::default(),
-            timers: Timers::new(),
+            timers: Timers::unused(),
+            attachments: v3::Attachments::default(),
+            before: None,
             due: BinaryHeap::new(),
-            index: Index::default(),
-            time: Timestamp::default(),
+            index,
+            time,
             bytes: 0,
         }
     }
@@ -142,6 +156,8 @@ impl Tree {
     /// Does the same as [`Tree::apply`], but leaves the path index, the timers and the size to
     /// [`Tree::process_edits`]. The next command updates them first.
     ///
+    /// Both drop the reply to a command of the v3 API, even an error: [`Tree::apply_v3`] returns it.
+    ///
     /// # Errors
     ///
     /// Those of [`Tree::apply`].
@@ -158,12 +174,20 @@ impl Tree {
             Command::Delete(delete) => self.delete(delete).map(|effect| effects.push(effect)),
             Command::CreateInOrder(create) => self.create_in_order(create).map(|effect| effects.push(effect)),
             Command::Expire => Ok(()),
+            Command::V3(command) => {
+                let _reply = self.apply_v3(time, *command, effects);
+                return Ok(own);
+            }
             Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Signed(_) => {
                 let Signed { transaction, advance_to, .. } = command.into();
                 let to = advance_to.unwrap_or_default().min(ADVANCED_INDEX_MAX);
                 self.run_transaction(transaction, effects).map(|()| self.index = self.index.max(to))
             }
         };
+        let before = self.before.take();
+        if self.revision() != 0 {
+            self.revise(before.as_ref(), effects, own);
+        }
         outcome.map(|()| own)
     }
 
@@ -184,6 +208,9 @@ impl Tree {
                 // The node is gone if a directory above it expired first: that is one change.
                 if self.get(&due.key).is_ok() {
                     effects.push(self.expire(&due.key));
+                    if self.revision() != 0 {
+                        self.revise(None, effects, effects.len() - 1);
+                    }
                 } else {
                     budget -= 1;
                 }
@@ -320,6 +347,8 @@ impl Tree {
                         self.timers.set(new.key(), new.deadline());
                     }
                     self.bytes = self.bytes + new.value().len() - old.value().len();
+                    self.attachments.remove(&old);
+                    self.attachments.insert(&new);
                     self.path_index.insert(new);
                 }
                 Edit::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
@@ -335,6 +364,7 @@ impl Tree {
             self.timers.set(node.key(), Some(deadline));
         }
         if !node.is_dir() {
+            self.attachments.insert(node);
             self.path_index.insert(node.clone());
         }
     }
@@ -345,6 +375,7 @@ impl Tree {
             self.timers.cancel(node.key());
         }
         if !node.is_dir() {
+            self.attachments.remove(node);
             self.path_index.remove(node.key());
         }
     }

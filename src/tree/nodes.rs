@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::{self, Key};
+use crate::model::stamp::Stamp;
 use crate::node::{Children, Content, Node};
 
 /// Root of the tree, and the edits that the tree has not processed yet, oldest first.
@@ -75,6 +76,11 @@ impl Nodes {
     /// Inserts `node`, and missing directories above it with the index `index`. No node may exist at its key,
     /// and the path must not lead through a file.
     pub(super) fn insert(&mut self, node: Node, index: Index) {
+        self.insert_with(node, |key| Node::directory(key, index, index, None));
+    }
+
+    /// Does the same as [`Nodes::insert`], with a function that makes the missing directories.
+    pub(super) fn insert_with(&mut self, node: Node, make_directory: impl Fn(Key) -> Node) {
         let above = key::parent(node.key()).expect("the root is always there");
         let mut directory = &mut self.root;
         // Keys of the missing directories, the deepest first. Each is derived from the one below it, so that long
@@ -88,7 +94,7 @@ impl Nodes {
                     missing.extend(upwards.take_while(|key| key.len() >= path.len()));
                 }
                 let key = missing.pop().expect("all directories below a missing one are missing");
-                let made = Node::directory(key, index, index, None);
+                let made = make_directory(key);
                 self.edits.push_back(Edit::Inserted(made.clone()));
                 children.insert(made);
             }
@@ -124,6 +130,11 @@ impl Nodes {
         // Read the deadline back: the end of time means no deadline.
         let (key, deadline) = (directory.key.clone(), directory.deadline.get());
         self.edits.push_back(Edit::DeadlineChanged(key, deadline));
+    }
+
+    /// Returns the stamp of the root for a change. A root without one gets [`Stamp::INITIAL`].
+    pub(super) fn root_stamp(&mut self) -> &mut Stamp {
+        self.root.make_mut().stamp.get_or_insert_with(|| Box::new(Stamp::INITIAL))
     }
 
     /// Returns the node at `path` for a change. The node must exist.

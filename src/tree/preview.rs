@@ -1,10 +1,5 @@
 //! Previews: the content that a transaction would leave, computed on a view.
 
-use std::collections::BinaryHeap;
-
-use super::nodes::Nodes;
-use super::path_index::PathIndex;
-use super::timers::Timers;
 use super::{Effect, Transaction, Tree, TreeError};
 use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
@@ -23,15 +18,7 @@ pub(crate) fn preview(
     transaction: Transaction,
     mut on_effect: impl FnMut(Effect),
 ) -> Result<Node, TreeError> {
-    let mut scratch = Tree {
-        nodes: Nodes::new(root),
-        path_index: PathIndex::default(),
-        timers: Timers::unused(),
-        due: BinaryHeap::new(),
-        index,
-        time,
-        bytes: 0,
-    };
+    let mut scratch = Tree::scratch(root, index, time);
     transaction.checks.iter().try_for_each(|check| scratch.check(check))?;
     for operation in transaction.operations {
         on_effect(scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?);

@@ -112,7 +112,9 @@ impl Tree {
         let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };
         let deadline = self.deadline(put.ttl_ms);
         let index = self.take_index();
-        let node = Node::file(existing.key().clone(), existing.created(), index, deadline, value);
+        let stamp = self.stamp_of_write(existing.key(), Some(existing), put.refresh);
+        let node =
+            Node::stamped_file(existing.key().clone(), existing.created(), index, deadline, value, stamp);
         self.nodes.replace(node.clone());
         self.effect(action, node, Some(existing.clone()), put.refresh)
     }
@@ -135,7 +137,8 @@ impl Tree {
         let node = if new.dir {
             Node::directory(new.key, index, index, new.deadline)
         } else {
-            Node::file(new.key, index, index, new.deadline, new.value.0)
+            let stamp = self.stamp_of_write(&new.key, previous.as_ref(), refresh);
+            Node::stamped_file(new.key, index, index, new.deadline, new.value.0, stamp)
         };
         match &previous {
             Some(_) => self.nodes.replace(node.clone()),
@@ -148,7 +151,7 @@ impl Tree {
     pub(super) fn effect(&self, action: Action, node: Node, previous: Option<Node>, refresh: bool) -> Effect {
         let mut change = Change::new(action, node, previous, self.time);
         change.refresh = refresh;
-        Effect { change: Arc::new(change), removed: None }
+        Effect::new(Arc::new(change), None)
     }
 
     pub(super) fn take_index(&mut self) -> Index {
@@ -156,7 +159,7 @@ impl Tree {
         self.index
     }
 
-    fn deadline(&self, ttl_ms: Option<u64>) -> Option<Timestamp> {
+    pub(super) fn deadline(&self, ttl_ms: Option<u64>) -> Option<Timestamp> {
         ttl_ms.map(|ttl| self.time.after(Duration::from_millis(ttl)))
     }
 }

@@ -6,7 +6,7 @@ use crate::node::Node;
 
 impl Tree {
     /// Runs the operations in order if all checks hold. Each takes the next index. If one fails, the old root
-    /// is restored.
+    /// is restored. Otherwise the caller takes it from `before`.
     pub(super) fn run_transaction(
         &mut self,
         transaction: Transaction,
@@ -16,14 +16,14 @@ impl Tree {
             self.check(check)?;
         }
         // A refused operation changes nothing. So a single one needs no old root, with which it would copy its path.
-        let root = (transaction.operations.len() > 1).then(|| self.nodes.root().clone());
+        self.before = (transaction.operations.len() > 1).then(|| self.nodes.root().clone());
         let (index, before) = (self.index, effects.len());
         for operation in transaction.operations {
             match self.run_operation(operation) {
                 Ok(effect) => effects.push(effect),
                 Err(refused) => {
                     effects.truncate(before);
-                    root.into_iter().for_each(|root| self.nodes.roll_back(root));
+                    self.before.take().into_iter().for_each(|root| self.nodes.roll_back(root));
                     self.index = index;
                     return Err(refused.with_index(index));
                 }

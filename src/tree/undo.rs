@@ -16,7 +16,7 @@ use crate::node::{Children, Node};
 /// Index of a change whose deleted directory is no longer recorded.
 pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) -> Result<Node, Index> {
     let mut nodes = Nodes::new(root);
-    for Effect { change, removed } in changes {
+    for Effect { change, removed, .. } in changes {
         let (key, index) = (change.key(), change.index());
         let current = find(nodes.root(), key).cloned();
         let is_removal = change.action.is_removal();

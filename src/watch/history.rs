@@ -124,7 +124,7 @@ impl History {
         let record = |change: &Arc<Change>| {
             while removed.next_if(|removed| removed.index < change.index()).is_some() {}
             let removed = removed.next_if(|removed| removed.index == change.index());
-            Effect { change: Arc::clone(change), removed: removed.map(|removed| removed.node.clone()) }
+            Effect::new(Arc::clone(change), removed.map(|removed| removed.node.clone()))
         };
         self.from(index).map(record).collect()
     }

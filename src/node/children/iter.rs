@@ -31,7 +31,7 @@ impl<'a, T: Named + Clone> Iter<'a, T> {
 }
 
 impl<'a, T> Iter<'a, T> {
-    pub(super) fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self { above: Vec::new(), items: Items::Small([].iter()) }
     }
 
@@ -68,6 +68,22 @@ impl<'a, T> Iter<'a, T> {
                 self.items = Items::Leaf(leaf.slots.get(position..).unwrap_or_default().iter())
             }
             Page::Inner(_) => unreachable!("the loop ends at a small page or a leaf"),
+        }
+    }
+
+    /// Continues with the first child below `page` whose name is not less than `name`.
+    pub(super) fn enter_at_name(&mut self, page: &'a Page<T>, name: &[u8])
+    where
+        T: Named + Clone,
+    {
+        match page {
+            Page::Small(small) => self.enter_at(page, small.find(name).unwrap_or_else(|position| position)),
+            Page::Leaf(leaf) => self.enter_at(page, leaf.slots.partition_point(|slot| slot.name() < name)),
+            Page::Inner(inner) => {
+                let route = inner.route(name);
+                self.above.push(inner.branches[route + 1..].iter());
+                self.enter_at_name(&inner.branches[route].page, name);
+            }
         }
     }
 

@@ -148,6 +148,15 @@ impl<T: Named + Clone> Children<T> {
         iter
     }
 
+    /// Iterates over the children whose name is not less than `name`, in order. `name` may be any bytes.
+    pub(crate) fn seek(&self, name: &[u8]) -> Iter<'_, T> {
+        let mut iter = Iter::empty();
+        if let Some(root) = self.0.as_deref() {
+            iter.enter_at_name(root, name);
+        }
+        iter
+    }
+
     /// Compares two maps. Yields the two children of each name, in order, but skips pages that both maps
     /// share.
     ///

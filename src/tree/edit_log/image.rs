@@ -27,7 +27,7 @@ impl EditLog {
         let (mut bytes, mut image) = (codec::encode(&(self.oldest, self.was_signed)), Vec::new());
         for record in &self.records {
             codec::encode_into(&(&*record.signature, record.rest.len() as u64 + 1), &mut bytes);
-            for Effect { change, removed } in record.effects() {
+            for Effect { change, removed, .. } in record.effects() {
                 image.clear();
                 encode_change(change, &mut image);
                 codec::encode_into(&Slice(&image), &mut bytes);
@@ -78,7 +78,7 @@ fn take_effect(bytes: &mut &[u8]) -> Result<Effect, ImageError> {
         loader.get_or_insert_with(Loader::new).chunk(chunk)?;
     }
     let removed = loader.and_then(|loader| loader.into_root().descendant(change.key()).cloned());
-    Ok(Effect { change, removed })
+    Ok(Effect::new(change, removed))
 }
 
 /// Decodes the value at the start of `bytes`, and removes it from them.

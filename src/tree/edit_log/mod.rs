@@ -105,7 +105,7 @@ impl EditLog {
         let Signature { author, note } = &*signature;
         self.was_signed |= note.is_some() || matches!(author, Some(Author::User(_) | Author::Mirror(_)));
         let mut bytes = note.as_ref().map_or(0, String::len);
-        for Effect { change, removed } in once(&mut first).chain(&mut rest) {
+        for Effect { change, removed, .. } in once(&mut first).chain(&mut rest) {
             bytes += change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes);
             let Some(directory) = removed else { continue };
             let add = |sum: usize, node: &Node| {
@@ -167,7 +167,7 @@ impl EditLog {
 }
 
 /// Whether `effect` writes, replaces or deletes a node without a TTL. The store's own data does not count.
-pub fn is_edit(Effect { change, removed }: &Effect) -> bool {
+pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
     let is_permanent = |node: &Node| node.deadline().is_none();
     let touches_permanent = (!change.action.is_removal() && is_permanent(&change.node))
         || change.prev_node.as_ref().is_some_and(is_permanent)

@@ -1,0 +1,183 @@
+//! Ranges: the files of keys in byte order, which is not the order of the tree.
+//!
+//! ```text
+//!   children by name    a           a-b    a0           a is a directory
+//!   keys in order       a    a-b    a/x    a0           its content waits, because `-` < `/` < `0`
+//! ```
+//! In each directory, the file of a part sorts by the part, and the content of a child by the part and a slash. Plain
+//! and escaped names are two sorted runs, which are merged. The root is the empty part among the children of `/~`.
+
+use std::borrow::Cow;
+
+use super::KeyRange;
+use super::mapping::{self, ESCAPE, Level, RELATIVE};
+use crate::node::{ChildIter, Node};
+
+/// Least name after all escaped ones.
+const AFTER_ESCAPED: &[u8] = b"_&";
+
+/// Iterates over the files of the keys in `range`, in the order of the keys.
+///
+/// Finding the first file takes a few searches for each level. No key is built, so counting is cheap, too.
+pub fn range<'a, 'r>(root: &'a Node, range: &'r KeyRange) -> impl Iterator<Item = &'a Node> + use<'a, 'r> {
+    if range.is_single() {
+        return Files { single: mapping::get(root, &range.key), path: Vec::new() };
+    }
+    let bounds = Bounds { low: &range.key, high: (!range.is_open()).then_some(&range.end) };
+    let mut top = Directory::open(root.child(RELATIVE), Level::Relative, bounds);
+    top.waiting.insert(0, Child { part: Cow::default(), node: root });
+    Files { single: None, path: vec![top] }
+}
+
+/// Iterator over files. Its stack is on the heap, so the depth of the tree is not limited by the thread's stack.
+struct Files<'a, 'r> {
+    single: Option<&'a Node>,
+    path: Vec<Directory<'a, 'r>>,
+}
+
+impl<'a> Iterator for Files<'a, '_> {
+    type Item = &'a Node;
+
+    fn next(&mut self) -> Option<&'a Node> {
+        while let Some(directory) = self.path.last_mut() {
+            if let Some(Child { part, node }) = directory.take_waiting() {
+                let level = if node.key().is_root() { Level::Root } else { Level::Below };
+                let content =
+                    directory.bounds.below(&part).map(|bounds| Directory::open(Some(node), level, bounds));
+                self.path.extend(content);
+            } else if let Some(child) = directory.take_child() {
+                let node = child.node;
+                if node.is_dir() {
+                    directory.waiting.push(child);
+                }
+                if let Some(file) = mapping::file_of(node) {
+                    return Some(file);
+                }
+            } else {
+                self.path.pop();
+            }
+        }
+        self.single.take()
+    }
+}
+
+/// Bounds of a range, without the start that all keys in a directory share.
+#[derive(Clone, Copy)]
+struct Bounds<'r> {
+    low: &'r [u8],
+    /// Exclusive. `None` if the range ends after the directory.
+    high: Option<&'r [u8]>,
+}
+
+impl<'r> Bounds<'r> {
+    /// Returns the bounds for the content of the child `part`. `None` if all of it is outside.
+    fn below(self, part: &[u8]) -> Option<Self> {
+        let within = |bound: &'r [u8]| bound.strip_prefix(part)?.strip_prefix(b"/");
+        let low = within(self.low).or_else(|| is_before_content(self.low, part).then_some(&[][..]))?;
+        let high = self.high.and_then(within);
+        let is_beyond = self.high.is_some_and(|bound| is_before_content(bound, part));
+        (!is_beyond).then_some(Self { low, high })
+    }
+}
+
+/// Whether `text` is less than `part` followed by a slash.
+fn is_before_content(text: &[u8], part: &[u8]) -> bool {
+    text.strip_prefix(part).map_or_else(|| text < part, |rest| rest.first().is_none_or(|&next| next < b'/'))
+}
+
+/// Child that v3 sees.
+struct Child<'a> {
+    part: Cow<'a, [u8]>,
+    node: &'a Node,
+}
+
+/// Position in a directory.
+struct Directory<'a, 'r> {
+    bounds: Bounds<'r>,
+    plain: Run<'a>,
+    escaped: Run<'a>,
+    /// Child directories whose content is still to come. Each part begins with the one before, and its content comes first.
+    waiting: Vec<Child<'a>>,
+}
+
+impl<'a, 'r> Directory<'a, 'r> {
+    fn open(node: Option<&'a Node>, level: Level, bounds: Bounds<'r>) -> Self {
+        let low = bounds.low;
+        // A part before the lower bound can have content after it, if the bound begins with the part.
+        let first_part = low.iter().position(|&byte| byte == b'/').map_or(low.len(), |slash| slash + 1);
+        let starts = (0..first_part).filter(|&end| low[end] <= b'/').map(|end| &low[..end]);
+        let directories =
+            starts.filter_map(|part| node?.child(&level.name_of(part)).filter(|child| child.is_dir()));
+        let waiting =
+            directories.filter_map(|node| Some(Child { part: level.part_of(node.name())?, node })).collect();
+        let low_escaped = if low.is_empty() { Cow::Borrowed(ESCAPE) } else { mapping::escape(low).into() };
+        let plain = Run::open(node, level, false, low, bounds.high);
+        let escaped = Run::open(node, level, true, low_escaped.as_bytes(), bounds.high);
+        Self { bounds, plain, escaped, waiting }
+    }
+
+    /// Takes the next directory whose content comes before all remaining children.
+    fn take_waiting(&mut self) -> Option<Child<'a>> {
+        let is_later = |run: &Run<'_>, part: &[u8]| {
+            run.next.as_ref().is_none_or(|next| !is_before_content(&next.part, part))
+        };
+        self.waiting.pop_if(|last| is_later(&self.plain, &last.part) && is_later(&self.escaped, &last.part))
+    }
+
+    /// Takes the child with the least part.
+    fn take_child(&mut self) -> Option<Child<'a>> {
+        let is_escaped =
+            |escaped: &Child<'_>| self.plain.next.as_ref().is_none_or(|plain| escaped.part < plain.part);
+        let run = if self.escaped.next.as_ref().is_some_and(is_escaped) {
+            &mut self.escaped
+        } else {
+            &mut self.plain
+        };
+        let child = run.next.take()?;
+        run.advance(self.bounds.high);
+        Some(child)
+    }
+}
+
+/// The children with plain names, or those with escaped names, in the order of their parts.
+struct Run<'a> {
+    directory: Option<&'a Node>,
+    level: Level,
+    is_escaped: bool,
+    next: Option<Child<'a>>,
+    rest: ChildIter<'a, Node>,
+}
+
+impl<'a> Run<'a> {
+    fn open(
+        directory: Option<&'a Node>,
+        level: Level,
+        is_escaped: bool,
+        name: &[u8],
+        high: Option<&[u8]>,
+    ) -> Self {
+        let mut run = Self { directory, level, is_escaped, next: None, rest: seek(directory, name) };
+        run.advance(high);
+        run
+    }
+
+    /// Finds the next child, if there is one with a part before `high`.
+    fn advance(&mut self, high: Option<&[u8]>) {
+        while let Some(node) = self.rest.next() {
+            let name = node.name();
+            if name.starts_with(ESCAPE) != self.is_escaped {
+                if self.is_escaped {
+                    return;
+                }
+                self.rest = seek(self.directory, AFTER_ESCAPED);
+            } else if let Some(part) = self.level.part_of(name) {
+                self.next = high.is_none_or(|high| *part < *high).then_some(Child { part, node });
+                return;
+            }
+        }
+    }
+}
+
+fn seek<'a>(directory: Option<&'a Node>, name: &[u8]) -> ChildIter<'a, Node> {
+    directory.and_then(Node::entries).map_or_else(ChildIter::empty, |children| children.seek(name))
+}
