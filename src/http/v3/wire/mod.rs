@@ -13,7 +13,7 @@ mod schema;
 mod status;
 mod streams;
 
-pub(crate) use encoding::{Encoding, Splitter, timeout};
+pub(crate) use encoding::{Encoding, timeout};
 pub(crate) use schema::{Message, estimated_bytes};
 pub(crate) use status::{Code, Status};
 pub(crate) use streams::{Requests, Responses, response_body, stream_body};

@@ -154,7 +154,7 @@ impl<T: Field> Field for Option<T> {
 
 /// Implements [`Field`] for types that a variant of [`Value`] and [`Slot`] holds as they are.
 macro_rules! fields {
-    ($($(for<$item:ident>)? $variant:ident($type:ty)),*) => {$(
+    ($($variant:ident$(<$item:ident>)?($type:ty)),*) => {$(
         impl$(<$item: Field>)? Field for $type {
             fn value(&self) -> Value<'_> {
                 Value::$variant(self)
@@ -167,8 +167,7 @@ macro_rules! fields {
     )*};
 }
 
-fields!(Bool(bool), Signed(i64), Unsigned(u64), Bytes(Bytes), Text(String));
-fields!(for<T> List(Vec<T>));
+fields!(Bool(bool), Signed(i64), Unsigned(u64), Bytes(Bytes), Text(String), List<T>(Vec<T>));
 
 /// Declares structs. A field is its tag, its name, its JSON name if that differs, and its type.
 macro_rules! messages {
