@@ -55,6 +55,7 @@ fn header() -> SnapshotHeader {
         identity: Identity { cluster: ClusterId::new(7), member: MemberId::new(1) },
         last: EntryId { term: Term::new(1), index: LogIndex::new(50) },
         membership: Membership::alone(MemberId::new(1)),
+        has_v3: false,
         meta: codec::encode(&(100_u64, 1_700_000_000_000_u64)),
     }
 }

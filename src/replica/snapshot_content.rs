@@ -11,6 +11,8 @@
 //!
 //! A block has the form of a change with an index that no tree reaches, and its key names the format of its value. Each
 //! version drops such changes from the history. So 0.1 and 0.2 read these snapshots, and only lose the edits.
+//!
+//! With etcd's v3 API enabled, nodes have stamps, and the header has a format version that 0.1 and 0.2 refuse.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -20,12 +22,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
+use crate::model::entry::{EntryId, Membership};
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{EditLimits, EditLog, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change};
-use crate::wal::{SnapshotHeader, SnapshotReader, WalError};
+use crate::tree::{
+    EditLimits, EditLog, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change, v3,
+};
+use crate::wal::{Identity, SnapshotHeader, SnapshotKind, SnapshotReader, WalError};
 
 const CHANGES: u8 = 1;
 const NODES: u8 = 2;
@@ -70,6 +75,18 @@ pub(crate) struct LoadedSnapshot {
 }
 
 impl SnapshotContent {
+    /// Returns the header of a snapshot with this content.
+    pub(crate) fn header(
+        &self,
+        kind: SnapshotKind,
+        identity: Identity,
+        last: EntryId,
+        membership: Membership,
+    ) -> SnapshotHeader {
+        let (has_v3, meta) = (v3::revision(&self.root) != 0, codec::encode(&self.meta));
+        SnapshotHeader { kind, identity, last, membership, has_v3, meta }
+    }
+
     /// Writes the content. Stops early if `stop` is set.
     ///
     /// Returns the errors of `writer`, and one that says that it was stopped.

@@ -10,7 +10,6 @@ use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, Sna
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
 use super::{Answer, Output, Outputs, Replica};
-use crate::model::codec;
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, MemberId, Term};
 use crate::raft::{self, Envelope, Message};
@@ -187,13 +186,7 @@ impl Replica {
     }
 
     pub(super) fn header(&self, kind: SnapshotKind, content: &SnapshotContent) -> SnapshotHeader {
-        SnapshotHeader {
-            kind,
-            identity: self.identity,
-            last: self.replicated.applied,
-            membership: self.replicated.membership.clone(),
-            meta: codec::encode(&content.meta),
-        }
+        content.header(kind, self.identity, self.replicated.applied, self.replicated.membership.clone())
     }
 
     /// Handles the result of a background job.

@@ -28,7 +28,8 @@
 //! | continue with one member after the majority is lost | [`Store::recover_cluster`] |
 //!
 //! A restored or recovered store is a new cluster, with a new id. Its index jumps by [`RESTORE_INDEX_JUMP`], so no
-//! watcher and no fencing token from before is ahead of it.
+//! watcher and no fencing token from before is ahead of it. The revision of etcd's v3 API jumps, too, and all earlier
+//! ones count as compacted.
 
 use std::io::{Read, Write};
 use std::path::Path;

@@ -31,6 +31,9 @@ const MAGIC: [u8; 8] = *b"SPINSNAP";
 /// Format version of the stream and its header.
 const VERSION: u32 = 3;
 
+/// Format version once etcd's v3 API is enabled. Only the content differs, which 0.2 would take for damage.
+const VERSION_WITH_V3: u32 = 4;
+
 /// Size of the fields before the encoded header.
 const PREFIX_BYTES: usize = 24;
 
@@ -82,6 +85,8 @@ pub struct SnapshotHeader {
     pub last: EntryId,
     /// Members of the cluster at that entry.
     pub membership: Membership,
+    /// Whether the store has enabled etcd's v3 API. This chooses the format version.
+    pub has_v3: bool,
     /// Data for the caller, available before the content is read.
     pub meta: Vec<u8>,
 }
@@ -122,7 +127,7 @@ impl<W: Write> SnapshotWriter<W> {
         let length = length.ok_or_else(|| io::Error::other("the header of the snapshot is too large"))?;
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + encoded.len());
         bytes.extend_from_slice(&MAGIC);
-        bytes.extend_from_slice(&VERSION.to_le_bytes());
+        bytes.extend_from_slice(&if header.has_v3 { VERSION_WITH_V3 } else { VERSION }.to_le_bytes());
         bytes.extend_from_slice(&header.kind.number().to_le_bytes());
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(&crc_of(&[&bytes[8..20], &encoded]).to_le_bytes());
@@ -327,8 +332,9 @@ impl<R: Read> Input<'_, R> {
             return Err(WalError::NotAFileOfOurs { path: self.path.clone() });
         }
         let version = u32::from_le_bytes(field(&prefix, 8));
-        if version != VERSION {
-            return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known: VERSION });
+        if !(VERSION..=VERSION_WITH_V3).contains(&version) {
+            let known = version.clamp(VERSION, VERSION_WITH_V3);
+            return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known });
         }
         let damaged = |what| WalError::damaged(self.path.clone(), 0_u64, what);
         let length = u32::from_le_bytes(field(&prefix, 16));
@@ -350,6 +356,7 @@ impl<R: Read> Input<'_, R> {
             identity: Identity { cluster: header.cluster, member: header.member },
             last: header.last,
             membership: header.membership,
+            has_v3: version == VERSION_WITH_V3,
             meta: header.meta,
         })
     }

@@ -214,7 +214,7 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
     if let Some(last) = after {
         let (kind, membership, meta) =
             (SnapshotKind::Snapshot, Membership::alone(MEMBER), codec::encode(&(0_u64, 0_u64)));
-        let header = SnapshotHeader { kind, identity, last, membership, meta };
+        let header = SnapshotHeader { kind, identity, last, membership, has_v3: false, meta };
         write_snapshot(&disk, &header, |_| Ok(())).unwrap();
     }
     let mut wal =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::load::recover_committed;
-use super::restored_index::restored_index;
+use super::restored_index::{restored_index, restored_revision};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::{FIRST_MEMBER, random, random_cluster};
@@ -69,7 +69,7 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
-    let (LoadedSnapshot { tree, mut edits, .. }, backed_up) = read_backup(reader)?;
+    let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) = read_backup(reader)?;
     // The new cluster may get members of earlier versions.
     edits.was_signed = false;
     // The snapshot covers one entry that was never written, and the log begins after it.
@@ -82,15 +82,9 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         return Err(Error::Backup { what, source: None });
     }
     let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
-    let meta =
-        SnapshotMeta { index: restored_index(tree.index(), backed_up, tree.time()), time: tree.time() };
-    let header = SnapshotHeader {
-        kind: SnapshotKind::Snapshot,
-        identity,
-        last,
-        membership: Membership::alone(FIRST_MEMBER),
-        meta: codec::encode(&meta),
-    };
+    let time = tree.time();
+    let meta = SnapshotMeta { index: restored_index(tree.index(), backed_up, time), time };
+    tree.raise_revision(restored_revision(tree.revision(), backed_up, time));
     let files = tree.file_count();
     let content = snapshot_content::SnapshotContent {
         meta,
@@ -100,6 +94,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         edits: Some(edits),
         applied_proposals: AppliedProposals::default(),
     };
+    let header = content.header(SnapshotKind::Snapshot, identity, last, Membership::alone(FIRST_MEMBER));
     wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
     let config = WalConfig { segment_bytes: StoreConfig::default().segment_bytes, salt_seed: random() };
     Wal::create(disk, config, identity, Some(last))?.close()?;

@@ -15,19 +15,18 @@ use std::sync::atomic::AtomicBool;
 
 use super::backup::BackupFacts;
 use super::load::recover;
-use super::restored_index::restored_index;
+use super::restored_index::{restored_index, restored_revision};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::{random, random_cluster};
 use crate::error::Error;
-use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::model::ids::{MemberId, Timestamp};
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
 use crate::tree::{EditLimits, EditLog, Tree};
-use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, WalError};
+use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotKind, WalError};
 
 /// A member's directory, locked and read, but not changed.
 pub(crate) struct RecoverableDirectory {
@@ -99,7 +98,7 @@ impl RecoverableDirectory {
             membership,
             hard_state,
             last,
-            tree,
+            mut tree,
             edits,
             meta,
         } = self;
@@ -114,13 +113,7 @@ impl RecoverableDirectory {
         applied_proposals.follow(&membership);
         let now = Clock::start(Timestamp::default()).now();
         let meta = SnapshotMeta { index: restored_index(meta.index, meta.time, now), ..meta };
-        let header = SnapshotHeader {
-            kind: SnapshotKind::Snapshot,
-            identity,
-            last,
-            membership,
-            meta: codec::encode(&meta),
-        };
+        tree.raise_revision(restored_revision(tree.revision(), meta.time, now));
         let files = tree.file_count();
         let content = SnapshotContent {
             meta,
@@ -130,6 +123,7 @@ impl RecoverableDirectory {
             edits: Some(edits),
             applied_proposals,
         };
+        let header = content.header(SnapshotKind::Snapshot, identity, last, membership);
         wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
         let hard_state =
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };

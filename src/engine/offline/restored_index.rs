@@ -13,6 +13,7 @@
 //! Stores make fewer changes than that, so their indexes stay below the line.
 
 use crate::model::ids::{Index, Timestamp};
+use crate::model::stamp::Revision;
 
 /// Least index of a restored or recovered store, and its least jump if the clock cannot give the index. It is
 /// greater than any number of changes that can have been made since a backup.
@@ -38,6 +39,12 @@ pub(in crate::engine) fn restored_index(index: Index, backed_up: Timestamp, now:
     }
     // The index was imported, or a clock is wrong. The store keeps its lead over the clock.
     Index::new(index.get().saturating_add(RESTORE_INDEX_JUMP + now.saturating_sub(then)))
+}
+
+/// Does the same as [`restored_index`] for the revision of etcd's v3 API, which rises no faster than an index.
+pub(super) fn restored_revision(revision: Revision, backed_up: Timestamp, now: Timestamp) -> Revision {
+    let restored = restored_index(Index::new(revision.unsigned_abs()), backed_up, now);
+    Revision::try_from(restored.get()).unwrap_or(Revision::MAX)
 }
 
 fn clock_index(time: Timestamp) -> u64 {

@@ -14,6 +14,7 @@ fn header() -> SnapshotHeader {
             voters: [MemberId::new(1), MemberId::new(2)].into(),
             ..Membership::default()
         },
+        has_v3: false,
         meta: b"meta".to_vec(),
     }
 }
@@ -105,7 +106,7 @@ fn reordered_repeated_and_missing_chunks_are_detected() {
 fn newer_versions_and_other_files_are_refused() {
     let mut bytes = written(b"abc");
     bytes[8] = 9;
-    assert!(matches!(read(&bytes), Err(WalError::UnknownVersion { found: 9, known: 3, .. })));
+    assert!(matches!(read(&bytes), Err(WalError::UnknownVersion { found: 9, known: 4, .. })));
     bytes[0] = b'X';
     assert!(matches!(read(&bytes), Err(WalError::NotAFileOfOurs { .. })));
 }
