@@ -8,11 +8,13 @@ use std::fmt;
 use super::Node;
 use crate::model::ids::Index;
 
-/// Whether `node` is a leased key: a contender for a lock, or a file whose TTL was renewed.
+/// Whether `node` is a leased key: a contender for a lock, a file whose TTL was renewed, or one with a lease of etcd's
+/// v3 API.
 pub(crate) fn is_leased(node: &Node) -> bool {
     let has_ttl = node.deadline().is_some();
     !node.is_dir()
-        && (is_renewed(has_ttl, node.created().get(), node.modified().get())
+        && (node.lease().is_some()
+            || is_renewed(has_ttl, node.created().get(), node.modified().get())
             || is_contender(node.name(), node.value()))
 }
 

@@ -182,7 +182,7 @@ impl Store {
     /// other edit. On a mirror, the member runs the revert; the mirror's own guards check it first, if the mirror has
     /// `dir`.
     ///
-    /// The keys of locks, leases and registrations, and other files whose TTL was renewed, belong to the processes
+    /// The keys of locks, leases (also of etcd's v3 API) and registrations, and other files whose TTL was renewed, belong to the processes
     /// that keep them alive. They are not restored, overwritten or deleted, and the directories above them stay.
     /// Before the [last changes](crate::Builder::history), the same holds for all files that have only had a TTL.
     ///

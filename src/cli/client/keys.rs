@@ -44,6 +44,9 @@ pub(crate) struct Node {
     pub(crate) expiration: Option<String>,
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) ttl: i64,
+    /// Whether the key belongs to a lease of etcd's v3 API.
+    #[serde(skip)]
+    pub(crate) leased: bool,
     /// Whether the key is not UTF-8. The response has U+FFFD for each invalid byte.
     #[serde(skip)]
     pub(crate) is_key_damaged: bool,
@@ -71,6 +74,8 @@ struct RawNode<'a> {
     expiration: Option<String>,
     #[serde(default)]
     ttl: i64,
+    #[serde(default)]
+    leased: bool,
 }
 
 impl Node {
@@ -96,7 +101,7 @@ impl Node {
         for child in raw.nodes.unwrap_or_default() {
             nodes.push(Self::parse_at(child.get(), level + 1)?);
         }
-        let RawNode { dir, created_index, modified_index, expiration, ttl, .. } = raw;
+        let RawNode { dir, created_index, modified_index, expiration, ttl, leased, .. } = raw;
         Ok(Self {
             key,
             dir,
@@ -106,6 +111,7 @@ impl Node {
             modified_index,
             expiration,
             ttl,
+            leased,
             is_key_damaged,
             is_value_damaged,
         })

@@ -141,6 +141,8 @@ struct Exporter<'a> {
 struct OmittedKeys {
     /// Number of keys with a TTL.
     with_ttl: usize,
+    /// Number of keys that belong to leases of etcd's v3 API. An import would make them permanent.
+    leased: usize,
     /// Hidden keys, without the keys below them.
     hidden: Vec<String>,
     /// Keys that the format cannot represent, with the reason.
@@ -166,6 +168,8 @@ impl Exporter<'_> {
                     let name = name(&node.key).to_owned();
                     if !self.all && name.starts_with('_') {
                         self.omitted.hidden.push(node.key);
+                    } else if node.has_lease {
+                        self.omitted.leased += 1;
                     } else if !self.with_ttl && node.ttl.is_some() {
                         self.omitted.with_ttl += 1;
                     } else {
@@ -211,6 +215,9 @@ impl OmittedKeys {
         if self.with_ttl > 0 {
             let keys = count(self.with_ttl, "key", "keys");
             eprintln!("omitted {keys} with a TTL; use --all to include such keys");
+        }
+        if self.leased > 0 {
+            eprintln!("omitted {} with a lease of the v3 API", count(self.leased, "key", "keys"));
         }
         if !self.hidden.is_empty() {
             let keys = count(self.hidden.len(), "hidden key", "hidden keys");

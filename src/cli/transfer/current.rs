@@ -20,6 +20,8 @@ pub(crate) struct Current {
     pub(crate) modified: u64,
     /// Remaining TTL in seconds, rounded up; `None` for a key without one.
     pub(crate) ttl: Option<u64>,
+    /// Whether the key belongs to a lease of etcd's v3 API.
+    pub(crate) has_lease: bool,
 }
 
 #[derive(Debug)]
@@ -47,6 +49,7 @@ impl From<client::Node> for Current {
             created: node.created_index,
             modified: node.modified_index,
             ttl,
+            has_lease: node.leased,
         }
     }
 }
@@ -73,6 +76,7 @@ impl Current {
             ttl: node
                 .ttl_at(now)
                 .map(|left| u64::try_from(left.as_millis().div_ceil(1000)).unwrap_or(u64::MAX).max(1)),
+            has_lease: node.lease().is_some(),
         }
     }
 

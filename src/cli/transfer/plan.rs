@@ -249,7 +249,7 @@ impl ImportPlan {
 
     /// Returns whether a key of the target belongs to a lock or a lease. A change would end that.
     fn is_leased(&self, node: &Current) -> bool {
-        node.is_contender() || node.is_renewed() && !self.rules.changes_renewed
+        node.has_lease || node.is_contender() || node.is_renewed() && !self.rules.changes_renewed
     }
 
     /// Returns whether a key of the file belongs to a lock or a lease. A copy would stand for a holder that may be gone.
@@ -330,6 +330,7 @@ mod tests {
             created: modified,
             modified,
             ttl: None,
+            has_lease: false,
         }
     }
 

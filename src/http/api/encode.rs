@@ -182,6 +182,10 @@ fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
 
 /// Adds the fields of `node` that etcd writes last.
 pub(super) fn end_node(out: &mut Vec<u8>, node: &Node) {
+    // Such a key has no TTL, so `import` and `export` would take it for a permanent one.
+    if node.lease().is_some() {
+        field(out, "leased").extend_from_slice(b"true");
+    }
     for (name, index) in [("modifiedIndex", node.modified()), ("createdIndex", node.created())] {
         if index != Index::default() {
             json_writer::number(field(out, name), index.get());

@@ -9,6 +9,7 @@ use crate::model::key::Key;
 use crate::node::Node;
 use crate::node::leased::is_leased;
 use crate::store::Transaction;
+use crate::tree::v3::OWN_VALUE;
 
 /// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.
 const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);
@@ -69,7 +70,11 @@ impl Revert<'_> {
             let stays = node.descendants_with_hidden().any(|node| is_leased(node) || is_unknown(node));
             let is_recursive = self.is_strict && !stays;
             if !is_recursive {
-                next.extend(children(node).map(|child| Step::Restore { current: Some(child), wanted: None }));
+                // A v3 key that has got keys below it is now a file in the directory.
+                let moved = |child: &Node| wanted.filter(|_| stays && child.name() == OWN_VALUE);
+                next.extend(
+                    children(node).map(|child| Step::Restore { current: Some(child), wanted: moved(child) }),
+                );
             }
             if !stays {
                 next.extend([Step::Delete { node, is_recursive }, Step::Restore { current: None, wanted }]);
@@ -78,7 +83,7 @@ impl Revert<'_> {
         }
         let Some(wanted) = wanted else { return self };
         if current.is_none_or(|node| node.value() != wanted.value() || !has_equal_deadline(node, wanted)) {
-            self = self.put(wanted, current.is_some());
+            self = self.put(wanted, current);
         }
         let keys: BTreeSet<&Key> =
             current.into_iter().chain([wanted]).flat_map(children).map(Node::key).collect();
@@ -97,12 +102,12 @@ impl Revert<'_> {
         self
     }
 
-    /// Writes `node` without its children. `exists` tells whether a node of the same kind is at its key.
-    fn put(mut self, node: &Node, exists: bool) -> Self {
+    /// Writes `node` without its children. It replaces `current`, which is of the same kind.
+    fn put(mut self, node: &Node, current: Option<&Node>) -> Self {
         let (ttl, is_strict) = (node.ttl_at(self.now), self.is_strict);
-        self.transaction = self.transaction.put(node.key(), |put| {
+        self.transaction = self.transaction.put(current.unwrap_or(node).key(), |put| {
             let put = if node.is_dir() { put.dir() } else { put.value(node.value()) };
-            let put = match exists {
+            let put = match current.is_some() {
                 // Only the TTL of an existing directory can change.
                 true if node.is_dir() => put.if_exists(),
                 false if !is_strict => put.if_absent(),
@@ -121,8 +126,10 @@ fn children(node: &Node) -> impl Iterator<Item = &Node> {
 }
 
 /// Whether `current` is the node `earlier`, which had no TTL. An update has added one then: a lease creates its keys.
+/// A lease of etcd's v3 API can take over any key.
 fn was_permanent(current: &Node, earlier: Option<&Node>) -> bool {
-    earlier.is_some_and(|node| node.created() == current.created() && node.deadline().is_none())
+    current.lease().is_none()
+        && earlier.is_some_and(|node| node.created() == current.created() && node.deadline().is_none())
 }
 
 /// Whether `node` is a leased key, or a directory that exists only for such keys.

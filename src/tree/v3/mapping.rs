@@ -23,7 +23,7 @@ const RESERVED: &str = "_spinney";
 pub(super) const ESCAPE: &str = "_%";
 
 /// Name of the file that has the key of its directory.
-pub(super) const OWN_VALUE: &str = "_%value";
+pub(crate) const OWN_VALUE: &str = "_%value";
 
 /// Position of a directory, as far as the names of its children depend on it.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -37,6 +37,7 @@ pub use evaluate::{branches, evaluate};
 pub use key_range::KeyRange;
 pub(super) use leases::Attachments;
 pub use leases::{LEASES, Lease, lease, leases};
+pub(crate) use mapping::OWN_VALUE;
 pub use mapping::{PARTS_MAX, get, key_of, path_of};
 pub use range::range;
 pub use reply::{Error, OpResult, Reply};
