@@ -317,6 +317,8 @@ pub mod internals {
     pub mod wal {
         pub use crate::wal::*;
     }
+    /// Write through etcd's v3 API without a server.
+    pub use crate::store::v3::{PendingV3, submit_v3};
     /// Open and recover stores on any disk.
     pub use crate::store::{open_on, recover_cluster_on};
     /// Duplicate detection for proposals.

@@ -18,7 +18,8 @@ use crate::error::Error;
 use crate::model::codec;
 use crate::node::Node;
 use crate::replica::StateMachine;
-use crate::tree::{Command, OperationRef, Transaction, growth, growth_bound};
+use crate::tree::v3::Action;
+use crate::tree::{Command, OperationRef, Transaction, growth, growth_bound, v3_growth, v3_growth_bound};
 
 /// The last write may take the tree beyond its limit by one part in this number. So a store that fills up with
 /// ordinary writes reaches the limit, and reports that it is full.
@@ -81,7 +82,8 @@ impl Admission {
     /// Fails with [`Error::Busy`] if the submitted writes exceed the setting `queue_bytes` already.
     pub(super) fn reserve_queue(&self, command: &Command) -> Result<Reservation, Error> {
         let mut operations = command.operations().peekable();
-        let (counter, limit) = match operations.peek().is_some() && operations.all(OperationRef::is_renewal) {
+        let is_renewal = operations.peek().is_some() && operations.all(OperationRef::is_renewal);
+        let (counter, limit) = match is_renewal || matches!(command.v3_action(), Some(Action::Renew { .. })) {
             true => (&self.renewals, self.queue_bytes_max.max(RENEWAL_QUEUE_BYTES_MIN)),
             false => (&self.writes, self.queue_bytes_max),
         };
@@ -93,7 +95,7 @@ impl Admission {
     ///
     /// Fails with [`Error::NoSpace`] if the tree is full, or would exceed the setting `tree_bytes` with the writes in progress.
     pub(super) fn reserve_growth(&self, command: &Command) -> Result<Reservation, Error> {
-        let bound = growth_bound(command.operations());
+        let bound = command.v3_action().map_or_else(|| growth_bound(command.operations()), v3_growth_bound);
         if bound == 0 {
             return Ok(Reservation::default());
         }
@@ -105,7 +107,10 @@ impl Admission {
             return Ok(reservation);
         }
         let root = self.state.tree().root().clone();
-        let bytes = self.needed_bytes(&root, command.operations())?;
+        let bytes = match command.v3_action() {
+            Some(action) => self.needed_by_v3(&root, action)?,
+            None => self.needed_bytes(&root, command.operations())?,
+        };
         let fits = |reserved: usize| reserved.saturating_add(bytes) <= self.available_bytes();
         self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(bytes, reserved))
     }
@@ -119,7 +124,15 @@ impl Admission {
         root: &Node,
         transaction: &Transaction,
     ) -> Result<Reservation, Error> {
-        let bytes = self.needed_bytes(root, transaction.iter())?;
+        self.reserve_view(self.needed_bytes(root, transaction.iter())?)
+    }
+
+    /// Does the same as [`Admission::reserve_preview`], for a write of etcd's v3 API.
+    pub(super) fn reserve_v3_preview(&self, root: &Node, action: &Action) -> Result<Reservation, Error> {
+        self.reserve_view(self.needed_by_v3(root, action)?)
+    }
+
+    fn reserve_view(&self, bytes: usize) -> Result<Reservation, Error> {
         let fits = |reserved: usize| {
             bytes <= self.excess_bytes() || reserved.saturating_add(bytes) <= self.available_bytes()
         };
@@ -132,12 +145,22 @@ impl Admission {
         root: &'a Node,
         operations: impl Iterator<Item = OperationRef<'a>> + Clone,
     ) -> Result<usize, Error> {
-        let (used, limit, available) = (self.state.tree_bytes(), self.tree_bytes_max, self.available_bytes());
         let keeps_size = operations.clone().all(|operation| operation.is_delete() || operation.is_renewal());
+        self.fitting(keeps_size, |limit| growth(root, operations, limit))
+    }
+
+    /// Returns the growth by `action`, if the tree has space for it alone.
+    fn needed_by_v3(&self, root: &Node, action: &Action) -> Result<usize, Error> {
+        self.fitting(action.is_freeing(), |limit| v3_growth(root, action, limit))
+    }
+
+    /// Returns the result of `growth`, if it fits. That function need not count beyond its argument.
+    fn fitting(&self, keeps_size: bool, growth: impl FnOnce(usize) -> usize) -> Result<usize, Error> {
+        let (used, limit, available) = (self.state.tree_bytes(), self.tree_bytes_max, self.available_bytes());
         if used >= limit && !keeps_size {
             return Err(Error::NoSpace { what: self.usage() });
         }
-        match growth(root, operations, available.max(self.excess_bytes())) {
+        match growth(available.max(self.excess_bytes())) {
             // A node that is renewed twice is copied twice, but only until the command has run.
             bytes if keeps_size && bytes <= self.excess_bytes() => Ok(0),
             bytes if bytes <= available => Ok(bytes),

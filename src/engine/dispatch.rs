@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::ClusterEngine;
 #[cfg(feature = "connect")]
 use super::MirrorEngine;
-use super::admission::{Reservation, Ticket};
+use super::admission::{Admission, Reservation, Ticket};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
 #[cfg(feature = "connect")]
@@ -221,6 +221,10 @@ impl Engine {
         let memory = self.shared.admission.reserve_preview(&before, &transaction)?;
         let after = tree::preview(before.clone(), index, time, transaction, drop)?;
         Ok(Preview { before, after, index, _memory: memory })
+    }
+
+    pub(super) fn admission(&self) -> &Admission {
+        &self.shared.admission
     }
 
     /// Whether all members know this version of the protocol.

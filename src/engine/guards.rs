@@ -16,7 +16,9 @@
 //!
 //! In a cluster, the wait in the queue and all tries of a write count towards its one deadline.
 //!
-//! The renewal of a TTL changes no content, so it concerns no guard.
+//! The renewal of a TTL changes no content, so it concerns no guard. Neither does the end of a lease of etcd's v3 API.
+
+mod v3;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -40,6 +42,7 @@ use crate::model::key::Key;
 use crate::node::Node;
 use crate::os::threads::spawn;
 use crate::replica::StateMachine;
+use crate::tree::v3::Action;
 use crate::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
 
 /// Maximum number of tries, if other members change the directory at the same time.
@@ -136,8 +139,9 @@ impl Guards {
         }
         // Only renewals need a look at the tree.
         let root = command.operations().any(OperationRef::is_renewal).then(|| state.tree().root().clone());
-        let is_concerned = |directory: &&Arc<GuardedDirectory>| {
-            command.operations().any(|operation| edits(operation, &directory.dir, root.as_ref()))
+        let is_concerned = |directory: &&Arc<GuardedDirectory>| match command.v3_action() {
+            Some(Action::Txn(txn)) => txn.may_change(&directory.dir),
+            _ => command.operations().any(|operation| edits(operation, &directory.dir, root.as_ref())),
         };
         self.directories.read().iter().filter(is_concerned).cloned().collect()
     }
@@ -277,7 +281,11 @@ fn write(
     if directories.is_empty() {
         return engine.write_until(command, deadline);
     }
-    let is_transaction = command.transaction().is_some();
+    if let Command::V3(command) = &command
+        && let Action::Txn(txn) = &command.action
+    {
+        return v3::write(engine, command, txn, &directories, deadline);
+    }
     let Signed { transaction, advance_to, signature } = command.into();
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
@@ -298,11 +306,7 @@ fn write(
         };
         let mut transaction = transaction.clone();
         if engine.knows_version(VERSION_WITH_UNCHANGED) {
-            let unchanged = |(directory, content): (&Arc<GuardedDirectory>, &Content)| {
-                let expect = Expect::Unchanged { since: view.index, nodes: content.nodes };
-                Check { key: directory.dir.clone(), expect }
-            };
-            transaction.checks.extend(directories.iter().zip(&view.contents).map(unchanged));
+            transaction.checks.extend(view.conditions(&directories));
         }
         let command = Signed { transaction, advance_to, signature: signature.clone() }.into();
         match engine.write_until(command, deadline) {
@@ -312,10 +316,6 @@ fn write(
                     let has_changed = || Content::of(engine.tree().root(), &key) != *before;
                     directory.dir == key && (has_changed() || may_miss_renewal(&key))
                 }) => {}
-            Ok(WriteResult::Many(changes)) if !is_transaction => {
-                let change = changes.into_iter().next().expect("the operation made a change");
-                return Ok(WriteResult::One(change));
-            }
             result => return result,
         }
     }
@@ -327,6 +327,16 @@ pub(super) struct CheckedView {
     index: Index,
     /// By guarded directory.
     contents: Vec<Content>,
+}
+
+impl CheckedView {
+    /// Iterates over the conditions that `directories` are still in this state.
+    fn conditions(&self, directories: &[Arc<GuardedDirectory>]) -> impl Iterator<Item = Check> {
+        directories.iter().zip(&self.contents).map(|(directory, content)| {
+            let expect = Expect::Unchanged { since: self.index, nodes: content.nodes };
+            Check { key: directory.dir.clone(), expect }
+        })
+    }
 }
 
 /// Content of a directory, as a condition compares it.
@@ -358,6 +368,16 @@ pub(super) fn check(
         let reason = "a key in a guarded directory cannot have a TTL, because no guard can refuse its expiry";
         return Err(Error::Refused { key, reason: reason.to_owned() });
     }
+    run_checks(before, after, *index, directories)
+}
+
+/// Runs the checks of `directories` on a write that turns the root `before`, which is at `index`, into `after`.
+fn run_checks(
+    before: &Node,
+    after: &Node,
+    index: Index,
+    directories: &[Arc<GuardedDirectory>],
+) -> Result<CheckedView, Error> {
     for GuardedDirectory { dir, check } in directories.iter().map(|directory| &**directory) {
         let Some(check) = check else { continue };
         let run = |root: &Node| {
@@ -373,7 +393,7 @@ pub(super) fn check(
         }
     }
     let contents = directories.iter().map(|directory| Content::of(before, &directory.dir)).collect();
-    Ok(CheckedView { index: *index, contents })
+    Ok(CheckedView { index, contents })
 }
 
 /// Returns the first key that `transaction` lets expire, if that would change a guarded directory below `root`.

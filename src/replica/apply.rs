@@ -9,9 +9,9 @@ use crossbeam_utils::sync::ShardedLockWriteGuard;
 
 use super::state_machine::StateMachine;
 use crate::model::codec::{self, DecodeError};
-use crate::model::event::Action;
+use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
-use crate::tree::{Command, Effect, Signature, Tree, TreeError, is_edit};
+use crate::tree::{Command, Effect, Signature, Tree, TreeError, is_edit, v3};
 use crate::watch::CatchUp;
 
 /// Number of commands that run before readers get the lock.
@@ -54,6 +54,28 @@ pub trait ApplyObserver {
 
     /// The command of a caller has run. Readers can see its changes, and watchers have been notified.
     fn done(&mut self, caller: u64, result: Result<&[Effect], TreeError>);
+
+    /// Does the same as [`ApplyObserver::done`], for a command of etcd's v3 API.
+    fn done_v3(&mut self, caller: u64, result: Box<Result<v3::Reply, v3::Error>>);
+}
+
+/// Result of a command. `T` stands for its changes.
+pub(super) enum Ran<T> {
+    Changes(Result<T, TreeError>),
+    V3(Box<Result<v3::Reply, v3::Error>>),
+}
+
+/// Results of callers' commands, in order.
+pub(super) type Outcomes = Vec<Ran<Vec<Arc<Change>>>>;
+
+impl ApplyObserver for Outcomes {
+    fn done(&mut self, _: u64, result: Result<&[Effect], TreeError>) {
+        self.push(Ran::Changes(result.map(|own| own.iter().map(|one| Arc::clone(&one.change)).collect())));
+    }
+
+    fn done_v3(&mut self, _: u64, result: Box<Result<v3::Reply, v3::Error>>) {
+        self.push(Ran::V3(result));
+    }
 }
 
 /// The current batch and its results. Empty between calls, and kept to reuse its memory.
@@ -61,9 +83,9 @@ pub trait ApplyObserver {
 pub(super) struct Applier {
     batch: Vec<DecodedCommand>,
     effects: Vec<Effect>,
-    ran: Vec<(u64, Result<Range<usize>, TreeError>)>,
-    /// Signature of each command, with the end of its effects.
-    signatures: Vec<(usize, Option<Arc<Signature>>)>,
+    ran: Vec<(u64, Ran<Range<usize>>)>,
+    /// Signature of each command, with the range of its own effects.
+    signatures: Vec<(Range<usize>, Option<Arc<Signature>>)>,
     /// Index of the tree, if a command has ended the history after the last effect.
     advanced: Option<Index>,
 }
@@ -109,15 +131,22 @@ impl Applier {
                 tree = self.end_batch(state, tree, observer);
             }
             let may_advance = command.advances_index();
-            let result = tree.apply_to_nodes(time, command, &mut self.effects);
-            let has_advanced = may_advance && result.is_ok();
-            self.signatures.push((self.effects.len(), signature));
+            let own = self.effects.len();
+            let result = match command {
+                Command::V3(command) => Ran::V3(Box::new(tree.apply_v3(time, *command, &mut self.effects))),
+                command => {
+                    let result = tree.apply_to_nodes(time, command, &mut self.effects);
+                    Ran::Changes(result.map(|own| own..self.effects.len()))
+                }
+            };
+            let has_advanced = may_advance && matches!(result, Ran::Changes(Ok(_)));
+            self.signatures.push((own..self.effects.len(), signature));
             // A large directory may have been deleted.
             while tree.process_edits(STEPS_PER_LOCK) == 0 {
                 drop(tree);
                 tree = state.tree.write_again();
             }
-            self.ran.extend(caller.map(|caller| (caller, result.map(|own| own..self.effects.len()))));
+            self.ran.extend(caller.map(|caller| (caller, result)));
             if has_advanced {
                 self.advanced = Some(tree.index());
                 tree = self.end_batch(state, tree, observer);
@@ -161,7 +190,10 @@ impl Applier {
             observer.lag(state.hub.skip_to(index));
         }
         for (caller, result) in self.ran.drain(..) {
-            observer.done(caller, result.map(|own| &self.effects[own]));
+            match result {
+                Ran::Changes(result) => observer.done(caller, result.map(|own| &self.effects[own])),
+                Ran::V3(result) => observer.done_v3(caller, result),
+            }
         }
         self.effects.clear();
     }
@@ -172,9 +204,9 @@ impl Applier {
         if self.effects.iter().any(is_edit) {
             let (mut log, mut start) = (state.edits(), 0);
             // Nodes may have expired after the last command.
-            for (end, signature) in signatures.chain([(self.effects.len(), None)]) {
-                log.record(&self.effects[start..end], signature);
-                start = end;
+            for (own, signature) in signatures.chain([(self.effects.len()..self.effects.len(), None)]) {
+                log.record(&self.effects[start..own.end], own.start - start, signature);
+                start = own.end;
             }
         }
     }

@@ -81,8 +81,7 @@ use crate::model::entry::{Entry, EntryId, LogAppend};
 use crate::model::event::Change;
 use crate::model::ids::{BootId, MemberId, Timestamp};
 use crate::raft::{self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason};
-use crate::tree::EditLimits;
-use crate::tree::TreeError;
+use crate::tree::{EditLimits, TreeError, v3};
 use crate::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError};
 use crate::watch::HistoryLimits;
 use snapshot_content::SnapshotContent;
@@ -269,6 +268,13 @@ pub enum Answer {
         entry: EntryId,
         /// Changes in order, or the error of the tree.
         result: Result<Vec<Arc<Change>>, TreeError>,
+    },
+    /// The command of etcd's v3 API has run on this member.
+    WrittenV3 {
+        /// Entry of the command.
+        entry: EntryId,
+        /// Reply, or the error of the tree.
+        result: Box<Result<v3::Reply, v3::Error>>,
     },
     /// The linearizable read can run on this member now.
     Readable,

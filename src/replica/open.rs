@@ -237,7 +237,7 @@ impl Recovered {
             let may_advance = command.advances_index();
             // A command that was refused before is refused again. That is its result, and no error here.
             let result = self.tree.apply(entry.time, command, effects);
-            self.edits.record(effects, signature);
+            self.edits.record(effects, *result.as_ref().unwrap_or(&effects.len()), signature);
             for effect in effects.drain(..) {
                 self.history.push(effect.change);
             }

@@ -14,11 +14,10 @@ use crate::model::codec::DecodeError;
 use crate::model::dedup::{AppliedProposals, DedupResult};
 use crate::model::edit::{Author, Signature};
 use crate::model::entry::{Entry, EntryId, Membership, Payload};
-use crate::model::event::Change;
 use crate::model::ids::{Index, MemberId, Timestamp};
 use crate::model::key::Key;
 use crate::node::Node;
-use crate::tree::{EditLog, Effect, Tree, TreeError};
+use crate::tree::{EditLog, Tree};
 #[cfg(feature = "http")]
 use crate::watch::Past;
 use crate::watch::{CatchUp, History, Hub, Recorded, SlowWatchers, Watch, WatchRequest, WatchStats};
@@ -191,15 +190,6 @@ pub(super) struct AppliedState {
     signatures: BTreeMap<Option<MemberId>, Arc<Signature>>,
     /// See [`ReplicaConfig::name`](super::ReplicaConfig::name).
     pub(super) name: Option<String>,
-}
-
-/// Results of callers' commands, in order: the changes, or the error of the tree.
-pub(super) type Outcomes = Vec<Result<Vec<Arc<Change>>, TreeError>>;
-
-impl ApplyObserver for Outcomes {
-    fn done(&mut self, _: u64, result: Result<&[Effect], TreeError>) {
-        self.push(result.map(|own| own.iter().map(|one| Arc::clone(&one.change)).collect()));
-    }
 }
 
 impl AppliedState {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use super::apply::{Outcomes, Ran};
 use super::background::SyncJob;
 use super::clock::ClockReading;
-use super::state_machine::Outcomes;
 use super::{Answer, Input, Output, Outputs, Proposal, Replica};
 use crate::model::entry::{Entry, LogAppend, Payload};
 use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
@@ -218,7 +218,10 @@ impl Replica {
         }
         outputs.push(Output::Applied(entries));
         for ((token, entry, is_expired_proposal), result) in callers.into_iter().zip(outcomes) {
-            let written = Answer::Written { entry, result };
+            let written = match result {
+                Ran::Changes(result) => Answer::Written { entry, result },
+                Ran::V3(result) => Answer::WrittenV3 { entry, result },
+            };
             // The leader withdraws a command that it has no space for.
             let withdrawn = || match self.why_refused() {
                 Some(why) => Answer::NoSpace(why),

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::model::codec;
 use crate::model::edit::NOTE_BYTES_MAX;
 use crate::model::key::Key;
+use crate::tree::v3::{self, Action, Write};
 use crate::tree::{Command, Condition};
 
 /// Length that a node created in order adds to the key of its directory: a slash and 20 digits.
@@ -60,6 +61,24 @@ impl Limits<'_> {
     /// Checks a transaction as a whole. Its operations are checked when they are added.
     pub(super) fn transaction(self, command: &Command) -> Result<(), Error> {
         check("transaction", codec::encoded_len(command), self.0.transaction_bytes, "transaction_bytes")
+    }
+
+    /// Checks a write of etcd's v3 API. `key_bytes` limits the path of a key.
+    pub(super) fn v3_action(self, action: &Action) -> Result<(), Error> {
+        let bytes = codec::encoded_len(action);
+        if let Action::Txn(txn) = action {
+            for write in txn.writes() {
+                let Write::Put(put) = write else { continue };
+                // The tree refuses a key without a path.
+                v3::path_of(&put.key).iter().try_for_each(|path| self.key(path))?;
+                put.value.iter().try_for_each(|value| self.values(&value.0, None))?;
+            }
+            // A put is a transaction, too, and its value may be larger than that limit.
+            if txn.compares.len() + txn.writes().count() > 1 {
+                check("transaction", bytes, self.0.transaction_bytes, "transaction_bytes")?;
+            }
+        }
+        check("request", bytes, self.0.record_bytes_max(), "segment_bytes")
     }
 
     /// Checks a command of the HTTP API. Its transactions are checked while they are built.

@@ -20,6 +20,7 @@ mod recover;
 mod service;
 mod status;
 mod transaction;
+pub(crate) mod v3;
 mod value;
 mod view;
 mod waiter;

@@ -316,6 +316,12 @@ impl Command {
         }
     }
 
+    /// Request of etcd's v3 API in the command, if it is one.
+    #[must_use]
+    pub fn v3_action(&self) -> Option<&v3::Action> {
+        if let Self::V3(command) = self { Some(&command.action) } else { None }
+    }
+
     /// Whether the command raises the index, and so ends the history of watchers.
     #[must_use]
     pub fn advances_index(&self) -> bool {

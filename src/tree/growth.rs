@@ -7,7 +7,7 @@
 //! as it is larger. Nothing else is subtracted: the events of a transaction keep each node that it deletes or
 //! writes twice. So growth limits the memory while the command runs, and the size of the tree afterwards.
 //!
-//! Conditions are ignored, because they may hold by the time the command runs.
+//! Conditions are ignored, because they may hold by the time the command runs. So both branches of a v3 transaction count.
 
 #[cfg(test)]
 mod tests;
@@ -16,12 +16,19 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 
+use super::v3::{self, Action, Write};
 use super::{CreateInOrder, OperationRef, Put, PutMode};
-use crate::model::key;
+use crate::model::key::{self, Key};
 use crate::node::{NODE_BYTES, Node};
 
 /// Length that a node's key has beyond that of its directory, if it is created in order.
 const IN_ORDER_NAME_BYTES: usize = 21;
+
+/// Upper bound of the growth by a v3 lease: its file, and the two directories above it.
+const LEASE_BYTES: usize = 3 * (NODE_BYTES + 64);
+
+/// Length that the path of a v3 file gains if it is a directory's own value.
+const OWN_VALUE_BYTES: usize = 1 + v3::OWN_VALUE.len();
 
 /// Returns an upper bound of [`growth`] in any tree. It reads no key, and allocates nothing.
 pub(crate) fn growth_bound<'a>(operations: impl Iterator<Item = OperationRef<'a>>) -> usize {
@@ -49,7 +56,7 @@ pub(crate) fn growth<'a>(
     operations: impl Iterator<Item = OperationRef<'a>>,
     limit: usize,
 ) -> usize {
-    let mut outline = Outline { slots: vec![Slot::Unchanged(root)], children: HashMap::default(), bytes: 0 };
+    let mut outline = Outline::new(root);
     for operation in operations {
         match operation {
             OperationRef::Put(put) => outline.put(put),
@@ -61,6 +68,53 @@ pub(crate) fn growth<'a>(
         }
     }
     outline.bytes
+}
+
+/// Returns an upper bound of [`v3_growth`] in any tree.
+pub(crate) fn v3_growth_bound(action: &Action) -> usize {
+    let bound = |put: &v3::Put| {
+        // It copies a value that only the tree knows.
+        let Some(value) = &put.value else { return usize::MAX };
+        // No byte of a key takes more than four in its path.
+        let node = NODE_BYTES + 4 * put.key.len() + 2 * OWN_VALUE_BYTES;
+        let parts = 2 + put.key.iter().filter(|&&byte| byte == b'/').count();
+        parts.saturating_mul(node).saturating_add(value.0.len())
+    };
+    let lease = if matches!(action, Action::Grant { .. }) { LEASE_BYTES } else { 0 };
+    v3_puts(action).map(bound).fold(lease, usize::saturating_add)
+}
+
+/// Does the same as [`growth`], for a write of etcd's v3 API.
+pub(crate) fn v3_growth(root: &Node, action: &Action, limit: usize) -> usize {
+    if matches!(action, Action::Grant { .. }) {
+        return LEASE_BYTES;
+    }
+    let puts: Vec<(&v3::Put, Key)> =
+        v3_puts(action).filter_map(|put| Some((put, v3::path_of(&put.key).ok()?))).collect();
+    let mut outline = Outline::new(root);
+    for (put, path) in &puts {
+        let replaced = v3::get(root, &put.key);
+        let value =
+            put.value.as_ref().map(|value| &*value.0).or(replaced.map(Node::value)).unwrap_or_default();
+        outline.create_directories(key::parent(path).unwrap_or_default());
+        outline.add(match replaced {
+            Some(file) => value.len().saturating_sub(file.value().len()),
+            // This file becomes an own value, or one that is in the way does.
+            None => NODE_BYTES + path.len() + OWN_VALUE_BYTES + value.len(),
+        });
+        if outline.bytes > limit {
+            break;
+        }
+    }
+    outline.bytes
+}
+
+fn v3_puts(action: &Action) -> impl Iterator<Item = &v3::Put> {
+    let writes = if let Action::Txn(txn) = action { Some(txn.writes()) } else { None };
+    writes
+        .into_iter()
+        .flatten()
+        .filter_map(|write| if let Write::Put(put) = write { Some(put) } else { None })
 }
 
 /// The part of the tree that the operations so far have visited, without keys and values.
@@ -92,6 +146,10 @@ impl Slot<'_> {
 }
 
 impl<'a> Outline<'a> {
+    fn new(root: &'a Node) -> Self {
+        Self { slots: vec![Slot::Unchanged(root)], children: HashMap::default(), bytes: 0 }
+    }
+
     fn put(&mut self, Put { key, mode, value, dir, refresh, .. }: &'a Put) {
         let may_create = *mode == PutMode::Create || *mode == PutMode::Set && !refresh;
         let (Some(above), name) = (key::parent(key), key.name()) else { return };

@@ -57,7 +57,7 @@ pub use command::{
 };
 pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
-pub(crate) use growth::{growth, growth_bound};
+pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;

@@ -1,5 +1,6 @@
 //! Earlier states of the tree, from its changes.
 
+use super::edit_log::is_permanent;
 use super::nodes::{LookupError, Nodes, find};
 use crate::model::event::Effect;
 use crate::model::ids::Index;
@@ -47,7 +48,8 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
 }
 
 /// Returns the node that was at `key` after the change `index`, by undoing the result of
-/// [`EditLog::between`](super::EditLog::between). Edits do not tell which files had a TTL then, so it has none.
+/// [`EditLog::between`](super::EditLog::between). Edits do not tell which files had a TTL or a lease then, so
+/// it has none.
 ///
 /// # Errors
 ///
@@ -57,8 +59,7 @@ pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Resu
     let top = undone.descendant(key).into_iter();
     let all = top.flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
     // A directory that is younger than `index` was created for keys with a TTL, unless it holds restored nodes.
-    let is_doubtful =
-        |node: &&Node| if node.is_dir() { node.created() > index } else { node.deadline().is_some() };
+    let is_doubtful = |node: &&Node| if node.is_dir() { node.created() > index } else { !is_permanent(node) };
     let doubtful: Vec<&Node> = all.filter(is_doubtful).collect();
     let mut nodes = Nodes::new(undone.clone());
     for node in doubtful.into_iter().rev() {

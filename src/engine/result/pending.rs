@@ -11,6 +11,7 @@ use super::oneshot::Oneshot;
 use crate::engine::clock::Clock;
 use crate::error::Error;
 use crate::model::event::Change;
+use crate::tree::v3;
 
 /// Changes that a write made.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub enum WriteResult {
     One(Arc<Change>),
     /// The changes of a transaction, in order.
     Many(Vec<Arc<Change>>),
+    /// The reply to a command of etcd's v3 API, or the reason why the tree has refused it.
+    V3(Box<Result<v3::Reply, v3::Error>>),
 }
 
 impl WriteResult {
@@ -69,9 +72,11 @@ pub trait Outcome: sealed::FromWriteResult {}
 impl Outcome for Arc<Change> {}
 impl Outcome for () {}
 impl Outcome for Vec<Arc<Change>> {}
+#[doc(hidden)]
+impl Outcome for Result<v3::Reply, v3::Error> {}
 
 pub(crate) mod sealed {
-    use super::{Arc, Change, WriteResult};
+    use super::{Arc, Change, WriteResult, v3};
 
     pub trait FromWriteResult: Send + 'static {
         fn from_write_result(result: WriteResult) -> Self;
@@ -85,7 +90,10 @@ pub(crate) mod sealed {
         fn from_write_result(result: WriteResult) -> Self {
             match result {
                 WriteResult::One(change) => change,
-                WriteResult::Many(_) => unreachable!("only transactions make several changes"),
+                // Further changes follow from the first: deleting the file of a v3 lease deletes its keys.
+                result => {
+                    Vec::from_write_result(result).into_iter().next().expect("the operation made a change")
+                }
             }
         }
     }
@@ -95,7 +103,15 @@ pub(crate) mod sealed {
             match result {
                 WriteResult::One(change) => vec![change],
                 WriteResult::Many(changes) => changes,
+                WriteResult::V3(_) => unreachable!("only a command of v3 has a reply"),
             }
+        }
+    }
+
+    impl FromWriteResult for Result<v3::Reply, v3::Error> {
+        fn from_write_result(result: WriteResult) -> Self {
+            let WriteResult::V3(result) = result else { unreachable!("a command of v3 has a reply") };
+            *result
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::model::entry::EntryId;
 use crate::model::ids::Timestamp;
 use crate::raft::{ProposalError, Role};
 use crate::replica::{self, ApplyObserver, ClockReading, Input, Output, Outputs, Proposal, Replica};
-use crate::tree::{Command, Effect, TreeError};
+use crate::tree::{Command, Effect, TreeError, v3};
 use crate::watch::CatchUp;
 
 /// Pause before expiry is tried again after the log had no space for it.
@@ -171,6 +171,10 @@ impl ApplyObserver for Turn<'_> {
     fn done(&mut self, caller: u64, result: Result<&[Effect], TreeError>) {
         let changes = |own: &[Effect]| WriteResult::new(own.iter().map(|effect| Arc::clone(&effect.change)));
         self.openers.extend(self.callers.answer(caller, result.map(changes).map_err(Error::from)));
+    }
+
+    fn done_v3(&mut self, caller: u64, result: Box<Result<v3::Reply, v3::Error>>) {
+        self.openers.extend(self.callers.answer(caller, Ok(WriteResult::V3(result))));
     }
 }
 

@@ -85,15 +85,17 @@ impl EditLog {
         self
     }
 
-    /// Records the `effects` of one command, which begin with the nodes that expired before it. Without a
-    /// `signature`, only those count: see [`Command::take_signature`](super::Command::take_signature).
-    pub fn record(&mut self, effects: &[Effect], signature: Option<Arc<Signature>>) {
-        let expired = effects.iter().take_while(|effect| effect.change.action == Action::Expire).count();
-        for effect in effects[..expired].iter().filter(|effect| is_edit(effect)) {
-            self.push(once(effect.clone()), Arc::default());
+    /// Records the `effects` of one command. Those before the position `own` are of nodes that expired before it. Without
+    /// a `signature`, only those count: see [`Command::take_signature`](super::Command::take_signature).
+    pub fn record(&mut self, effects: &[Effect], own: usize, signature: Option<Arc<Signature>>) {
+        // After the expiry of a v3 key, a permanent file can move back to the place of its directory.
+        for expiry in effects[..own].chunk_by(|_, next| next.change.action != Action::Expire) {
+            if expiry.iter().any(is_edit) {
+                self.push(expiry.iter().filter(|effect| is_edit(effect)).cloned(), Arc::default());
+            }
         }
         if let Some(signature) = signature {
-            self.push(effects[expired..].iter().filter(|effect| is_edit(effect)).cloned(), signature);
+            self.push(effects[own..].iter().filter(|effect| is_edit(effect)).cloned(), signature);
         }
         self.trim();
     }
@@ -166,9 +168,8 @@ impl EditLog {
     }
 }
 
-/// Whether `effect` writes, replaces or deletes a node without a TTL. The store's own data does not count.
+/// Whether `effect` writes, replaces or deletes a permanent node. The store's own data does not count.
 pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
-    let is_permanent = |node: &Node| node.deadline().is_none();
     let touches_permanent = (!change.action.is_removal() && is_permanent(&change.node))
         || change.prev_node.as_ref().is_some_and(is_permanent)
         || removed.as_ref().is_some_and(|directory| directory.descendants_with_hidden().any(is_permanent));
@@ -176,4 +177,9 @@ pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
         change.key().strip_prefix("/_spinney").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     touches_permanent && !is_own()
+}
+
+/// Whether `node` has neither a TTL nor a lease. A directory that a v3 put has created lasts only as long as its keys.
+pub(super) fn is_permanent(node: &Node) -> bool {
+    node.deadline().is_none() && node.lease().is_none() && !node.is_marked()
 }

@@ -33,9 +33,10 @@ impl Run {
         let signature = command.take_signature(Arc::new(Signature { author: None, note: note.clone() }));
         self.has_cleaned_up |= signature.is_none();
         let mut effects = Vec::new();
-        let _ = self.tree.apply(Timestamp::new(time), command.clone(), &mut effects);
-        self.complete.record(&effects, signature.clone());
-        self.limited.record(&effects, signature.clone());
+        let own =
+            self.tree.apply(Timestamp::new(time), command.clone(), &mut effects).unwrap_or(effects.len());
+        self.complete.record(&effects, own, signature.clone());
+        self.limited.record(&effects, own, signature.clone());
 
         let _ = self.model.apply(time, Command::Expire);
         let before = self.model.content.clone();

@@ -116,7 +116,7 @@ fn frames_and_the_cache_keep_their_bytes() {
     let permanent = Put { ttl_ms: None, ..put };
     tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
     let signature = Signature { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
-    log.record(&effects, Some(Arc::new(signature)));
+    log.record(&effects, 0, Some(Arc::new(signature)));
     let edits = Reply::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
     for reply in
         [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members), edits]

@@ -292,7 +292,7 @@ impl World {
                     self.clients.refused.insert(waiting.encoded);
                 }
             }
-            Answer::FromLeader(_) | Answer::Unknown => {
+            Answer::FromLeader(_) | Answer::WrittenV3 { .. } | Answer::Unknown => {
                 self.require(false, || format!("call {token} got the answer to another question"));
             }
         }

@@ -1,0 +1,75 @@
+//! Guarded transactions of etcd's v3 API.
+//!
+//! Comparisons choose a branch, and may read keys outside of the guarded directories. So besides "the directories are
+//! unchanged", the command requires the branches that the check has seen.
+
+use std::sync::Arc;
+
+use super::{GuardedDirectory, TRIES_MAX, is_within, run_checks};
+use crate::engine::Engine;
+use crate::engine::result::pending::{Answer, WriteResult};
+use crate::engine::shared::Deadline;
+use crate::error::Error;
+use crate::tree::v3::{self, Action, Txn};
+use crate::tree::{Command, Effect};
+
+/// Writes `command`, whose action is `txn`, if the checks of `directories` agree.
+pub(super) fn write(
+    engine: &Engine,
+    command: &v3::Command,
+    txn: &Txn,
+    directories: &[Arc<GuardedDirectory>],
+    deadline: Deadline,
+) -> Answer {
+    let mut is_latest = false;
+    for _ in 0..TRIES_MAX {
+        let checked = match check(engine, txn, directories) {
+            Ok(Ok(checked)) => v3::Command { author: command.author.clone(), ..checked },
+            // This member may lack writes that the caller has seen.
+            _ if !is_latest => {
+                engine.wait_for_linearizable_read_until(deadline)?;
+                is_latest = true;
+                continue;
+            }
+            Ok(Err(refused)) => return Ok(WriteResult::V3(Box::new(Err(refused)))),
+            Err(error) => return Err(error),
+        };
+        match engine.write_until(Command::V3(Box::new(checked)), deadline)? {
+            WriteResult::V3(result) if matches!(*result, Err(v3::Error::Stale)) => {}
+            result => return Ok(result),
+        }
+    }
+    Err(Error::Busy)
+}
+
+/// Previews `txn` on the current tree, and runs the checks of `directories` on the result. Returns the command that has
+/// the same effect on them or none, or the error of the tree.
+fn check(
+    engine: &Engine,
+    txn: &Txn,
+    directories: &[Arc<GuardedDirectory>],
+) -> Result<Result<v3::Command, v3::Error>, Error> {
+    let tree = engine.tree();
+    let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
+    drop(tree);
+    let action = Action::Txn(txn.clone());
+    let _memory = engine.admission().reserve_v3_preview(&before, &action)?;
+    let mut leased = None;
+    let note_lease = |Effect { change, revision, .. }| {
+        let is_put = revision != 0 && !change.action.is_removal();
+        let is_guarded = || directories.iter().any(|guarded| is_within(change.key(), &guarded.dir));
+        if is_put && change.node.lease().is_some() && is_guarded() {
+            leased = Some(change.key().clone());
+        }
+    };
+    let after = match v3::preview(before.clone(), index, time, txn.clone(), note_lease) {
+        Ok((after, _)) => after,
+        Err(refused) => return Ok(Err(refused)),
+    };
+    if let Some(key) = leased {
+        let reason = "a key in a guarded directory cannot have a lease, because no guard can refuse its end";
+        return Err(Error::Refused { key, reason: reason.to_owned() });
+    }
+    let checks = run_checks(&before, &after, index, directories)?.conditions(directories).collect();
+    Ok(Ok(v3::Command { action, author: None, checks, branches: Some(v3::branches(&before, txn)) }))
+}
