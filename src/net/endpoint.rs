@@ -201,6 +201,12 @@ impl Endpoint {
         self.shared.has_later_boot.load(Ordering::Relaxed)
     }
 
+    /// Refuses new connections with peers that do not know this `version` of the protocol. Requests to join still
+    /// arrive, so that the owner can give a reason.
+    pub fn require_version(&self, version: u16) {
+        self.shared.version_min.store(version, Ordering::Relaxed);
+    }
+
     /// Returns the statistics of the endpoint and its peers.
     #[must_use]
     pub fn stats(&self) -> Stats {
@@ -429,6 +435,7 @@ fn admit(
         Purpose::Bulk => ConnectionKind::BulkIn,
         Purpose::Join => return Ok(None),
     };
+    shared.check_version(handshake.version)?;
     let peer = peer_or_unlisted_member(shared, handshake.member)?;
     peer.admit(kind, handshake.boot, handshake.order)?;
     Ok(Some((peer, kind)))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, select};
@@ -11,6 +11,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::config::{LocalIdentity, NetConfig};
 use super::connection::Connection;
+use super::error::Refusal;
 use super::event::Event;
 use super::memory_budget::MemoryBudget;
 use super::peer::Peer;
@@ -39,6 +40,8 @@ pub(super) struct EndpointState {
     pub(super) handshakes: AtomicUsize,
     /// Whether a peer has refused this boot, because it has seen a later one of this member.
     pub(super) has_later_boot: AtomicBool,
+    /// Oldest version of the protocol that a peer may use.
+    pub(super) version_min: AtomicU16,
     events: Sender<Event>,
     /// Callback of the owner: see [`notify_owner`](Self::notify_owner).
     on_events: Box<dyn Fn() + Send + Sync>,
@@ -66,6 +69,7 @@ impl EndpointState {
             threads: Arc::default(),
             handshakes: AtomicUsize::new(0),
             has_later_boot: AtomicBool::new(false),
+            version_min: AtomicU16::new(0),
             events,
             on_events: Box::new(on_events),
             last_number: AtomicU64::new(0),
@@ -82,6 +86,11 @@ impl EndpointState {
     pub(super) fn set_local(&self, local: LocalIdentity) {
         *self.local.lock() = local;
         self.sockets.state.lock().open.values().for_each(|connection| connection.close());
+    }
+
+    /// Checks the version of a new connection with a peer.
+    pub(super) fn check_version(&self, version: u16) -> Result<(), Refusal> {
+        if version < self.version_min.load(Ordering::Relaxed) { Err(Refusal::Version) } else { Ok(()) }
     }
 
     /// Returns a number for a new session, greater than all before.

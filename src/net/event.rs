@@ -114,6 +114,7 @@ impl fmt::Debug for Frames {
 /// response.
 pub struct JoinRequest {
     pub(super) bytes: Vec<u8>,
+    pub(super) version: u16,
     pub(super) is_authenticated: bool,
     pub(super) response: Sender<Vec<u8>>,
     /// The connection, which its thread does not use until there is a response.
@@ -125,6 +126,12 @@ impl JoinRequest {
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Newest version of the protocol between members that both sides know.
+    #[must_use]
+    pub fn version(&self) -> u16 {
+        self.version
     }
 
     /// Whether the server has proved that it knows the cluster's secret, or has shown a valid certificate.

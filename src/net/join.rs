@@ -157,8 +157,8 @@ pub(super) fn serve(
     let decoder = Decoder::new(handshake.incoming, &[Kind::JoinRequest], JOIN_BYTES_MAX);
     let bytes = read_one(&mut stream, decoder)?;
     let (response, responses) = crossbeam_channel::bounded(1);
-    let socket = connection.socket().try_clone()?;
-    if !shared.emit(Event::Join(JoinRequest { bytes, is_authenticated, response, socket })) {
+    let (socket, version) = (connection.socket().try_clone()?, handshake.version);
+    if !shared.emit(Event::Join(JoinRequest { bytes, version, is_authenticated, response, socket })) {
         return Ok(());
     }
     shared.notify_owner();

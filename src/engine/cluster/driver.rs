@@ -34,7 +34,7 @@ use crate::raft::{
 };
 use crate::replica::wire::{Extras, SpaceReport};
 use crate::replica::{Answer, Input, Output};
-use crate::tree::Command;
+use crate::tree::{Command, VERSION_WITH_V3};
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
@@ -166,6 +166,9 @@ impl Driver {
             self.local.requests.resume();
         }
         self.note_progress();
+        if self.local.is_v3_enabled() {
+            self.local.endpoint.require_version(VERSION_WITH_V3);
+        }
         self.join.tick(&mut self.local);
         if let Some(member) = self.rejoin.as_mut().and_then(|rejoin| rejoin.tick(&mut self.local)) {
             self.go_on_as(member);
@@ -391,7 +394,7 @@ impl Driver {
                     let _ = self.workers.jobs.send(job);
                 }
                 Output::Answer { token, answer } => {
-                    let is_write = matches!(answer, Answer::Written { .. });
+                    let is_write = matches!(answer, Answer::Written { .. } | Answer::WrittenV3 { .. });
                     *(if is_write { &mut answered.writes } else { &mut answered.others }) += 1;
                     self.answer(token, answer, &mut openers);
                 }
@@ -455,6 +458,10 @@ impl Driver {
                 self.local.health.commits.add(self.local.waited(deadline));
                 let result = result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from);
                 openers.extend(responder.send_in_batch(result));
+            }
+            (PendingRequest::Write { responder, .. }, Answer::WrittenV3 { result, .. }) => {
+                self.local.health.commits.add(self.local.waited(deadline));
+                openers.extend(responder.send_in_batch(Ok(WriteResult::V3(result))));
             }
             (PendingRequest::Write { responder, .. }, Answer::NoSpace(what)) => {
                 responder.send(Err(Error::NoSpace { what }));

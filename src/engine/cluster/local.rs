@@ -84,6 +84,10 @@ impl Local {
         self.replica.step(now, input, &mut self.outputs);
     }
 
+    pub(super) fn is_v3_enabled(&self) -> bool {
+        self.replica.state().tree().revision() != 0
+    }
+
     /// Adds a request whose timeout begins now.
     pub(super) fn begin_new(&mut self, request: PendingRequest) {
         self.begin(request, self.requests.deadline(self.clock.monotonic()));

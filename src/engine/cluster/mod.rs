@@ -93,7 +93,7 @@ use crate::net::PeerTls;
 use crate::net::{Endpoint, RejectedConnections, wire};
 use crate::problem::Problem;
 use crate::raft::{LeaderError, LeaderResponse, Request};
-use crate::tree::Command;
+use crate::tree::{Command, VERSION_WITH_SIGNATURES, VERSION_WITH_V3};
 use crate::voters::Intent;
 use crate::wal::Identity;
 use crate::watch::{Watch, WatchRequest};
@@ -169,16 +169,19 @@ impl ClusterEngine {
         }
         let status = self.status.lock();
         // The version of a voter that is down may be unknown. If the log has a signature, the voter has read it.
+        // That tells nothing about later versions.
         let has_known = |peer: &PeerStatus| {
             peer.version == 0
+                && version <= VERSION_WITH_SIGNATURES
                 && status.membership.is_voter(peer.member)
                 && self.shared.state.edits().was_signed
         };
         let older = status.peers_with_versions().find(|peer| peer.version < version && !has_known(peer));
-        match older {
-            Some(peer) => Err(Error::NotUpgraded { member: status.name_of(peer.member) }),
-            None => Ok(()),
-        }
+        let Some(member) = older.map(|peer| status.name_of(peer.member)) else { return Ok(()) };
+        drop(status);
+        // All members knew v3 when it was enabled, and no older one has been let in since.
+        let is_settled = version <= VERSION_WITH_V3 && self.shared.state.tree().revision() != 0;
+        if is_settled { Ok(()) } else { Err(Error::NotUpgraded { member }) }
     }
 
     /// Starts a linearizable read. When the result is there, this member has applied all that was committed

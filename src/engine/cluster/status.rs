@@ -198,6 +198,8 @@ impl ClusterStatus {
             let way_out = if *refusal == Refusal::Cluster && self.leader.is_none() {
                 "; all initial members need the same setting `peers` and setting `cluster_token`; if the cluster was \
                  recovered or restored, empty this member's directory and let it join as a new member"
+            } else if *refusal == Refusal::Version {
+                "; upgrade the older of the two: with etcd's v3 API enabled, all members need 0.3 or later"
             } else {
                 ""
             };

@@ -41,6 +41,7 @@ use crate::model::key::{AUTH_ENABLED, Key};
 use crate::net::JoinRequest;
 use crate::raft::{Change, InitialMemberReply, LeaderError, LeaderResponse, Request};
 use crate::replica::Input;
+use crate::tree::VERSION_WITH_V3;
 use crate::wal::Identity;
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
@@ -53,6 +54,9 @@ const REDIAL_TICKS: u64 = 25;
 
 /// Maximum time that a server waits for the end of the member whose name it has. That member may have ended just now.
 const REPLACE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Reason for a server that could not apply the log.
+const TOO_OLD_FOR_V3: &str = "the cluster has enabled etcd's v3 API, which the version of the new member does not know: upgrade it to 0.3 or later";
 
 /// A server that wants to join, with the deadline of its request.
 type Joiner = (MemberAddresses, JoinRequest, Instant);
@@ -189,6 +193,9 @@ impl JoinState {
         }
         if !is_membership_settled(local) {
             return self.retries.push((addresses, joiner, deadline));
+        }
+        if joiner.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
+            return refuse(joiner, TOO_OLD_FOR_V3.to_owned());
         }
         let raft = local.replica.raft();
         let place = Place::find(raft.membership(), &addresses);
