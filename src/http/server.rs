@@ -372,6 +372,8 @@ impl<H: Handler> BoundServer<H> {
         let context = ServerContext {
             handler: Arc::new(handler),
             heads: Pool::for_heads(&limits),
+            #[cfg(feature = "v3")]
+            streams: super::transport::http2::stream_permits(&limits),
             limits: Arc::new(limits),
             stopped,
         };

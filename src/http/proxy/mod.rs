@@ -48,7 +48,7 @@ use super::transport::memory::MemoryBudget;
 use super::transport::request_body::{self, BodyError};
 use super::transport::response::{self, ApiResponse};
 use super::transport::waiting::Waits;
-use super::ui;
+use super::{ui, v3};
 use crate::compat::form::Parameters;
 use crate::tls::member_tls::MemberTls;
 use certificates::Certificates;
@@ -162,6 +162,10 @@ impl Proxy {
                 StatusCode::LOOP_DETECTED,
                 "httpproxy: the request has passed this proxy before",
             );
+        }
+        if v3::has_path(parts.uri.path().as_bytes()) {
+            let message = "a proxy does not forward the v3 API: use the client URLs of the members";
+            return v3::refuse(parts, message);
         }
         if self.is_read_only && parts.method != Method::GET {
             let mut response = Response::new(Body::empty());

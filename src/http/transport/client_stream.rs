@@ -85,7 +85,7 @@ pub(crate) struct ConnectionState {
     is_urgent: AtomicBool,
     /// Whether a head has reserved memory of a tight pool. Only the end of the connection releases it.
     must_close: AtomicBool,
-    /// Whether a response had status 101. Later input is not HTTP.
+    /// Whether later input is not HTTP/1: a response had status 101, or the client speaks HTTP/2.
     is_upgraded: AtomicBool,
 }
 
@@ -235,6 +235,28 @@ impl<S: Transport> ClientStream<S> {
         }
     }
 
+    /// Whether the input begins with `start`. Reads until that is known, and keeps the input for hyper.
+    #[cfg(feature = "v3")]
+    pub(crate) async fn begins_with(&mut self, start: &[u8]) -> bool {
+        while self.received.len() < start.len() && start.starts_with(&self.received) {
+            let read = std::future::poll_fn(|context| self.poll_read_ahead(context));
+            if !read.await {
+                break;
+            }
+        }
+        self.received.starts_with(start)
+    }
+
+    /// Reads input that hyper has not asked for. Returns `false` at its end, and after an error.
+    fn poll_read_ahead(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        let mut bytes = [0; READ_AHEAD_BYTES];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        // An error appears again with the next write.
+        let _ = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+        self.received.extend_from_slice(buffer.filled());
+        Poll::Ready(!buffer.filled().is_empty())
+    }
+
     /// Reads at most [`SMALL_BYTES_MAX`] bytes. hyper doubles its buffer whenever a read fills it.
     fn poll_socket(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if buffer.remaining() <= SMALL_BYTES_MAX {
@@ -292,14 +314,9 @@ impl<S: Transport> ClientStream<S> {
     /// side.
     fn detect_half_close(&mut self, context: &mut Context<'_>) {
         while self.state.detects_half_close() && self.received.len() < READ_AHEAD_BYTES {
-            let mut bytes = [0; READ_AHEAD_BYTES];
-            let mut buffer = ReadBuf::new(&mut bytes);
-            match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
-                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
-                    self.received.extend_from_slice(buffer.filled());
-                }
-                // An error appears again with the next write.
-                Poll::Ready(_) => {
+            match self.poll_read_ahead(context) {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => {
                     self.state.is_half_closed.store(true, Ordering::Relaxed);
                     // The next poll of the body probes whether the client still reads.
                     context.waker().wake_by_ref();

@@ -26,6 +26,8 @@ use tokio::sync::watch;
 use super::busy_poll::{BusyPoll, Load};
 use super::certificate_user::CertificateUser;
 use super::client_stream::{ClientStream, ConnectionState, Transport};
+#[cfg(feature = "v3")]
+use super::http2;
 use super::limits::Limits;
 use super::listener::{AcceptedConnection, Protocol};
 use super::memory::{Pool, Urgent};
@@ -35,6 +37,7 @@ use super::response::ApiResponse;
 use super::tls;
 use super::upgrade::Successor;
 use super::waiting::{WaitingBody, Waits};
+use super::wake_batch::WakeBatch;
 
 /// Handler of the requests of all connections.
 pub(crate) trait Handler: Send + Sync + 'static {
@@ -64,7 +67,7 @@ pub(crate) struct Client {
 /// Shutdown flag for response bodies. A body needs no waker for it: when the server stops, the task of the
 /// connection wakes and polls the body.
 #[derive(Clone)]
-pub(crate) struct Shutdown(watch::Receiver<bool>);
+pub(crate) struct Shutdown(pub(super) watch::Receiver<bool>);
 
 impl Shutdown {
     pub(crate) fn has_begun(&self) -> bool {
@@ -83,20 +86,28 @@ pub(crate) struct ServerContext<H> {
     pub(crate) limits: Arc<Limits>,
     /// Memory for large heads.
     pub(crate) heads: Pool,
+    /// Permits for the streams of HTTP/2.
+    #[cfg(feature = "v3")]
+    pub(crate) streams: Arc<tokio::sync::Semaphore>,
     pub(crate) stopped: watch::Receiver<bool>,
 }
 
 impl<H> Clone for ServerContext<H> {
     fn clone(&self) -> Self {
-        let Self { handler, limits, heads, stopped } = self;
+        let Self { handler, limits, heads, stopped, .. } = self;
         Self {
             handler: Arc::clone(handler),
             limits: Arc::clone(limits),
             heads: heads.clone(),
+            #[cfg(feature = "v3")]
+            streams: Arc::clone(&self.streams),
             stopped: stopped.clone(),
         }
     }
 }
+
+/// Helpers of a worker that has a thread of its own.
+pub(super) type WorkerThread = (Arc<BusyPoll>, Arc<WakeBatch>);
 
 /// Waits until the server stops, or until the handle that could stop it is dropped.
 pub(crate) async fn wait_for_stop(stopped: &mut watch::Receiver<bool>) {
@@ -104,27 +115,27 @@ pub(crate) async fn wait_for_stop(stopped: &mut watch::Receiver<bool>) {
 }
 
 /// Serves a connection until it ends.
-pub(crate) async fn serve<H: Handler>(
+pub(super) async fn serve<H: Handler>(
     connection: AcceptedConnection,
     context: ServerContext<H>,
-    busy_poll: Option<Arc<BusyPoll>>,
+    thread: Option<WorkerThread>,
 ) {
     let AcceptedConnection { stream, address, protocol, _permit } = connection;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     match protocol {
-        Protocol::Plain => serve_http(stream, address, None, context, busy_poll).await,
+        Protocol::Plain => serve_http(stream, address, None, context, thread).await,
         #[cfg(feature = "tls")]
         Protocol::Tls(tls) => {
             if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
-                serve_http(stream, address, user, context, busy_poll).await;
+                serve_http(stream, address, user, context, thread).await;
             }
         }
         #[cfg(feature = "tls")]
         Protocol::Either(tls) => {
             if !tls::begins_with_tls(&stream, &context).await {
-                serve_http(stream, address, None, context, busy_poll).await;
+                serve_http(stream, address, None, context, thread).await;
             } else if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
-                serve_http(stream, address, user, context, busy_poll).await;
+                serve_http(stream, address, user, context, thread).await;
             }
         }
     }
@@ -135,12 +146,27 @@ async fn serve_http<S: Transport, H: Handler>(
     address: Option<IpAddr>,
     user: Option<CertificateUser>,
     context: ServerContext<H>,
-    busy_poll: Option<Arc<BusyPoll>>,
+    thread: Option<WorkerThread>,
 ) {
-    let ServerContext { handler, limits, heads, mut stopped } = context;
-    let (state, shutdown) = (Arc::<ConnectionState>::default(), Shutdown(stopped.clone()));
-    let stream = TokioIo::new(ClientStream::new(stream, Arc::clone(&state), Arc::clone(&limits), heads));
-    let busy_poll = busy_poll.map(|busy_poll| (busy_poll.new_connection(), busy_poll));
+    let (state, shutdown) = (Arc::<ConnectionState>::default(), Shutdown(context.stopped.clone()));
+    let stream =
+        ClientStream::new(stream, Arc::clone(&state), Arc::clone(&context.limits), context.heads.clone());
+    #[cfg(feature = "v3")]
+    let mut stream = stream;
+    #[cfg(feature = "v3")]
+    tokio::select! {
+        biased;
+        is_http2 = stream.begins_with(http2::PREFACE) => if is_http2 {
+            state.set_upgraded();
+            // The box keeps the state of HTTP/2 out of the future of each connection.
+            let client = Client { address, connection: state };
+            return Box::pin(http2::serve(stream, (client, user), context, thread)).await;
+        },
+        () = tokio::time::sleep(context.limits.head_timeout) => return,
+        () = shutdown.clone().begun() => return,
+    }
+    let ServerContext { handler, limits, mut stopped, .. } = context;
+    let busy_poll = thread.map(|(busy_poll, _)| (busy_poll.new_connection(), busy_poll));
     let successor = Successor::default();
     let for_requests = successor.clone();
     let service = service_fn(move |request: Request<Incoming>| {
@@ -192,7 +218,7 @@ async fn serve_http<S: Transport, H: Handler>(
         .max_headers(limits.headers)
         .max_buf_size(limits.head_bytes.max(8192))
         .title_case_headers(true)
-        .serve_connection(stream, service)
+        .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = pin!(connection);
     // Errors of a connection are ignored: the client notices them.

@@ -68,6 +68,11 @@ impl std::error::Error for BuffersFull {}
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Urgent;
 
+/// Memory of a response that is reserved before the response is built. As an extension of the response, it is the
+/// reservation that [`MemoryBudget::admit`] would take.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Prepaid(Arc<Mutex<Option<Reservation>>>);
+
 /// A share of [`Limits::buffer_bytes`]. Clones are handles of the same pool.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
@@ -200,7 +205,8 @@ impl MemoryBudget {
         }
         let bytes = length.map_or(STREAM_BYTES, |length| usize::try_from(length).unwrap_or(usize::MAX));
         let is_read = method == Method::GET || method == Method::HEAD;
-        let reservation = match self.responses.try_reserve(bytes) {
+        let prepaid = response.extensions().get().and_then(|Prepaid(prepaid)| prepaid.lock().take());
+        let reservation = match prepaid.map_or_else(|| self.responses.try_reserve(bytes), Ok) {
             Ok(reservation) => reservation,
             Err(_) if !is_read && !response.status().is_client_error() => Reservation::default(),
             // A complete response has its memory already, and would keep it while it waits.
@@ -214,6 +220,16 @@ impl MemoryBudget {
         }
         let held = Arc::new([reservation, request]);
         Ok(response.map(|body| Body::new(ReservedBody { body, held })))
+    }
+
+    /// Reserves `bytes` for a response that is not built yet, and may wait for that. A small response needs nothing.
+    #[cfg(feature = "v3")]
+    pub(crate) async fn prepay(&self, prepaid: &Prepaid, bytes: usize) -> Result<(), BuffersFull> {
+        if bytes as u64 > SMALL_RESPONSE_BYTES_MAX {
+            let reservation = self.responses.clone().reserve(bytes, self.wait).await?;
+            *prepaid.0.lock() = Some(reservation);
+        }
+        Ok(())
     }
 
     /// Enlarges the reservation of input that is not a request's body to `bytes`, without waiting.

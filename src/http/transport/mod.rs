@@ -4,6 +4,7 @@
 //!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper ─► Handler
 //!
 //!   sockets   TCP, or unix_socket
+//!   protocols HTTP/1 in connection, http2, upgrade
 //!   input     request_line, hosts, request_body, certificate_user
 //!   output    response, pieces, pacing, waiting, write_timeout
 //!   bounds    limits, memory
@@ -17,6 +18,8 @@ pub(super) mod certificate_user;
 pub(super) mod client_stream;
 pub(super) mod connection;
 pub(super) mod hosts;
+#[cfg(feature = "v3")]
+pub(super) mod http2;
 pub(super) mod limits;
 pub(super) mod listener;
 pub(super) mod memory;

@@ -281,6 +281,8 @@ impl Files {
         let config = builder.with_single_cert(chain, key);
         let mut config = config.map_err(|error| mismatched(&self.certificate, &self.key, error))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        // The first one that the client offers is chosen. So only gRPC gets HTTP/2, and other clients keep HTTP/1.1.
+        config.alpn_protocols.extend(cfg!(feature = "v3").then(|| b"h2".to_vec()));
         if ca_file.is_some() {
             // A resumed session skips the verifier, and leads to further ones: a certificate would outlive its end.
             config.session_storage = Arc::new(NoServerSessionStorage {});

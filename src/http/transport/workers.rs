@@ -129,7 +129,8 @@ impl Worker {
                             self.counts.open.fetch_sub(1, Ordering::Relaxed);
                             continue;
                         };
-                        let task = connection::serve(connection, context.clone(), busy_poll.clone());
+                        let thread = busy_poll.clone().zip(wake_batch.clone());
+                        let task = connection::serve(connection, context.clone(), thread);
                         match &wake_batch {
                             Some(wake_batch) => tasks.spawn(Arc::clone(wake_batch).wrap(task)),
                             None => tasks.spawn(task),

@@ -17,6 +17,7 @@ use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
 use crate::http::api::context::{ApiContext, WatchPermit};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::connection::{Client, Shutdown};
+use crate::http::transport::memory::{BuffersFull, Prepaid};
 use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::ApiResponse;
 use crate::http::transport::waiting::Waits;
@@ -39,11 +40,17 @@ pub(super) struct Call {
     pub(super) context: Arc<ApiContext>,
     pub(super) parts: Parts,
     pub(super) load: Load,
+    pub(super) prepaid: Prepaid,
 }
 
 impl Call {
     pub(super) fn store(&self) -> &Store {
         self.context.store()
+    }
+
+    /// Reserves the memory of the response, until that is sent. Call it at most once, before building the message.
+    pub(super) async fn reserve_response(&self, bytes: usize) -> Result<(), BuffersFull> {
+        self.context.memory().prepay(&self.prepaid, bytes).await
     }
 
     /// Whether the client has set the metadata `hasleader`.
@@ -96,8 +103,11 @@ impl Exchange {
                 }
             })?;
             encoding.decode(&mut request, input)?;
-            let response = Box::new(handler(call, request).await?);
-            respond(&context, encoding, response).await
+            let prepaid = call.prepaid.clone();
+            let message = Box::new(handler(call, request).await?);
+            let mut response = respond(&context, encoding, message).await?;
+            response.extensions_mut().insert(prepaid);
+            Ok(response)
         })
     }
 

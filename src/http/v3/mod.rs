@@ -59,6 +59,12 @@ pub(super) fn has_path(path: &[u8]) -> bool {
     prefixes.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
 }
 
+/// Returns the response of a server that does not have this API.
+#[cfg(feature = "cli")]
+pub(super) fn refuse(parts: &Parts, reason: &str) -> ApiResponse {
+    Encoding::of(&parts.headers).refusal(&Status::new(Code::Unimplemented, reason))
+}
+
 /// Handles a request whose path belongs to this API.
 pub(super) async fn handle(
     context: &Arc<ApiContext>,
@@ -81,10 +87,16 @@ pub(super) async fn handle(
             Encoding::Json => response::not_found(),
         };
     };
-    let call = Call { context: Arc::clone(context), parts: parts.clone(), load };
+    let call = Call { context: Arc::clone(context), parts: parts.clone(), load, prepaid: Default::default() };
     let answer = call::within(wire::timeout(&parts.headers), async {
         if call.requires_leader() && !call.store().leader_and_version().0 {
             return Err(Status::NO_LEADER);
+        }
+        // Another member may have enabled it a moment ago.
+        if !call.store().is_v3_enabled()
+            && call.store().latest_v3_view().await.or(Err(Status::NO_LEADER))?.is_none()
+        {
+            return Err(Status::NOT_ENABLED);
         }
         serve(Exchange { call, encoding, body: std::mem::take(body) }).await
     });

@@ -4,7 +4,8 @@
 //!   field    │ tag << 3 | 0 │ number │                 A number has 7 bits per byte, the lowest first.
 //!            │ tag << 3 | 2 │ length │ bytes │         The bytes are a text, a message, or packed numbers.
 //! ```
-//! Unknown fields are skipped. Decoded bytes share the buffer of the input.
+//! Unknown fields are skipped. Decoded bytes share the buffer of the input. The crate `prost` is not used, because it
+//! cannot limit the items of a request, and so its memory: see [`ITEMS_MAX`](super::schema::ITEMS_MAX).
 
 use bytes::{Buf as _, Bytes};
 

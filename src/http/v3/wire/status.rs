@@ -82,6 +82,13 @@ impl Status {
         TIMEOUT: Unavailable "request timed out",
     }
 
+    pub(crate) const NOT_ENABLED: Self = Self {
+        code: Code::FailedPrecondition,
+        message: Cow::Borrowed(
+            "the v3 API is not enabled: start a member with `spinney serve --enable-v3`, or call `Store::enable_v3`",
+        ),
+    };
+
     pub(crate) fn new(code: Code, message: impl fmt::Display) -> Self {
         Self { code, message: message.to_string().into() }
     }
