@@ -350,6 +350,12 @@ impl Cluster {
         head.has_published_addresses && head.peers.iter().filter(|peer| peer.is_connected).all(has_url)
     }
 
+    /// Whether a member is known to have an earlier version of the protocol than `version`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn has_member_below(&self, version: u16) -> bool {
+        self.head().peers.iter().any(|peer| (1..version).contains(&peer.version))
+    }
+
     pub(super) fn head(&self) -> ClusterStatus {
         self.engine.status().get()
     }

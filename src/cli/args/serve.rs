@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{ArgAction, Args, ValueEnum};
 
 use super::values;
 
@@ -22,6 +22,20 @@ pub(crate) enum ClusterState {
     New,
     Existing,
     Auto,
+}
+
+/// Value of `--enable-v3`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EnableV3 {
+    Always,
+    Never,
+    /// The flag is not set.
+    IfNew,
+}
+
+fn enable_v3(text: &str) -> Result<EnableV3, values::ValueError> {
+    let of_switch = |is_on| if is_on { EnableV3::Always } else { EnableV3::Never };
+    if text == "auto" { Ok(EnableV3::IfNew) } else { values::switch(text).map(of_switch) }
 }
 
 /// TLS settings for clients at https:// URLs.
@@ -131,6 +145,17 @@ pub(crate) struct Serve {
     /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
     #[arg(long, env = "ETCD_UI", value_parser = values::switch, default_value = "true", help_heading = "Clients")]
     pub(crate) ui: bool,
+    /// Serve etcd's v3 API. This cannot be undone, and locks versions before 0.3 out. A new store or cluster has it
+    /// unless --enable-v3=false is set
+    #[arg(
+        long,
+        env = "ETCD_ENABLE_V3",
+        action = ArgAction::SetTrue,
+        value_parser = enable_v3,
+        default_value = "auto",
+        help_heading = "Clients"
+    )]
+    pub(crate) enable_v3: EnableV3,
     #[command(flatten)]
     pub(crate) tls: ServerTls,
 

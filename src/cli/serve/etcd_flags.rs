@@ -20,7 +20,7 @@ use EtcdFlag::{Ignored, Refused, RefusedUnless};
 const SNAPSHOTS: &str = "a snapshot is taken when the log reaches --log-bytes, and old files are reused";
 const MEMBER_NAMES: &str =
     "every certificate that --peer-trusted-ca-file verifies is accepted, whatever its name";
-const V3: &str = "it belongs to etcd's v3 API, which is not served";
+const V3: &str = "the v3 API has fixed limits here, and trims its history by itself";
 const LOGGING: &str = "the log is always text on stderr";
 const DISCOVERY: &str = "there is no discovery service; name the members with --initial-cluster";
 const PROXY: &str = "use `spinney proxy` with --endpoints";
@@ -70,7 +70,7 @@ const FLAGS: &[Flag] = &[
     ("experimental-compaction-batch-limit", true, Ignored(V3)),
     ("experimental-enable-lease-checkpoint", false, Ignored(V3)),
     ("experimental-watch-progress-notify-interval", true, Ignored(V3)),
-    ("experimental-enable-v2v3", true, Refused(V3)),
+    ("experimental-enable-v2v3", true, Refused("the v2 and v3 APIs always have the same keys")),
     ("experimental-initial-corrupt-check", false, Ignored(CHECKS)),
     ("experimental-corrupt-check-time", true, Ignored(CHECKS)),
     ("experimental-warning-apply-duration", true, Ignored(LOGGING)),
@@ -86,7 +86,7 @@ const FLAGS: &[Flag] = &[
     ("debug", false, Ignored(LOGGING)),
     ("metrics", true, Ignored("/metrics is served with the API")),
     ("enable-pprof", false, Refused("the server has no profiler")),
-    ("max-request-bytes", true, Ignored("it belongs to etcd's v3 API; use --value-bytes to limit values")),
+    ("max-request-bytes", true, Ignored("use --value-bytes to limit values")),
     ("wal-dir", true, Refused("the log is part of the data directory; use --data-dir")),
     ("auto-tls", false, Refused("certificates are not generated; use --cert-file and --key-file")),
     ("client-crl-file", true, Refused("certificate revocation lists are not supported")),

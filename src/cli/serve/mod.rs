@@ -1,4 +1,4 @@
-//! `serve`: serves a data directory over etcd's v2 API, until a signal stops it.
+//! `serve`: serves a data directory over etcd's APIs, until a signal stops it.
 
 mod config;
 pub(super) mod config_file;
@@ -13,6 +13,7 @@ pub(super) mod proxy;
 mod ready;
 mod service_manager;
 mod store_limits;
+mod v3;
 
 use std::fmt;
 use std::io::{self, Write as _};
@@ -127,18 +128,28 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
                 }
             }
         });
-        let is_ready = runtime.block_on(async {
+        let mut enabling = pin!(v3::enable(&store, serve));
+        let ready = async {
+            ready::until_ready(store.cluster()).await;
+            tokio::time::timeout(v3::CLIENTS_WAIT_MAX, &mut enabling).await.is_ok()
+        };
+        let has_enabled = runtime.block_on(async {
             tokio::select! {
-                () = &mut end => false,
-                () = ready::until_ready(store.cluster()) => true,
+                () = &mut end => None,
+                has_enabled = ready => Some(has_enabled),
             }
         });
-        if is_ready {
+        if let Some(has_enabled) = has_enabled {
             log_addresses(&format!("member {}", config.name), &urls, serve.ui);
             startup.ready();
             drop(more_time);
             service_manager::ready();
-            runtime.block_on(end);
+            runtime.block_on(async {
+                tokio::select! {
+                    () = &mut end => {}
+                    () = enabling, if !has_enabled => end.await,
+                }
+            });
         }
     }
     drop(startup);

@@ -1,0 +1,49 @@
+//! `--enable-v3`: lets the store serve etcd's v3 API.
+//!
+//! Enabling cannot be undone, and locks earlier versions out. So without the flag, it happens only for a store that has
+//! never been written, and only until a member turns out to have an earlier version.
+
+use std::time::Duration;
+
+use super::log;
+use crate::cli::args::{ClusterState, EnableV3, Serve};
+use crate::cli::failure::explain;
+use crate::error::Error;
+use crate::model::ids::Index;
+use crate::store::Store;
+use crate::tree::VERSION_WITH_V3;
+use crate::tree::v3::Action;
+
+/// Interval between attempts. It is short, since clients of a new cluster are refused meanwhile.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Maximum time for which clients wait for the attempts. After that, the v2 API is served without v3.
+pub(super) const CLIENTS_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Completes when v3 is enabled, or is not to be. Poll it first when the member has caught up and has served no client.
+pub(super) async fn enable(store: &Store, serve: &Serve) {
+    let is_new = store.index() == Index::default() && serve.initial_cluster_state != ClusterState::Existing;
+    let is_requested = serve.enable_v3 == EnableV3::Always;
+    if !(is_requested || is_new && serve.enable_v3 == EnableV3::IfNew) {
+        return;
+    }
+    let mut waited = Duration::ZERO;
+    while !store.is_v3_enabled() {
+        let Err(error) = store.submit_v3(Action::Enable, None).await else { return };
+        if !is_requested && store.cluster().is_some_and(|cluster| cluster.has_member_below(VERSION_WITH_V3)) {
+            return log(
+                "note: the v3 API stays off, because a member has an earlier version; see --enable-v3",
+            );
+        }
+        if waited == CLIENTS_WAIT_MAX {
+            log(&match error {
+                Error::NotUpgraded { member } => {
+                    format!("note: the v3 API is served once member {member} is reached and has this version")
+                }
+                _ => format!("warning: the v3 API is not enabled yet: {}", explain(&error)),
+            });
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        waited += RETRY_INTERVAL;
+    }
+}
