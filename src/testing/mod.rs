@@ -4,6 +4,8 @@
 //! below them, at their disks, clocks and connections. So a test shows what your program does when its member
 //! is killed, cut off, suspended or slow.
 //!
+//! A program that is a client of etcd gets an endpoint from `Etcd`, with the feature `v3`.
+//!
 //! Add the feature in your `dev-dependencies`, where it does not get into your program.
 //!
 //! ```
@@ -19,6 +21,8 @@
 //! ```
 
 mod disk;
+#[cfg(feature = "v3")]
+mod etcd;
 mod links;
 #[cfg(all(feature = "connect", feature = "http"))]
 mod mirrors;
@@ -37,6 +41,8 @@ use crate::net::{NetError, Resolver};
 use crate::store::{Builder, Store, start_in_test};
 use crate::wal::WalError;
 use disk::MemberDisk;
+#[cfg(feature = "v3")]
+pub use etcd::Etcd;
 use links::Links;
 #[cfg(all(feature = "connect", feature = "http"))]
 pub use mirrors::Mirror;
