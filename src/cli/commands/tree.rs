@@ -12,6 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, count};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
+use crate::tree::v3;
 
 /// Style of directories, which is that of `ls`.
 const DIRECTORY: Style = AnsiColor::Blue.on_default().bold();
@@ -21,9 +22,10 @@ const DIMMED: Style = Style::new().dimmed();
 pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> {
     let cluster = context.cluster()?;
     let key = tree.key.as_encoded_bytes();
-    let get = Get { key, recursive: true, sorted: true, at: tree.at, ..Get::default() };
+    let get = Get { key, recursive: true, sorted: true, hidden: true, at: tree.at, ..Get::default() };
     let answer = cluster.get(&get, context.deadline());
     let mut answer = answer.map_err(|error| at_index_failure(&error, &tree.key))?;
+    remove_hidden(&mut answer.node);
     let mask = &Mask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
@@ -47,6 +49,15 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
         )?;
     }
     Ok(out.flush()?)
+}
+
+/// Removes the hidden nodes below `node`, except those that only a client of the v3 API writes.
+fn remove_hidden(node: &mut Node) {
+    node.nodes.retain(|child| {
+        let is_hidden = child.key.rsplit('/').next().is_some_and(|name| name.starts_with('_'));
+        !is_hidden || v3::other_key(&child.key).is_some()
+    });
+    node.nodes.iter_mut().for_each(remove_hidden);
 }
 
 /// Removes from `node` what the drawing omits: nodes more than `depth` levels below it, and values.
@@ -92,7 +103,7 @@ impl<W: Write> Drawing<'_, W> {
     }
 }
 
-/// Prints the line of a node: its name, value and remaining TTL.
+/// Prints the line of a node: its name, value, key in the v3 API and remaining TTL.
 fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree, mask: &Mask) -> io::Result<()> {
     let name = terminal::name(name);
     if node.dir {
@@ -103,6 +114,9 @@ fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree, mask: &M
         if !tree.keys_only {
             write!(out, " = {}", mask.excerpt(&node.key, node.value.as_bytes()))?;
         }
+    }
+    if let Some(key) = v3::other_key(&node.key).filter(|_| !node.dir) {
+        write!(out, " {DIMMED}(v3 key {}){DIMMED:#}", terminal::quoted(&key))?;
     }
     if node.ttl > 0 {
         write!(out, " {DIMMED}({} s left){DIMMED:#}", node.ttl)?;

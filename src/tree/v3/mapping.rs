@@ -118,6 +118,12 @@ pub fn key_of(path: &str) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(parts.join(&b'/')))
 }
 
+/// Returns the key of the file at `path` if it differs from the path, so that its writer would not recognize it.
+#[must_use]
+pub fn other_key(path: &str) -> Option<Cow<'_, [u8]>> {
+    key_of(path).filter(|key| **key != *path.as_bytes())
+}
+
 /// Returns the file of `key`.
 #[must_use]
 pub fn get<'a>(root: &'a Node, key: &[u8]) -> Option<&'a Node> {

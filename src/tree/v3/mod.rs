@@ -38,7 +38,7 @@ pub use key_range::KeyRange;
 pub(super) use leases::Attachments;
 pub use leases::{LEASES, Lease, lease, leases};
 pub(crate) use mapping::OWN_VALUE;
-pub use mapping::{PARTS_MAX, get, key_of, path_of};
+pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};
 pub use range::range;
 pub use reply::{Error, OpResult, Reply};
 pub use revisions::{REVISION_MAX, compacted, revision};

@@ -9,6 +9,7 @@ use crate::compat::{json_writer, key_encoding};
 use crate::http::api::error::ApiError;
 use crate::node::leased::is_leased;
 use crate::node::{Children, Node};
+use crate::tree::v3;
 
 /// Approximate size of a value in a list: more than a row shows.
 pub(super) const PREVIEW_BYTES: usize = 200;
@@ -72,6 +73,7 @@ fn describe(request: &Request<'_>, node: &Node, value_bytes: usize, reveal: bool
         return fields;
     }
     let is_secret = request.settings.is_secret(node.key());
+    fields["v3"] = v3::other_key(key).map(|key| key_encoding::to_tree(&key).into_owned()).into();
     fields["size"] = node.value().len().into();
     fields["leased"] = is_leased(node).then_some(true).into();
     fields["secret"] = is_secret.then_some(true).into();

@@ -4,7 +4,8 @@
 /**
  * @typedef {{value?: string, base64?: string}} Content A value as text, or as bytes that are not UTF-8.
  * @typedef {Content & {key: string, dir?: boolean, count?: number, size?: number, cut?: boolean,
- *   secret?: boolean, leased?: boolean, modified?: number, expires?: number, excerpt?: string}} KeyNode
+ *   secret?: boolean, leased?: boolean, modified?: number, expires?: number, excerpt?: string,
+ *   v3?: string}} KeyNode
  * @typedef {{index: number, node: KeyNode, total: number, offset: number, children?: KeyNode[]}} Listing
  * @typedef {{auth: boolean, user?: string, root?: boolean, read?: string[], write?: string[]}} User
  * @typedef {{action: string, node: KeyNode, prevNode?: KeyNode}} Change

@@ -20,12 +20,14 @@ export function listing(owner, key) {
   return { page, position, go: (/** @type {Position} */ to) => change(state, { position: to }) };
 }
 
-/** Icon and name of a node, and whether it has an unsaved edit. @param {{key: string, dir?: boolean}} node */
-export function nodeLabel({ key, dir }) {
+/** Icon and name of a node, and whether it has an unsaved edit. @param {KeyNode} node */
+export function nodeLabel({ key, dir, v3 }) {
+  // An escaped name means nothing to the writer of the key.
+  const name = v3 && nameOf(key).startsWith("_%") ? v3 : nameOf(key);
   const draft = drafts.get(key);
   return [
     icon(dir ? "dir" : "file"),
-    h(draft?.kind === "remove" ? "s.label" : "span.label", inline(nameOf(key) || "All keys")),
+    h(draft?.kind === "remove" ? "s.label" : "span.label", inline(name || "All keys")),
     isPending(draft) && h("span.dot.warn", { role: "img", "aria-label": "unsaved", title: "Unsaved edit" }),
   ];
 }

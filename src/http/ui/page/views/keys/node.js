@@ -2,7 +2,7 @@
 
 import { CODE, addDraft, count, discard, drafts, h, href, mayWrite } from "../../lib/index.js";
 import {
-  badge, button, countdown, empty, heading, loaded, masked, notice, valueView,
+  badge, button, countdown, empty, heading, inline, loaded, masked, notice, valueView,
 } from "../../parts/index.js";
 import { directoryActions, directoryTable } from "./directory.js";
 import { editor } from "./editor.js";
@@ -37,6 +37,7 @@ export function keysView({ key }) {
 const facts = ({ node, total }) => h("p.facts",
   node.dir && h("span", count(total, "key")),
   Boolean(node.modified) && h("span", `${node.dir ? "Created" : "Written"} at index ${node.modified}`),
+  node.v3 && h("span", "Key in the v3 API: ", inline(node.v3)),
   node.expires && h("span", "Expires in ", countdown(node.expires)),
   node.leased && badge("info", "kept alive by a process"),
   node.secret && badge("warn", "secret"),
