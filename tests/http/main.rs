@@ -32,4 +32,7 @@ mod tls;
 mod transactions;
 #[cfg(unix)]
 mod unix_socket;
+// The client of these tests is that of hyper, which `ui` adds.
+#[cfg(all(feature = "v3", feature = "ui"))]
+mod v3;
 mod watch;

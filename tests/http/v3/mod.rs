@@ -1,0 +1,28 @@
+//! etcd's v3 API, by gRPC and JSON.
+
+use std::net::SocketAddr;
+
+use spinney::Store;
+use spinney::http::Running;
+
+#[allow(dead_code, reason = "some calls are for tests that need other features")]
+mod client;
+
+// The client encodes messages with the server's code. Tests with etcd and with fixed bytes check that code.
+#[path = "../../../src/http/v3/wire/json.rs"]
+mod json;
+#[path = "../../../src/http/v3/wire/messages.rs"]
+mod messages;
+#[path = "../../../src/http/v3/wire/protobuf.rs"]
+mod protobuf;
+#[allow(dead_code, reason = "the server uses the rest")]
+#[path = "../../../src/http/v3/wire/schema.rs"]
+mod schema;
+
+/// Starts a server for a new store in memory, with v3 enabled.
+fn serve() -> (Store, Running, SocketAddr) {
+    let store = Store::in_memory();
+    store.enable_v3().unwrap();
+    let (running, address) = crate::harness::serve(&store);
+    (store, running, address)
+}
