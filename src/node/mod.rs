@@ -53,6 +53,9 @@ pub(crate) struct NodeData {
     pub(crate) content: Content,
 }
 
+// With the counters of its `Arc`, a node still fits an allocation of 96 bytes.
+const _: () = assert!(size_of::<NodeData>() <= 72);
+
 /// Time at which a node expires. The maximum timestamp stands for "never", which saves eight bytes in each
 /// node.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -102,15 +102,10 @@ struct Directory<'a, 'r> {
 
 impl<'a, 'r> Directory<'a, 'r> {
     fn open(node: Option<&'a Node>, level: Level, bounds: Bounds<'r>) -> Self {
-        let low = bounds.low;
-        // A part before the lower bound can have content after it, if the bound begins with the part.
-        let first_part = low.iter().position(|&byte| byte == b'/').map_or(low.len(), |slash| slash + 1);
-        let starts = (0..first_part).filter(|&end| low[end] <= b'/').map(|end| &low[..end]);
-        let directories =
-            starts.filter_map(|part| node?.child(&level.name_of(part)).filter(|child| child.is_dir()));
-        let waiting =
-            directories.filter_map(|node| Some(Child { part: level.part_of(node.name())?, node })).collect();
+        // No part has a slash, so what follows the first one decides nothing here.
+        let low = bounds.low.split_inclusive(|&byte| byte == b'/').next().unwrap_or_default();
         let low_escaped = if low.is_empty() { Cow::Borrowed(ESCAPE) } else { mapping::escape(low).into() };
+        let waiting = node.map_or_else(Vec::new, |node| straddling(node, level, low));
         let plain = Run::open(node, level, false, low, bounds.high);
         let escaped = Run::open(node, level, true, low_escaped.as_bytes(), bounds.high);
         Self { bounds, plain, escaped, waiting }
@@ -137,6 +132,19 @@ impl<'a, 'r> Directory<'a, 'r> {
         run.advance(self.bounds.high);
         Some(child)
     }
+}
+
+/// Returns the child directories whose part is before `low`, but whose content may not be. The shortest comes first.
+fn straddling<'a>(directory: &'a Node, level: Level, low: &[u8]) -> Vec<Child<'a>> {
+    let begins_name = |start: &[u8]| {
+        seek(Some(directory), start).next().is_some_and(|child| child.name().as_bytes().starts_with(start))
+    };
+    // The search ends with the longest name, so a huge bound does not take the square of its length.
+    let is_possible = |part: &&[u8]| begins_name(part) || begins_name(mapping::escape(part).as_bytes());
+    let parts = (0..low.len()).filter(|&end| low[end] <= b'/').map(|end| &low[..end]).take_while(is_possible);
+    let directories =
+        parts.filter_map(|part| directory.child(&level.name_of(part)).filter(|node| node.is_dir()));
+    directories.filter_map(|node| Some(Child { part: level.part_of(node.name())?, node })).collect()
 }
 
 /// The children with plain names, or those with escaped names, in the order of their parts.
