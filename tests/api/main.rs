@@ -31,6 +31,7 @@ mod tree_model;
 mod tree_replay;
 mod tree_scripts;
 mod v2_conformance;
+mod v3;
 mod waiting;
 
 /// Returns an empty store in memory. With `SPINNEY_ON_MIRROR` set, returns a mirror of such a store.

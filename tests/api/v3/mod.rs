@@ -1,0 +1,4 @@
+//! etcd's v3 API, below the wire.
+
+mod model;
+mod rules;
