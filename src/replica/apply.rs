@@ -172,11 +172,14 @@ impl Applier {
         tree: ShardedLockWriteGuard<'_, Tree>,
         observer: &mut dyn ApplyObserver,
     ) {
-        let next_wake = tree.next_wake();
+        let (next_wake, revision) = (tree.next_wake(), tree.revision());
         state.set_tree_bytes(tree.bytes());
         drop(tree);
         observer.changed(next_wake);
         self.record_edits(state);
+        if revision != 0 {
+            state.revisions().record(&self.effects, revision);
+        }
         if self.effects.len() > 1 {
             state.hub.prefetch_oldest(self.effects.len());
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::revisions::RevisionEvents;
 use super::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
 use crate::model::entry::EntryId;
 use crate::model::ids::{ClusterId, LogIndex};
@@ -69,6 +70,9 @@ impl SnapshotJob {
             // History and edits have the values of deleted keys. With them, no delete would free space on a full disk.
             content.history.clear();
             content.edits = None;
+            // The newest revision stays: clients of v3 start their watches there.
+            content.revisions =
+                content.revisions.last().map(RevisionEvents::without_previous).into_iter().collect();
             written = write(&content);
         }
         written.map(|_| header.last)

@@ -55,6 +55,7 @@ mod mirrored;
 mod open;
 mod pending_syncs;
 mod rejoin;
+mod revisions;
 pub(crate) mod snapshot_content;
 mod snapshots;
 mod space_watch;
@@ -74,6 +75,9 @@ pub use clock::ClockReading;
 pub use log_space::LOG_SIZES_MAX;
 pub use open::{OpenError, StartMode};
 pub(crate) use open::{Recovered, recover};
+pub use revisions::{
+    BATCH_BYTES_MAX, Cursor, HistoryError, KeyEvent, RevisionEvents, RevisionLog, Revisions,
+};
 pub use state_machine::StateMachine;
 
 use crate::model::dedup::AppliedProposals;
@@ -429,7 +433,9 @@ impl Replica {
     /// Captures the current state for a backup, so that it can be written while the replica continues. A
     /// restored backup is a new cluster, so it has no applied proposals.
     pub(crate) fn capture(&self) -> Captured {
-        let content = self.state.capture(AppliedProposals::default(), self.replicated.time);
+        let mut content = self.state.capture(AppliedProposals::default(), self.replicated.time);
+        // A restore starts at a new revision, and has no use for earlier ones.
+        content.revisions.clear();
         (self.header(SnapshotKind::Backup, &content), content)
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::admission::BlockedProposals;
 use super::clock::LogClock;
 use super::pending_syncs::PendingSyncs;
+use super::revisions::RevisionLog;
 use super::snapshot_content::{self, LoadedSnapshot, SnapshotMeta};
 use super::snapshots::Snapshots;
 use super::state_machine::{AppliedState, StateMachine};
@@ -75,6 +76,7 @@ pub(crate) struct Recovered {
     pub(crate) known: InitialState,
     pub(crate) tree: Tree,
     history: History,
+    revisions: RevisionLog,
     pub(crate) edits: EditLog,
     replicated: AppliedState,
     /// Last entry that the snapshot covers.
@@ -119,7 +121,9 @@ impl Replica {
         seed: u64,
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
-        let Recovered { known, tree, history, edits, replicated, snapshot } = recovered;
+        let Recovered { known, tree, history, revisions, edits, replicated, snapshot } = recovered;
+        let state = Arc::new(StateMachine::new(tree, history, edits));
+        state.revisions().replace(revisions);
         let raft = Raft::new(identity.member, config.raft.clone(), known, seed);
         Self {
             identity,
@@ -133,7 +137,7 @@ impl Replica {
             clock: LogClock::default(),
             wal,
             writes: PendingSyncs::default(),
-            state: Arc::new(StateMachine::new(tree, history, edits)),
+            state,
             replicated,
             failure: None,
             raft_outputs: Vec::new(),
@@ -203,7 +207,8 @@ impl Recovered {
         replicated.name.clone_from(&config.name);
         let history = History::new(config.history, Index::default());
         let edits = EditLog::new(config.edits, Index::default());
-        Self { known, tree: Tree::new(), history, edits, replicated, snapshot: EntryId::default() }
+        let revisions = RevisionLog::restore(config.history, 0, Vec::new());
+        Self { known, tree: Tree::new(), history, revisions, edits, replicated, snapshot: EntryId::default() }
     }
 
     /// Makes `member` the only member, for data that is only read.
@@ -224,9 +229,10 @@ impl Recovered {
         let (header, meta, loaded) = load_marked(disk, recovery, mark)?;
         let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
         let history = History::restore(config.history, meta.index, loaded.history);
+        let revisions = RevisionLog::restore(config.history, loaded.tree.revision(), loaded.revisions);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time);
         let edits = loaded.edits.with_limits(config.edits);
-        Ok(Self { known, tree: loaded.tree, history, edits, replicated, snapshot: mark })
+        Ok(Self { known, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
     }
 
     /// Applies the next entry.
@@ -238,6 +244,7 @@ impl Recovered {
             // A command that was refused before is refused again. That is its result, and no error here.
             let result = self.tree.apply(entry.time, command, effects);
             self.edits.record(effects, *result.as_ref().unwrap_or(&effects.len()), signature);
+            self.revisions.record(effects, self.tree.revision());
             for effect in effects.drain(..) {
                 self.history.push(effect.change);
             }

@@ -5,6 +5,7 @@
 //!   part     length u32 │ 3 │ applied proposals           left out if there are none
 //!   part     length u32 │ 1 │ block                       the next 64 KiB of the edit log
 //!   part     length u32 │ 1 │ change │ change │ …         history, oldest first
+//!   part     length u32 │ 4 │ event │ … │ revision │ …    history of v3, oldest first; only if v3 is enabled
 //!   part     length u32 │ 2 │ nodes                       the tree's image
 //! ```
 //! The length is little-endian and counts the bytes after it. The next byte is the kind of the part.
@@ -20,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use super::revisions::{RevisionEvents, decode_revisions, revision_items};
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, Membership};
@@ -35,6 +37,7 @@ use crate::wal::{Identity, SnapshotHeader, SnapshotKind, SnapshotReader, WalErro
 const CHANGES: u8 = 1;
 const NODES: u8 = 2;
 const SESSIONS: u8 = 3;
+const REVISIONS: u8 = 4;
 
 /// Index of all blocks, and the key of those with format 1 of the edit log.
 const BLOCK_INDEX: Index = Index::new(u64::MAX);
@@ -59,6 +62,7 @@ pub(crate) struct SnapshotContent {
     /// Number of files below the root.
     pub(crate) files: usize,
     pub(crate) history: Vec<Arc<Change>>,
+    pub(crate) revisions: Vec<RevisionEvents>,
     pub(crate) edits: Option<EditLog>,
     pub(crate) applied_proposals: AppliedProposals,
 }
@@ -69,6 +73,7 @@ pub(crate) struct LoadedSnapshot {
     pub(crate) tree: Tree,
     /// Oldest change first.
     pub(crate) history: Vec<Arc<Change>>,
+    pub(crate) revisions: Vec<RevisionEvents>,
     /// The caller sets its limits.
     pub(crate) edits: EditLog,
     pub(crate) applied_proposals: AppliedProposals,
@@ -104,16 +109,9 @@ impl SnapshotContent {
             write_part(writer, &part)?;
             part.truncate(1);
         }
-        for change in &self.history {
-            encode_change(change, &mut part);
-            if part.len() >= PART_BYTES {
-                write_part(writer, &part)?;
-                part.truncate(1);
-            }
-        }
-        if part.len() > 1 {
-            write_part(writer, &part)?;
-        }
+        write_items(writer, CHANGES, &self.history, |change, part| encode_change(change, part))?;
+        let items = self.revisions.iter().flat_map(revision_items);
+        write_items(writer, REVISIONS, items, |item, part| codec::encode_into(&item, part))?;
         for nodes in NodeImages::new(&self.root, NODES) {
             if stop.load(Ordering::Relaxed) {
                 return Err(io::Error::other("stopped"));
@@ -122,6 +120,24 @@ impl SnapshotContent {
         }
         Ok(())
     }
+}
+
+/// Writes `items` in as many parts of this `kind` as they fill.
+fn write_items<T>(
+    writer: &mut dyn Write,
+    kind: u8,
+    items: impl IntoIterator<Item = T>,
+    encode: impl Fn(T, &mut Vec<u8>),
+) -> io::Result<()> {
+    let mut part = vec![kind];
+    for item in items {
+        encode(item, &mut part);
+        if part.len() >= PART_BYTES {
+            write_part(writer, &part)?;
+            part.truncate(1);
+        }
+    }
+    if part.len() > 1 { write_part(writer, &part) } else { Ok(()) }
 }
 
 fn write_part(writer: &mut dyn Write, part: &[u8]) -> io::Result<()> {
@@ -208,11 +224,14 @@ fn open_with<R: Read, T>(
 /// is impossible.
 fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result<LoadedSnapshot> {
     let invalid = |error: ImageError| io::Error::new(io::ErrorKind::InvalidData, error);
-    let (mut loaded, mut part) = (LoadedSnapshot::default(), Vec::new());
+    let (mut loaded, mut part, mut events) = (LoadedSnapshot::default(), Vec::new(), Vec::new());
     while read_part(reader, &mut part)? {
         let taken = match part.split_first() {
             Some((&CHANGES, changes)) => {
                 decode_changes(changes, &mut loaded.history).map_err(ImageError::Decode)
+            }
+            Some((&REVISIONS, items)) => {
+                decode_revisions(items, &mut events, &mut loaded.revisions).map_err(ImageError::Decode)
             }
             Some((&NODES, nodes)) => loader.chunk(nodes),
             Some((&SESSIONS, bytes)) => codec::decode(bytes)

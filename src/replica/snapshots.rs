@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, SnapshotJob};
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
-use super::{Answer, Output, Outputs, Replica};
+use super::{Answer, Output, Outputs, Replica, RevisionLog};
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, MemberId, Term};
 use crate::raft::{self, Envelope, Message};
@@ -381,9 +381,11 @@ impl Replica {
         (self.snapshots.last_snapshot, self.snapshots.error) = (snapshot, None);
         let CheckedSnapshot { header, meta, loaded } = *checked;
         let history = History::restore(self.config.history, meta.index, loaded.history);
+        let revisions = RevisionLog::restore(self.config.history, loaded.tree.revision(), loaded.revisions);
         let replicated = AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time);
         let edits = loaded.edits.with_limits(self.config.edits);
         self.replicated.replace(&self.state, replicated, loaded.tree, history, edits);
+        self.state.revisions().replace(revisions);
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
             outputs.push(Output::Answer { token, answer: Answer::Unknown });
         }

@@ -8,6 +8,7 @@ use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::apply::{Applier, ApplyObserver, CommittedCommand, STEPS_PER_LOCK};
+use super::revisions::Revisions;
 use super::snapshot_content::{SnapshotContent, SnapshotMeta};
 use super::tree_lock::TreeLock;
 use crate::model::codec::DecodeError;
@@ -24,10 +25,11 @@ use crate::watch::{CatchUp, History, Hub, Recorded, SlowWatchers, Watch, WatchRe
 
 /// Tree and watchers, shared with other threads.
 ///
-/// The locks of the tree, the edits and the hub are never held together.
+/// The locks of the tree, the edits, the hub and the revisions are never held together.
 pub struct StateMachine {
     pub(super) tree: TreeLock,
     pub(super) hub: Arc<Hub>,
+    revisions: Arc<Revisions>,
     edits: Mutex<EditLog>,
     /// Size of the tree after the last batch of commands. Each write checks it, and the lock of the tree would
     /// make that wait for the commands that run.
@@ -44,6 +46,7 @@ impl StateMachine {
             tree_bytes: AtomicUsize::new(tree.bytes()),
             tree: TreeLock::new(tree),
             hub: Hub::new(history),
+            revisions: Arc::default(),
             edits: Mutex::new(edits),
             expired: AtomicU64::new(0),
             slow_watchers: Mutex::new(None),
@@ -57,6 +60,11 @@ impl StateMachine {
     /// If a command has panicked in the tree.
     pub fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.tree.read()
+    }
+
+    /// History of etcd's v3 API, with its cursors.
+    pub fn revisions(&self) -> &Arc<Revisions> {
+        &self.revisions
     }
 
     /// Locks the edit log. Writes wait meanwhile.
@@ -102,6 +110,7 @@ impl StateMachine {
     /// Ends all watches after their last event.
     pub(crate) fn close(&self) {
         self.hub.close();
+        self.revisions.close();
     }
 
     /// Returns statistics of the watches.
@@ -161,7 +170,8 @@ impl StateMachine {
         let (root, files) = (tree.root().clone(), tree.file_count());
         drop(tree);
         let edits = Some(self.edits().clone());
-        SnapshotContent { meta, root, files, history: self.hub.history(), edits, applied_proposals }
+        let (history, revisions) = (self.hub.history(), self.revisions.to_vec());
+        SnapshotContent { meta, root, files, history, revisions, edits, applied_proposals }
     }
 
     /// Returns the node at `key`, and the index of the tree.
@@ -173,7 +183,7 @@ impl StateMachine {
 
 impl Drop for StateMachine {
     fn drop(&mut self) {
-        self.hub.close();
+        self.close();
     }
 }
 

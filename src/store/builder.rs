@@ -53,8 +53,11 @@ impl Builder {
     /// Renewals of TTLs do not count, since no watch gets them. Default: 1,000, as in etcd v2.
     /// [`Builder::history_bytes`] limits the history, too. Snapshots contain it, except those on a full disk:
     /// after a restart, it then begins with later changes.
+    ///
+    /// With [`Store::enable_v3`], this is also the number of revisions for the watches and past reads of v3's clients.
+    /// Their default is 100,000.
     pub fn history(mut self, changes: usize) -> Self {
-        self.config.history.changes = changes;
+        (self.config.history.changes, self.config.history.revisions) = (changes, changes);
         self
     }
 

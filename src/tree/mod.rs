@@ -47,7 +47,6 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hint::black_box;
 
-#[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use change_image::NodeImage;
 pub(crate) use change_image::{decode_changes, encode_change};
 pub(crate) use command::OperationRef;

@@ -15,11 +15,13 @@ pub struct HistoryLimits {
     pub changes: usize,
     /// Maximum size of their keys and values in bytes. Default: 64 MiB.
     pub bytes: usize,
+    /// Maximum number of revisions in the history of etcd's v3 API, which has `bytes` as its limit, too. Default: 100,000.
+    pub revisions: usize,
 }
 
 impl Default for HistoryLimits {
     fn default() -> Self {
-        Self { changes: 1_000, bytes: 64 << 20 }
+        Self { changes: 1_000, bytes: 64 << 20, revisions: 100_000 }
     }
 }
 
@@ -307,7 +309,7 @@ mod tests {
     fn the_size_of_a_change_includes_keys_and_values() {
         assert_eq!(bytes_of(&set("/a", 100)), 5);
         assert_eq!(bytes_of(&remove("/a", 100)), 8, "the previous node counts, too");
-        let mut history = History::new(HistoryLimits { changes: 9, bytes: 10 }, Index::new(98));
+        let mut history = History::new(HistoryLimits { bytes: 10, ..limits(9) }, Index::new(98));
         (99..=100).for_each(|index| history.push(set("/a", index)));
         assert_eq!(indexes(&history, 0), [99, 100], "4 and 5 bytes");
         history.push(set("/a", 101));
@@ -332,7 +334,7 @@ mod tests {
             paths in proptest::collection::vec((0_usize..20, 0..4), 0..30),
             from in 0_u64..40,
         ) {
-            let limits = HistoryLimits { changes, bytes };
+            let limits = HistoryLimits { bytes, ..limits(changes) };
             let mut history = History::new(limits, Index::new(start));
             let (mut everything, mut last) = (Vec::new(), start);
             for (index, (length, kind)) in (start + 1..).zip(paths) {

@@ -15,7 +15,7 @@ pub(super) fn key(path: &str) -> Key {
 
 /// Limits with a maximum number of changes and no limit in bytes.
 pub(super) fn limits(changes: usize) -> HistoryLimits {
-    HistoryLimits { changes, bytes: usize::MAX }
+    HistoryLimits { changes, bytes: usize::MAX, revisions: 0 }
 }
 
 /// Filter for changes of `path` itself.

@@ -262,9 +262,9 @@ pub(crate) struct StoreLimits {
     /// Size of one file of the log [default: 8M, or more if --value-bytes needs it]
     #[arg(long, env = "ETCD_SEGMENT_BYTES", value_name = "SIZE", value_parser = values::size)]
     pub(crate) segment_bytes: Option<u64>,
-    /// Number of changes kept for watches that start at an earlier index
-    #[arg(long, env = "ETCD_HISTORY", value_name = "CHANGES", default_value_t = 1000)]
-    pub(crate) history: usize,
+    /// Number of changes kept for watches that start in the past [default: 1000, and 100000 revisions for v3]
+    #[arg(long, env = "ETCD_HISTORY", value_name = "CHANGES")]
+    pub(crate) history: Option<usize>,
     /// Maximum memory for these changes
     #[arg(long, env = "ETCD_HISTORY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "64M")]
     pub(crate) history_bytes: u64,

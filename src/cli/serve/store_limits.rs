@@ -45,13 +45,13 @@ impl StoreLimits {
             Some(bytes) => builder.log_bytes(bytes),
             None => builder,
         };
+        let builder = self.history.into_iter().fold(builder, Builder::history);
         builder
             .value_bytes(size(value_bytes))
             .key_bytes(size(self.key_bytes))
             .transaction_bytes(size(self.transaction_bytes))
             .tree_bytes(size(self.tree_bytes))
             .segment_bytes(u32::try_from(segment).unwrap_or(u32::MAX))
-            .history(self.history)
             .history_bytes(size(self.history_bytes))
             .edits(self.edits)
     }

@@ -91,6 +91,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         root: tree.root().clone(),
         files,
         history: Vec::new(),
+        revisions: Vec::new(),
         edits: Some(edits),
         applied_proposals: AppliedProposals::default(),
     };

@@ -120,6 +120,7 @@ impl RecoverableDirectory {
             root: tree.root().clone(),
             files,
             history: Vec::new(),
+            revisions: Vec::new(),
             edits: Some(edits),
             applied_proposals,
         };
