@@ -1,5 +1,8 @@
 //! etcd's v3 API in a store: [`Store::enable_v3`], and the writes and views with which a server answers its requests.
 
+#[cfg(feature = "v3")]
+mod history;
+
 use super::Store;
 use crate::engine::Pending;
 use crate::error::Error;
