@@ -128,10 +128,15 @@ impl Client {
             return Ok((!rest.is_empty()).then_some(rest));
         }
         let length = usize::from_str_radix(&self.line()?, 16).map_err(io::Error::other)?;
+        if length == 0 {
+            // Trailers may follow the last piece.
+            while !self.line()?.is_empty() {}
+            return Ok(None);
+        }
         let mut chunk = vec![0; length + 2];
         self.reader.read_exact(&mut chunk)?;
         chunk.truncate(length);
-        Ok((length > 0).then_some(chunk))
+        Ok(Some(chunk))
     }
 
     /// Whether nothing comes for so long; false, too, when the answer ends.
