@@ -1,13 +1,15 @@
-//! Benchmark of the HTTP server. It is compared with etcd 3.4 in v2 mode, if that is installed.
+//! Benchmark of the HTTP server. It is compared with etcd 3.4, if that is installed.
 //!
 //! ```text
 //!   cargo bench --features http --bench http                 every row
 //!   cargo bench --features http --bench http -- get put      only the rows whose name contains one of these
 //!   cargo bench --features http --bench http -- --quick      fewer and shorter rounds, fewer keys
+//!   cargo bench --features v3 --bench http -- v3:            the rows of the v3 API, which need that feature
 //! ```
 //!
 //! With `--earlier=PROGRAM`, a build of this benchmark from another commit takes the place of etcd, and each ratio
-//! comes with its spread over the rounds. `cargo bench --no-run` prints the path of that program.
+//! comes with its spread over the rounds. `cargo bench --no-run` prints the path of that program. With `--enable-v3`,
+//! this build's store has v3 enabled in the rows of the v2 API, too.
 //!
 //! Each server is a process. All use the same disk, and sync every write. The servers get the same load in
 //! turns, from one thread of this process over keep-alive connections. The table has medians over the rounds;
@@ -22,6 +24,8 @@ mod bare;
 mod rows;
 #[path = "../shared/mod.rs"]
 mod shared;
+#[cfg(feature = "v3")]
+mod v3;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -38,6 +42,7 @@ struct Options {
     wanted: Vec<String>,
     /// Build of this benchmark from another commit.
     earlier: Option<PathBuf>,
+    enables_v3: bool,
 }
 
 fn main() -> ExitCode {
@@ -67,10 +72,11 @@ impl Options {
         let wanted = arguments.iter().filter(|argument| !argument.starts_with("--")).cloned().collect();
         let earlier =
             arguments.iter().find_map(|argument| argument.strip_prefix("--earlier=")).map(PathBuf::from);
+        let enables_v3 = arguments.iter().any(|argument| argument == servers::ENABLE_V3);
         if is_quick {
-            Self { rounds: 3, slice: Duration::from_millis(500), keys: 50_000, wanted, earlier }
+            Self { rounds: 3, slice: Duration::from_millis(500), keys: 50_000, wanted, earlier, enables_v3 }
         } else {
-            Self { rounds: 7, slice: Duration::from_secs(2), keys: 1_000_000, wanted, earlier }
+            Self { rounds: 7, slice: Duration::from_secs(2), keys: 1_000_000, wanted, earlier, enables_v3 }
         }
     }
 

@@ -15,17 +15,17 @@ const WAITING: usize = 1_000;
 const IDLE: usize = 10_000;
 
 /// A row of the table.
-struct Row {
-    name: String,
-    unit: &'static str,
-    promise: Promise,
-    turn: Turn,
+pub(crate) struct Row {
+    pub(crate) name: String,
+    pub(crate) unit: &'static str,
+    pub(crate) promise: Promise,
+    pub(crate) turn: Turn,
 }
 
 type Turn = Box<dyn Fn(&Contestant) -> Result<f64>>;
 
 #[derive(Clone, Copy)]
-enum Promise {
+pub(crate) enum Promise {
     AtLeast(f64),
     AtMost(f64),
     Nothing,
@@ -39,7 +39,7 @@ pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
     let rows: Vec<Row> = rows(options).into_iter().filter(|row| options.wants(&row.name)).collect();
     if !rows.is_empty() {
         let contestants = Contestants {
-            spinney: Contestant::spinney(&scratch.join("spinney"))?,
+            spinney: start_spinney(options, &scratch.join("spinney"))?,
             peer: start_peer(options, &scratch.join("peer"))?,
             bare: Some(bare::start(&scratch.join("bare"))?),
         };
@@ -56,7 +56,7 @@ pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
             }
             let directory = scratch.join(name.replace(' ', "-"));
             let contestants = Contestants {
-                spinney: Contestant::spinney(&directory.with_extension("spinney"))?,
+                spinney: start_spinney(options, &directory.with_extension("spinney"))?,
                 peer: start_peer(options, &directory.with_extension("peer"))?,
                 bare: None,
             };
@@ -67,8 +67,16 @@ pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
     fresh(&format!("{IDLE} clients wait: threads"), idle_threads, "", Promise::Nothing, IDLE)?;
     let name = format!("resident memory with {} keys", options.keys);
     fresh(&name, memory_mib, " MiB", Promise::AtMost(0.35), options.keys)?;
+    #[cfg(feature = "v3")]
+    if options.earlier.is_none() {
+        crate::v3::measure(options, scratch)?;
+    }
     let _ = std::fs::remove_dir_all(scratch);
     Ok(())
+}
+
+fn start_spinney(options: &Options, directory: &Path) -> Result<Contestant> {
+    if options.enables_v3 { Contestant::spinney_with_v3(directory) } else { Contestant::spinney(directory) }
 }
 
 fn start_peer(options: &Options, directory: &Path) -> Result<Option<Contestant>> {
@@ -78,11 +86,11 @@ fn start_peer(options: &Options, directory: &Path) -> Result<Option<Contestant>>
 
 fn rows(options: &Options) -> Vec<Row> {
     let slice = options.slice;
-    let speed = |what: &str, connections: usize, ratio: f64, requests: Vec<Vec<u8>>| Row {
-        name: format!("{what}, {connections} connection{}", if connections == 1 { "" } else { "s" }),
+    let speed = |what: &str, clients: usize, ratio: f64, requests: Vec<Vec<u8>>| Row {
+        name: format!("{what}, {}", connections(clients)),
         unit: "/s",
         promise: Promise::AtLeast(ratio),
-        turn: Box::new(move |contestant| load::rate(&[contestant.address], connections, slice, &requests)),
+        turn: Box::new(move |contestant| load::rate(&[contestant.address], clients, slice, &requests)),
     };
     let gets = || (0..KEYS).map(|n| request("GET", &name(n), "")).collect();
     let puts = || (0..KEYS).map(put).collect();
@@ -102,16 +110,20 @@ fn rows(options: &Options) -> Vec<Row> {
     ]
 }
 
+pub(crate) fn connections(count: usize) -> String {
+    format!("{count} connection{}", if count == 1 { "" } else { "s" })
+}
+
 /// Servers of one row.
-struct Contestants {
-    spinney: Contestant,
+pub(crate) struct Contestants {
+    pub(crate) spinney: Contestant,
     /// etcd, or an earlier Spinney.
-    peer: Option<Contestant>,
-    bare: Option<Contestant>,
+    pub(crate) peer: Option<Contestant>,
+    pub(crate) bare: Option<Contestant>,
 }
 
 impl Contestants {
-    fn that_store(&self) -> impl Iterator<Item = &Contestant> {
+    pub(crate) fn that_store(&self) -> impl Iterator<Item = &Contestant> {
         [Some(&self.spinney), self.peer.as_ref()].into_iter().flatten()
     }
 }
@@ -119,7 +131,7 @@ impl Contestants {
 /// Results of one server, by round. Empty if the server is not available.
 type Measured = Vec<f64>;
 
-fn show(row: &Row, rounds: usize, contestants: &Contestants, options: &Options) -> Result<()> {
+pub(crate) fn show(row: &Row, rounds: usize, contestants: &Contestants, options: &Options) -> Result<()> {
     let servers = [Some(&contestants.spinney), contestants.peer.as_ref(), contestants.bare.as_ref()];
     let mut measured = [const { Measured::new() }; 3];
     for round in 0..rounds {

@@ -15,6 +15,9 @@ use super::{Result, load};
 /// Argument that starts this program as a server.
 pub(crate) const FLAG: &str = "--serve";
 
+/// Argument after the directory of a server, which enables the v3 API.
+pub(crate) const ENABLE_V3: &str = "--enable-v3";
+
 /// Maximum number of health checks of a starting server, and their interval.
 const TRIES_MAX: usize = 300;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -30,6 +33,11 @@ impl Contestant {
     /// Starts Spinney in a new directory.
     pub(crate) fn spinney(directory: &Path) -> Result<Self> {
         Self::of_this_program("spinney", [FLAG.as_ref(), directory.as_os_str()])
+    }
+
+    /// Does the same, and enables the v3 API.
+    pub(crate) fn spinney_with_v3(directory: &Path) -> Result<Self> {
+        Self::of_this_program("spinney", [FLAG.as_ref(), directory.as_os_str(), ENABLE_V3.as_ref()])
     }
 
     /// Starts this program with `arguments`. It prints its address, and serves until its input ends.
@@ -122,8 +130,11 @@ impl Drop for Contestant {
 
 /// Runs the server process until it is killed or its parent ends.
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
-    let [directory] = arguments else { return Err("a server wants its directory".into()) };
+    let [directory, flags @ ..] = arguments else { return Err("a server wants its directory".into()) };
     let store = Store::open(directory)?;
+    if flags == [ENABLE_V3] {
+        store.enable_v3()?;
+    }
     let running = Server::new(store).listen(TcpListener::bind("127.0.0.1:0")?).start()?;
     println!("{}", running.addresses()[0]);
     // The parent holds the other end and writes nothing.
