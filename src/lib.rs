@@ -156,6 +156,7 @@
 //! | `connect` (default) | mirrors, in processes that are no members: `Store::connect` |
 //! | `connect-tls` | TLS for mirrors, without an async runtime |
 //! | `http` | the `http` module: etcd's v2 API over a store, on axum and tokio |
+//! | `v3` | etcd's v3 API in that module, by gRPC and JSON: `Store::enable_v3` |
 //! | `tls` | TLS for that API, and between members |
 //! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
 //! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
@@ -387,6 +388,9 @@ mod manual {
     #[cfg(feature = "http")]
     #[doc = include_str!("../docs/http-api.md")]
     struct HttpApi;
+    #[cfg(all(feature = "testing", feature = "v3"))]
+    #[doc = include_str!("../docs/etcd-v3.md")]
+    struct EtcdV3;
     #[doc = include_str!("../docs/settings.md")]
     struct Settings;
     #[cfg(all(feature = "connect-tls", feature = "http"))]

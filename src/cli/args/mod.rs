@@ -36,9 +36,9 @@ pub(crate) fn is_client(command: &str) -> bool {
 #[derive(Parser)]
 #[command(
     name = "spinney",
-    about = "A server and a client of etcd's v2 API",
-    long_about = "A server and a client of etcd's v2 API. Commands, flags, output and exit codes are those of etcdctl \
-        with ETCDCTL_API=2.",
+    about = "A server of etcd's v2 and v3 APIs, and a client",
+    long_about = "A server of etcd's v2 and v3 APIs, and a client. Commands, flags, output and exit codes are those of \
+        etcdctl with ETCDCTL_API=2.",
     after_help = "Examples:\n  spinney serve --data-dir ./data\n  spinney set /message Hello\n  spinney get /message\n  \
         spinney ls --recursive /\n  spinney watch --forever --recursive /\n\n`spinney help COMMAND` shows the flags of \
         a command.\nFlags may come before or after the command. Words after -- are arguments, not flags.",

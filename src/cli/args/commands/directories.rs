@@ -26,7 +26,7 @@ pub(crate) struct Backup {
     /// Rejected, as --wal-dir
     #[arg(long, value_name = "DIR", hide = true)]
     pub(crate) backup_wal_dir: Option<PathBuf>,
-    /// Accepted and ignored: there is no data of etcd's v3 API
+    /// Accepted and ignored: a backup always has the keys of etcd's v3 API
     #[arg(long, hide = true)]
     pub(crate) with_v3: bool,
     #[arg(hide = true)]
