@@ -38,6 +38,7 @@ mod support;
 mod terminal;
 mod tls;
 mod unix_socket;
+mod v3;
 mod watching;
 mod web_page;
 #[cfg(target_os = "linux")]
@@ -78,17 +79,3 @@ fn spinney_with_spinney_matches_the_recorded_sessions(step: usize) {
 }
 
 quick_and_long!(spinney_with_spinney_matches_the_recorded_sessions, 4, 1);
-
-/// Tests start in the order of their names, and this is the longest.
-#[test]
-#[ignore = "long"]
-fn all_suites_of_etcd_and_of_its_python_client_pass() {
-    let mut suites =
-        std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/etcd_suites/run"));
-    let ended = suites.env("SPINNEY", env!("CARGO_BIN_EXE_spinney")).output().unwrap();
-    let said = String::from_utf8_lossy(&ended.stdout);
-    match ended.status.code() {
-        Some(77) => skipped("a suite"),
-        code => assert_eq!(code, Some(0), "{said}"),
-    }
-}
