@@ -40,7 +40,7 @@ pub enum Error {
     NotEnabled,
     /// A key is empty.
     EmptyKey,
-    /// A transaction has more than [`OPS_MAX`] comparisons or operations.
+    /// A transaction has more than [`OPS_MAX`] comparisons or operations, or 16,384 with all nested ones.
     TooManyOps,
     /// A transaction can write a key twice.
     DuplicateKey,

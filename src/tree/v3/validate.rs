@@ -8,6 +8,10 @@ use super::{Error, KeyRange, Op, Txn, mapping};
 /// longest list of its parent leaves, so this limits the depth, too.
 pub const OPS_MAX: usize = 128;
 
+/// Maximum number of comparisons and operations at all levels together. Nesting alone would allow millions, and the search
+/// for duplicates takes the square of their number.
+const TOTAL_MAX: usize = OPS_MAX * OPS_MAX;
+
 impl Txn {
     /// Checks the keys and the size.
     ///
@@ -15,7 +19,7 @@ impl Txn {
     ///
     /// [`Error::TooManyOps`], [`Error::EmptyKey`], [`Error::TooDeep`] and [`Error::DuplicateKey`].
     pub fn validate(&self) -> Result<(), Error> {
-        self.check_size_and_keys(OPS_MAX)?;
+        self.check_size_and_keys(OPS_MAX, &mut 0)?;
         // A single write, which most transactions are, needs no sets.
         if self.writes().nth(1).is_some() {
             Written::by(&self.success)?;
@@ -24,16 +28,17 @@ impl Txn {
         Ok(())
     }
 
-    fn check_size_and_keys(&self, ops_max: usize) -> Result<(), Error> {
+    fn check_size_and_keys(&self, ops_max: usize, total: &mut usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
-        let left = ops_max.checked_sub(longest).ok_or(Error::TooManyOps)?;
+        *total += self.compares.len() + self.success.len() + self.failure.len();
+        let left = ops_max.checked_sub(longest).filter(|_| *total <= TOTAL_MAX).ok_or(Error::TooManyOps)?;
         let has_key = |range: &KeyRange| if range.key.is_empty() { Err(Error::EmptyKey) } else { Ok(()) };
         self.compares.iter().try_for_each(|compare| has_key(&compare.range))?;
         self.success.iter().chain(&self.failure).try_for_each(|op| match op {
             Op::Read { .. } => Ok(()),
             Op::Put(put) => mapping::check_key(&put.key),
             Op::Delete(range) => has_key(range),
-            Op::Txn(nested) => nested.check_size_and_keys(left),
+            Op::Txn(nested) => nested.check_size_and_keys(left, total),
         })
     }
 }

@@ -165,6 +165,9 @@ fn a_transaction_may_not_write_a_key_twice() {
 fn size_and_depth_of_a_transaction_are_limited() {
     let wide = |count| branches(vec![delete("a"); count], []);
     assert_eq!((wide(128).validate(), wide(129).validate()), (Ok(()), Err(Error::TooManyOps)));
+    let times = |count, inner| branches(vec![Op::Txn(inner); count], []);
+    let [fits, exceeds] = [10, 11].map(|count| times(count, times(40, wide(39))).validate());
+    assert_eq!((fits, exceeds), (Ok(()), Err(Error::TooManyOps)));
     let deep = |depth| (0..depth).fold(Txn::default(), |inner, _| branches([Op::Txn(inner)], []));
     assert_eq!((deep(128).validate(), deep(129).validate()), (Ok(()), Err(Error::TooManyOps)));
     // Each member must be able to decode what is valid.
