@@ -29,7 +29,7 @@ enum RequestCredentials {
 }
 
 /// Sender of a request, while authentication is enabled.
-enum Principal {
+pub(super) enum Principal {
     Guest,
     User(User),
     /// The credentials are wrong, so the request does not even have the rights of a guest.
@@ -37,7 +37,7 @@ enum Principal {
 }
 
 impl Principal {
-    async fn of(context: &ApiContext, parts: &Parts) -> Self {
+    pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Self {
         match credentials(&parts.headers) {
             RequestCredentials::Malformed => Self::Refused,
             RequestCredentials::Absent => {
@@ -138,8 +138,12 @@ impl KeyRights {
         }
         match Principal::of(context, parts).await {
             Principal::Refused => None,
-            principal => Some(Self(principal.roles(&registry).collect(), principal.author())),
+            principal => Some(Self::granted(&principal, &registry)),
         }
+    }
+
+    pub(super) fn granted(principal: &Principal, registry: &Registry<'_>) -> Self {
+        Self(principal.roles(registry).collect(), principal.author())
     }
 
     #[cfg(test)]
@@ -154,7 +158,7 @@ impl KeyRights {
     }
 
     /// Iterates over the patterns of the keys that may be read or written.
-    #[cfg(feature = "ui")]
+    #[cfg(any(feature = "ui", feature = "v3"))]
     pub(in crate::http) fn patterns(&self, write: bool) -> impl Iterator<Item = &str> {
         let all = self.0.iter().map(|role| &role.permissions.kv);
         all.flat_map(move |kv| names(if write { &kv.write } else { &kv.read })).map(String::as_str)
@@ -203,7 +207,7 @@ fn certificate_user(registry: &Registry<'_>, parts: &Parts) -> Option<User> {
 }
 
 /// Returns the user called `name` if the password is correct.
-async fn authenticate(context: &ApiContext, parts: &Parts, name: &[u8], password: &[u8]) -> Option<User> {
+pub(super) async fn authenticate(context: &ApiContext, parts: &Parts, name: &[u8], password: &[u8]) -> Option<User> {
     let Versioned { record, modified } = Registry(context.store()).user(name)?;
     let stored = Stored { user: &record.user, modified, hash: &record.password };
     let is_correct = context.passwords().verify(parts.extensions.get(), stored, password).await;
