@@ -13,7 +13,7 @@
 //! 2. a file with its handler, which checks the method and the client's rights. `settings.rs` is a short one to copy;
 //! 3. an arm in `dispatch` of [`router`].
 
-mod auth;
+pub(super) mod auth;
 #[cfg(feature = "ui")]
 mod browse;
 pub(super) mod context;
@@ -21,7 +21,7 @@ pub(super) mod cors;
 mod encode;
 pub(super) mod error;
 mod keys;
-mod members;
+pub(super) mod members;
 mod mirror;
 pub(super) mod route;
 pub(super) mod router;

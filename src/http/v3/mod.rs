@@ -7,7 +7,15 @@
 //! A handler sees messages and a [`Call`], and is the same for both encodings. A new method needs its messages in
 //! `wire/messages.rs`, a handler that checks the client's rights, and a row in [`METHODS`].
 
+mod auth;
 mod call;
+mod concurrency;
+mod failure;
+mod header;
+mod kv;
+mod lease;
+mod refused;
+mod status;
 pub(crate) mod wire;
 
 use std::sync::Arc;
@@ -16,6 +24,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 
 use self::call::{Answer, Call, Exchange};
+use self::concurrency::{election, lock};
 use self::wire::{Code, Encoding, Status};
 use super::api::context::ApiContext;
 use super::transport::busy_poll::Load;
@@ -26,29 +35,29 @@ type Method = (&'static str, &'static [&'static str], fn(Exchange) -> Answer);
 
 #[rustfmt::skip]
 const METHODS: &[Method] = &[
-    // ("/etcdserverpb.KV/Range", &["kv/range"], |call| call.unary(kv::range)),
-    // ("/etcdserverpb.KV/Put", &["kv/put"], |call| call.unary(kv::put)),
-    // ("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], |call| call.unary(kv::delete_range)),
-    // ("/etcdserverpb.KV/Txn", &["kv/txn"], |call| call.unary(kv::txn)),
-    // ("/etcdserverpb.KV/Compact", &["kv/compaction"], |call| call.unary(kv::compact)),
-    // ("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], |call| call.unary(lease::grant)),
-    // ("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], |call| call.unary(lease::revoke)),
-    // ("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], |call| call.stream(lease::keep_alive)),
-    // ("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], |call| call.unary(lease::time_to_live)),
-    // ("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], |call| call.unary(lease::list)),
-    // ("/v3lockpb.Lock/Lock", &["lock/lock"], |call| call.waiting(lock::lock)),
-    // ("/v3lockpb.Lock/Unlock", &["lock/unlock"], |call| call.unary(lock::unlock)),
-    // ("/v3electionpb.Election/Campaign", &["election/campaign"], |call| call.waiting(election::campaign)),
-    // ("/v3electionpb.Election/Proclaim", &["election/proclaim"], |call| call.unary(election::proclaim)),
-    // ("/v3electionpb.Election/Leader", &["election/leader"], |call| call.unary(election::leader)),
-    // ("/v3electionpb.Election/Observe", &["election/observe"], |call| call.stream(election::observe)),
-    // ("/v3electionpb.Election/Resign", &["election/resign"], |call| call.unary(election::resign)),
-    // ("/etcdserverpb.Maintenance/Status", &["maintenance/status"], |call| call.unary(status::status)),
-    // ("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], |call| call.unary(status::alarm)),
-    // ("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], |call| call.unary(status::defragment)),
-    // ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(status::members)),
-    // ("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], |call| call.unary(auth::authenticate)),
-    // ("/etcdserverpb.Auth/AuthStatus", &["auth/status"], |call| call.unary(auth::status)),
+    ("/etcdserverpb.KV/Range", &["kv/range"], |call| call.unary(kv::range)),
+    ("/etcdserverpb.KV/Put", &["kv/put"], |call| call.unary(kv::put)),
+    ("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], |call| call.unary(kv::delete_range)),
+    ("/etcdserverpb.KV/Txn", &["kv/txn"], |call| call.unary(kv::txn)),
+    ("/etcdserverpb.KV/Compact", &["kv/compaction"], |call| call.unary(kv::compact)),
+    ("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], |call| call.unary(lease::grant)),
+    ("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], |call| call.unary(lease::revoke)),
+    ("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], |call| call.stream(lease::keep_alive)),
+    ("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], |call| call.unary(lease::time_to_live)),
+    ("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], |call| call.unary(lease::list)),
+    ("/v3lockpb.Lock/Lock", &["lock/lock"], |call| call.waiting(lock::lock)),
+    ("/v3lockpb.Lock/Unlock", &["lock/unlock"], |call| call.unary(lock::unlock)),
+    ("/v3electionpb.Election/Campaign", &["election/campaign"], |call| call.waiting(election::campaign)),
+    ("/v3electionpb.Election/Proclaim", &["election/proclaim"], |call| call.unary(election::proclaim)),
+    ("/v3electionpb.Election/Leader", &["election/leader"], |call| call.unary(election::leader)),
+    ("/v3electionpb.Election/Observe", &["election/observe"], |call| call.stream(election::observe)),
+    ("/v3electionpb.Election/Resign", &["election/resign"], |call| call.unary(election::resign)),
+    ("/etcdserverpb.Maintenance/Status", &["maintenance/status"], |call| call.unary(status::status)),
+    ("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], |call| call.unary(status::alarm)),
+    ("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], |call| call.unary(status::defragment)),
+    ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(status::members)),
+    ("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], |call| call.unary(auth::authenticate)),
+    ("/etcdserverpb.Auth/AuthStatus", &["auth/status"], |call| call.unary(auth::status)),
 
     // ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
 ];
@@ -82,9 +91,10 @@ pub(super) async fn handle(
         Encoding::Json => json_path.is_some_and(|path| json.contains(&path)),
     };
     let Some((_, _, serve)) = METHODS.iter().find(is_called) else {
-        return match encoding {
-            Encoding::Grpc => encoding.refusal(&Status::new(Code::Unimplemented, "unknown method")),
-            Encoding::Json => response::not_found(),
+        return match (refused::refusal(path), encoding) {
+            (Some(status), _) => encoding.refusal(&status),
+            (None, Encoding::Grpc) => encoding.refusal(&Status::new(Code::Unimplemented, "unknown method")),
+            (None, Encoding::Json) => response::not_found(),
         };
     };
     let call = Call { context: Arc::clone(context), parts: parts.clone(), load, prepaid: Default::default() };

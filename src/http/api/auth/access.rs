@@ -207,7 +207,12 @@ fn certificate_user(registry: &Registry<'_>, parts: &Parts) -> Option<User> {
 }
 
 /// Returns the user called `name` if the password is correct.
-pub(super) async fn authenticate(context: &ApiContext, parts: &Parts, name: &[u8], password: &[u8]) -> Option<User> {
+pub(super) async fn authenticate(
+    context: &ApiContext,
+    parts: &Parts,
+    name: &[u8],
+    password: &[u8],
+) -> Option<User> {
     let Versioned { record, modified } = Registry(context.store()).user(name)?;
     let stored = Stored { user: &record.user, modified, hash: &record.password };
     let is_correct = context.passwords().verify(parts.extensions.get(), stored, password).await;

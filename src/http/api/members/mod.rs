@@ -18,7 +18,7 @@ use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
 use data::{MemberChange, change_members};
-pub(super) use data::{MemberEntry, Membership, rejected_connections};
+pub(in crate::http) use data::{MemberEntry, Membership, rejected_connections};
 
 /// Handles a request to `/v2/members`. `path` is the rest of its path.
 pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], body: &mut Body) -> ApiResponse {

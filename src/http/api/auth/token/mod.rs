@@ -65,7 +65,9 @@ impl Login {
             None => Principal::Guest,
             Some(verified) => {
                 let user = registry.user(verified.user.as_bytes()).map(|user| user.record);
-                Principal::User(user.filter(|user| user.password == verified.password).ok_or(BadCredentials::Token)?)
+                Principal::User(
+                    user.filter(|user| user.password == verified.password).ok_or(BadCredentials::Token)?,
+                )
             }
         };
         Ok(Some(KeyRights::granted(&principal, &registry)))

@@ -1,0 +1,28 @@
+//! The service Lock.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::queue::Contender;
+use crate::http::v3::auth::Rights;
+use crate::http::v3::wire::Status;
+use crate::http::v3::wire::messages::{
+    DeleteRangeRequest, HeaderResponse, LockRequest, LockResponse, UnlockRequest,
+};
+use crate::http::v3::{Call, kv};
+
+pub(in crate::http::v3) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
+    let rights = Arc::new(Rights::of(&call).await?);
+    let mut contender = Contender::join(&call, &rights, request.name, request.lease, Bytes::new()).await?;
+    let header = contender.wait(&call, &rights).await?;
+    Ok(LockResponse { header, key: contender.own.key.clone() })
+}
+
+pub(in crate::http::v3) async fn unlock(
+    call: Call,
+    request: UnlockRequest,
+) -> Result<HeaderResponse, Status> {
+    let request = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+    Ok(HeaderResponse { header: kv::delete_range(call, request).await?.header })
+}

@@ -1,0 +1,21 @@
+//! Headers of responses.
+
+use super::wire::messages::ResponseHeader;
+use crate::http::api::context::ApiContext;
+use crate::tree::v3::Revision;
+use crate::wal::Identity;
+
+/// Returns the header of a response that shows the store at `revision`.
+pub(super) fn header(context: &ApiContext, revision: Revision) -> ResponseHeader {
+    let Identity { cluster, member } = context.store().identity();
+    // The same 64 bits as in `X-Etcd-Cluster-Id`.
+    let cluster_id = (cluster.get() >> 64) as u64 ^ cluster.get() as u64;
+    // A leader begins its term with an entry, so the last applied one has the current term.
+    let (_, term) = context.store().position();
+    ResponseHeader { cluster_id, member_id: member.get(), revision, raft_term: term.get() }
+}
+
+/// Returns a header with this member's current revision.
+pub(super) fn current_header(context: &ApiContext) -> ResponseHeader {
+    header(context, context.store().v3_view().map_or(0, |view| view.revision))
+}

@@ -1,0 +1,72 @@
+//! The options of a range: filters, then the order, then the limit. This file is pure.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+
+use crate::http::v3::wire::messages::{RangeRequest, SortOrder, SortTarget};
+use crate::node::Node;
+
+/// Files that a range returns.
+pub(super) struct Selection {
+    pub(super) files: Vec<Node>,
+    /// Number of keys in the range, before filters and limit.
+    pub(super) count: i64,
+    /// Whether the limit has cut off a file.
+    pub(super) more: bool,
+}
+
+/// Applies the options of `request` to `files`, which are in the order of their keys.
+pub(super) fn select<N: Borrow<Node>>(files: impl Iterator<Item = N>, request: &RangeRequest) -> Selection {
+    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    let candidates_max = candidates_max(request, limit);
+    let (mut candidates, mut count) = (Vec::new(), 0);
+    for file in files {
+        count += 1;
+        if candidates.len() < candidates_max && passes_filters(file.borrow(), request) {
+            candidates.push(file);
+        }
+    }
+    // The sort is stable, so equal files stay in the order of their keys.
+    match (request.sort_target, request.sort_order) {
+        (SortTarget::Key, SortOrder::Descend) => candidates.reverse(),
+        (SortTarget::Key, _) => {}
+        (target, SortOrder::Descend) => candidates.sort_by(|a, b| compare(b.borrow(), a.borrow(), target)),
+        (target, _) => candidates.sort_by(|a, b| compare(a.borrow(), b.borrow(), target)),
+    }
+    let files = candidates.iter().take(limit).map(|file| file.borrow().clone()).collect();
+    Selection { files, count, more: candidates.len() > limit }
+}
+
+/// Returns the number of files that have to be sorted. One more than the limit shows whether there are more.
+fn candidates_max(request: &RangeRequest, limit: usize) -> usize {
+    let filters = [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ];
+    match (request.sort_target, request.sort_order) {
+        _ if request.count_only => 0,
+        (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => limit.saturating_add(1),
+        // With a target but without an order or a filter, etcd sorts only the first keys.
+        (_, SortOrder::None) if filters == [0; 4] => limit.saturating_add(1),
+        _ => usize::MAX,
+    }
+}
+
+fn passes_filters(file: &Node, request: &RangeRequest) -> bool {
+    let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
+    let stamp = file.stamp();
+    is_within(stamp.mod_revision, request.min_mod_revision, request.max_mod_revision)
+        && is_within(stamp.create_revision, request.min_create_revision, request.max_create_revision)
+}
+
+fn compare(a: &Node, b: &Node, target: SortTarget) -> Ordering {
+    match target {
+        SortTarget::Key => Ordering::Equal,
+        SortTarget::Version => a.stamp().version.cmp(&b.stamp().version),
+        SortTarget::Create => a.stamp().create_revision.cmp(&b.stamp().create_revision),
+        SortTarget::Mod => a.stamp().mod_revision.cmp(&b.stamp().mod_revision),
+        SortTarget::Value => a.value().cmp(b.value()),
+    }
+}

@@ -1,0 +1,41 @@
+//! The methods of etcd that are not served, and what to use instead.
+
+use super::wire::{Code, Status};
+
+/// Name of a method in gRPC, its path below `/v3/`, and the way out.
+#[rustfmt::skip]
+const REFUSED: &[(&str, &str, &str)] = &[
+    ("Auth/AuthEnable", "auth/enable", "use `spinney auth enable`"),
+    ("Auth/AuthDisable", "auth/disable", "use `spinney auth disable`"),
+    ("Auth/UserAdd", "auth/user/add", "use `spinney user add`"),
+    ("Auth/UserGet", "auth/user/get", "use `spinney user get`"),
+    ("Auth/UserList", "auth/user/list", "use `spinney user list`"),
+    ("Auth/UserDelete", "auth/user/delete", "use `spinney user remove`"),
+    ("Auth/UserChangePassword", "auth/user/changepw", "use `spinney user passwd`"),
+    ("Auth/UserGrantRole", "auth/user/grant", "use `spinney user grant`"),
+    ("Auth/UserRevokeRole", "auth/user/revoke", "use `spinney user revoke`"),
+    ("Auth/RoleAdd", "auth/role/add", "use `spinney role add`"),
+    ("Auth/RoleGet", "auth/role/get", "use `spinney role get`"),
+    ("Auth/RoleList", "auth/role/list", "use `spinney role list`"),
+    ("Auth/RoleDelete", "auth/role/delete", "use `spinney role remove`"),
+    ("Auth/RoleGrantPermission", "auth/role/grant", "use `spinney role grant`"),
+    ("Auth/RoleRevokePermission", "auth/role/revoke", "use `spinney role revoke`"),
+    ("Cluster/MemberAdd", "cluster/member/add", "use `spinney member add`"),
+    ("Cluster/MemberRemove", "cluster/member/remove", "use `spinney member remove`"),
+    ("Cluster/MemberUpdate", "cluster/member/update", "use `spinney member update`"),
+    ("Cluster/MemberPromote", "cluster/member/promote", "the leader gives out the votes; see `spinney member list`"),
+    ("Maintenance/Snapshot", "maintenance/snapshot", "use `spinney snapshot save`"),
+    ("Maintenance/Hash", "maintenance/hash", "`spinney cluster-health` compares the members"),
+    ("Maintenance/HashKV", "maintenance/hashkv", "`spinney cluster-health` compares the members"),
+    ("Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `spinney move-leader`"),
+    ("Maintenance/Downgrade", "maintenance/downgrade", "`spinney export` writes the keys for another version"),
+    ("KV/RangeStream", "kv/rangestream", "use Range with a limit"),
+];
+
+/// Returns the error for the method at `path`, in gRPC or JSON, if it is one of etcd's that are not served.
+pub(super) fn refusal(path: &str) -> Option<Status> {
+    let path =
+        ["/etcdserverpb.", "/v3/", "/v3beta/"].into_iter().find_map(|prefix| path.strip_prefix(prefix))?;
+    let (method, _, instead) = REFUSED.iter().find(|(grpc, json, _)| path == *grpc || path == *json)?;
+    Some(Status::new(Code::Unimplemented, format_args!("Spinney does not serve {method}: {instead}")))
+}

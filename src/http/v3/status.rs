@@ -1,0 +1,87 @@
+//! The served methods of the services Maintenance and Cluster. Like `/v2/members`, those that read are open to all.
+
+use super::Call;
+use super::auth::Rights;
+use super::header::{current_header, header};
+use super::kv::latest;
+use super::wire::messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Empty, HeaderResponse, Member,
+    MemberListRequest, MemberListResponse, StatusResponse,
+};
+use super::wire::{Code, Status};
+use crate::http::api::members::Membership;
+use crate::model::ids::MemberId;
+use crate::store::Store;
+
+/// Version of etcd that `Status` reports. Go's clients can refuse an older one.
+const VERSION: &str = "3.6.0";
+
+pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Status> {
+    let (context, store) = (&call.context, call.store());
+    let (leader, applied) = (Membership::of(context).leader, store.position().0.get());
+    let no_leader = leader.is_none().then(|| Status::NO_LEADER.message.into_owned());
+    let no_space = no_space(store).map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id));
+    // etcdctl divides by the size.
+    let db_size = i64::try_from(context.status().await.tree_bytes).unwrap_or(i64::MAX).max(1);
+    Ok(StatusResponse {
+        header: current_header(context),
+        version: VERSION.to_owned(),
+        db_size,
+        db_size_in_use: db_size,
+        leader: leader.map_or(0, MemberId::get),
+        raft_index: applied,
+        raft_applied_index: applied,
+        raft_term: store.term().get(),
+        errors: no_leader.into_iter().chain(no_space).collect(),
+        is_learner: learners(store).contains(&context.member_id()),
+    })
+}
+
+pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    if request.action != AlarmAction::Get {
+        let message = "an alarm begins and ends with its cause: see `spinney cluster-health`";
+        return Err(Status::new(Code::Unimplemented, message));
+    }
+    let alarms = no_space(call.store()).filter(|_| request.alarm != AlarmType::Corrupt).into_iter().collect();
+    Ok(AlarmResponse { header: current_header(&call.context), alarms })
+}
+
+/// Does nothing: snapshots free the space of the log.
+pub(super) async fn defragment(call: Call, _: Empty) -> Result<HeaderResponse, Status> {
+    Rights::of(&call).await?.check_all()?;
+    Ok(HeaderResponse { header: current_header(&call.context) })
+}
+
+pub(super) async fn members(call: Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
+    if request.linearizable {
+        latest(&call).await?;
+    }
+    let learners = learners(call.store());
+    let members = Membership::of(&call.context).members.into_iter().map(|member| Member {
+        id: member.id.get(),
+        name: member.name,
+        peer_urls: member.peer_urls,
+        client_urls: member.client_urls,
+        is_learner: learners.contains(&member.id),
+    });
+    // As in etcd, this header has no revision.
+    Ok(MemberListResponse { header: header(&call.context, 0), members: members.collect() })
+}
+
+/// Returns the alarm of this member while its log is full.
+fn no_space(store: &Store) -> Option<AlarmMember> {
+    store
+        .why_full()
+        .map(|_| AlarmMember { member_id: store.identity().member.get(), alarm: AlarmType::NoSpace })
+}
+
+#[cfg(feature = "cluster")]
+fn learners(store: &Store) -> Vec<MemberId> {
+    let members = store.cluster().map(|cluster| cluster.members_for_clients()).unwrap_or_default();
+    members.iter().filter(|member| !member.is_voter).map(|member| member.id).collect()
+}
+
+#[cfg(not(feature = "cluster"))]
+fn learners(_: &Store) -> Vec<MemberId> {
+    Vec::new()
+}
