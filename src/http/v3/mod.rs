@@ -16,6 +16,7 @@ mod kv;
 mod lease;
 mod refused;
 mod status;
+mod watch;
 pub(crate) mod wire;
 
 use std::sync::Arc;
@@ -59,7 +60,7 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], |call| call.unary(auth::authenticate)),
     ("/etcdserverpb.Auth/AuthStatus", &["auth/status"], |call| call.unary(auth::status)),
 
-    // ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
+    ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
 ];
 
 /// Whether `path` belongs to this API, served or not.
