@@ -5,8 +5,15 @@ use std::net::SocketAddr;
 use spinney::Store;
 use spinney::http::Running;
 
+mod auth;
 #[allow(dead_code, reason = "some calls are for tests that need other features")]
 mod client;
+mod election;
+mod kv;
+mod lease;
+mod lock;
+mod requests;
+mod status;
 
 // The client encodes messages with the server's code. Tests with etcd and with fixed bytes check that code.
 #[path = "../../../src/http/v3/wire/json.rs"]
