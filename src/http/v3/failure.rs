@@ -3,6 +3,7 @@
 use super::wire::{Code, Status};
 use crate::error::{Error, ErrorKind};
 use crate::http::api::auth::token::BadCredentials;
+use crate::http::transport::memory::BuffersFull;
 use crate::replica::HistoryError;
 use crate::tree::v3;
 
@@ -62,5 +63,11 @@ impl From<BadCredentials> for Status {
             BadCredentials::Password => Self::AUTH_FAILED,
             BadCredentials::Token => Self::INVALID_AUTH_TOKEN,
         }
+    }
+}
+
+impl From<BuffersFull> for Status {
+    fn from(error: BuffersFull) -> Self {
+        Self::new(Code::ResourceExhausted, error)
     }
 }

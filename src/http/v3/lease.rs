@@ -100,6 +100,7 @@ pub(super) async fn time_to_live(
     };
     let keys = if request.keys { call.store().v3_lease_keys(id) } else { Vec::new() };
     rights.check_keys(Access::Read, || keys.clone())?;
+    call.reserve_response(keys.iter().map(Vec::len).sum()).await?;
     // The whole TTL is never left: in etcd, some nanoseconds have passed.
     let ttl =
         lease.deadline.since(call.store().now()).as_secs().min(lease.ttl_s.saturating_sub(1)).cast_signed();

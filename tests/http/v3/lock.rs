@@ -1,5 +1,8 @@
 //! The service Lock.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
 use serde_json::{Value, json};
 
 use super::client::{Client, Stream, b64, number, text};
@@ -73,5 +76,33 @@ fn a_lock_without_a_lease_gets_one_for_a_minute() {
         let held = client.call("lock/lock", request(0)).unwrap();
         let id = i64::from_str_radix(text(&held["key"]).strip_prefix("job/").unwrap(), 16).unwrap();
         assert_eq!(number(&client.call("lease/timetolive", json!({"ID": id})).unwrap()["grantedTTL"]), 60);
+    });
+}
+
+#[test]
+fn a_lock_has_one_holder_while_clients_cancel_and_repeat_their_calls() {
+    let (_store, _running, address) = super::serve();
+    let is_held = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        for lease in 1..=4 {
+            scope.spawn(move || {
+                let ([impatient, client], own) =
+                    ([(); 2].map(|()| Client::grpc(address)), format!("job/{lease}"));
+                client.grant(lease);
+                for _ in 0..15 {
+                    let mut cancelled = impatient.stream("lock/lock");
+                    cancelled.send(request(lease));
+                    cancelled.close();
+                    wait_until("the key is in the queue", || client.all_keys().contains(&own));
+                    drop(cancelled);
+                    // The removal of the first call can still take the key of the second one, while that waits.
+                    wait_until("the lock is granted", || client.call("lock/lock", request(lease)).is_ok());
+                    assert!(!is_held.swap(true, Ordering::SeqCst));
+                    assert!(client.all_keys().contains(&own));
+                    is_held.store(false, Ordering::SeqCst);
+                    client.call("lock/unlock", key(&own)).unwrap();
+                }
+            });
+        }
     });
 }

@@ -18,16 +18,15 @@ use crate::tree::v3::{self, Action, KeyRange, Op, Relation, Revision, Target, Tx
 /// TTL of the lease for a contender that names none, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
-/// Key in a queue. Dropping it removes the key, unless [`Contender::wait`] has succeeded.
+/// Key in a queue. Dropping it removes the key, unless that is the first by then.
 pub(super) struct Contender {
     /// The key, with the value and the lease that it had when it joined.
     pub(super) own: KeyValue,
     /// Header of the transaction by which it joined.
     pub(super) header: ResponseHeader,
     name: Bytes,
-    is_first: bool,
-    /// Store and author for the removal. `None` once the client has the lock.
-    leaving: Option<(Store, Option<Author>)>,
+    /// Store and author for the removal. `None` once the key is the first.
+    waiting: Option<(Store, Option<Author>)>,
 }
 
 impl Contender {
@@ -58,9 +57,8 @@ impl Contender {
             let (first, own) = (pop_key(&mut response), pop_key(&mut response));
             let own = own.expect("the key existed, or the transaction has created it");
             let is_first = first.is_none_or(|first| first.create_revision == own.create_revision);
-            // A client that repeats its call must not lose the lock that it holds.
-            let leaving = (response.succeeded || !is_first).then(|| (call.store().clone(), rights.author()));
-            Ok(Self { own, header: response.header, name, is_first, leaving })
+            let waiting = (!is_first).then(|| (call.store().clone(), rights.author()));
+            Ok(Self { own, header: response.header, name, waiting })
         });
         joining.await.unwrap_or(Err(Status::STOPPED))
     }
@@ -68,7 +66,7 @@ impl Contender {
     /// Waits until all earlier contenders have left. Returns the header of the read that has shown this.
     pub(super) async fn wait(&mut self, call: &Call, rights: &Rights) -> Result<ResponseHeader, Status> {
         let (KeyValue { key, create_revision, .. }, mut header) = (&self.own, self.header.clone());
-        while !self.is_first {
+        while self.waiting.is_some() {
             let last_before = RangeRequest {
                 sort_order: SortOrder::Descend,
                 max_create_revision: create_revision - 1,
@@ -90,17 +88,24 @@ impl Contender {
                 _ = own.next() => {}
             }
         }
-        self.leaving = None;
+        self.waiting = None;
         Ok(header)
     }
 }
 
 impl Drop for Contender {
     fn drop(&mut self) {
-        let Some((store, author)) = self.leaving.take() else { return };
-        let (range, target) = (KeyRange::single(&*self.own.key), Target::Create(self.own.create_revision));
-        let compares = vec![v3::Compare { range: range.clone(), relation: Relation::Equal, target }];
-        let txn = Txn { compares, success: vec![Op::Delete(range)], failure: Vec::new() };
+        let Some((store, author)) = self.waiting.take() else { return };
+        let (own, created) = (KeyRange::single(&*self.own.key), self.own.create_revision);
+        let compare = |range, relation, revision| {
+            vec![v3::Compare { range, relation, target: Target::Create(revision) }]
+        };
+        // The first key stays: the client may have repeated its call at another member, and got the lock there.
+        let is_first = compare(range_of(&self.name), Relation::Greater, created - 1);
+        let unless_first =
+            Txn { compares: is_first, success: Vec::new(), failure: vec![Op::Delete(own.clone())] };
+        let is_same = compare(own, Relation::Equal, created);
+        let txn = Txn { compares: is_same, success: vec![Op::Txn(unless_first)], failure: Vec::new() };
         // If this write fails, the key ends with its lease.
         drop(store.submit_v3(Action::Txn(txn), author));
     }

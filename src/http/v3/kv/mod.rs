@@ -95,10 +95,7 @@ pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Re
         let draft = draft?;
         // The client of a write gets its response even without buffers, unless that is larger than any request.
         let is_owed = writes && draft.bytes() <= call.context.limits().body_bytes;
-        match call.reserve_response(draft.bytes()).await {
-            Err(full) if !is_owed => return Err(Status::new(Code::ResourceExhausted, full)),
-            _ => {}
-        }
+        call.reserve_response(draft.bytes()).await.or_else(|full| is_owed.then_some(()).ok_or(full))?;
         work(call, draft.keys() > INLINE_KEYS_MAX, move |_| Ok(draft.complete())).await
     };
     let response = response.await.map_err(|Status { code, message }| match writes {

@@ -128,6 +128,8 @@ fn keys_left(request: &TxnRequest, store: &Store, left: usize) -> Option<usize> 
     ops(request).try_fold(left, |left, op| match op {
         RequestOp::Range(range) if range.revision > 0 => None,
         RequestOp::Range(range) => visit(left, &range.key, &range.range_end),
+        // Its keys are gone by now, so they cannot be counted.
+        RequestOp::DeleteRange(delete) if delete.prev_kv && !delete.range_end.is_empty() => None,
         RequestOp::Txn(nested) => keys_left(nested, store, left),
         RequestOp::Empty | RequestOp::Put(_) | RequestOp::DeleteRange(_) => Some(left),
     })
