@@ -22,22 +22,22 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
         let current = find(nodes.root(), key).cloned();
         let is_removal = change.action.is_removal();
         match &change.prev_node {
-            // Only the TTL of a directory can change.
-            Some(previous)
-                if previous.is_dir() && !is_removal && current.as_ref().is_ok_and(Node::is_dir) =>
-            {
-                nodes.set_deadline(key, previous.deadline());
-            }
             Some(previous) => {
-                let node =
-                    if previous.is_dir() && is_removal { removed.as_ref().ok_or(index)? } else { previous };
+                let mut node = previous.clone();
+                match &current {
+                    _ if !previous.is_dir() => {}
+                    _ if is_removal => node = removed.clone().ok_or(index)?,
+                    // The TTL has changed, and not the content. `current` is younger if the directory has expired since.
+                    Ok(current) if current.is_dir() => node.make_mut().content = current.content().clone(),
+                    _ => {}
+                }
                 match current {
                     Ok(_) => nodes.remove(key),
                     // A change that is not recorded has put a file in the way.
                     Err(LookupError::File(file)) => nodes.remove(&file),
                     Err(LookupError::Missing(_)) => {}
                 }
-                nodes.insert(node.clone(), index);
+                nodes.insert(node, index);
             }
             None if current.is_ok() => remove_created(&mut nodes, key, index),
             None => {}
