@@ -158,6 +158,23 @@ test("the history has time, author, note and difference, and a revert has a prev
   assert.deepEqual(values, ["one", "kept", undefined]);
 });
 
+test("a new key cannot have the name of an existing one, which shows a space at its end", async (t) => {
+  await store.set({ "/taken/port ": "80" });
+  const page = await open(t, "keys/taken");
+  await see(page.locator("main"), "port␣");
+  await create(page, "/taken", "port ");
+  await see(page, "This key exists already.");
+});
+
+test("a revert takes a key with a TTL for a part of its transaction", async (t) => {
+  await store.txn(["a", "b"].map((name) => ({ set: `/mixed/${name}`, value: "1" })), "first");
+  const session = { set: "/mixed/session", value: "2", ttl: 600 };
+  await store.txn([{ set: "/mixed/a", value: "2" }, session, { set: "/mixed/b", value: "2" }], "second");
+  const page = await open(t, "history/mixed");
+  await button(page, "Revert…").first().click();
+  await see(page, "This also undoes later edits of these keys.");
+});
+
 test("the history is paged, and restores a deleted key", async (t) => {
   for (let i = 1; i <= 16; i += 1) await store.set({ "/gone": `v${i}` });
   await store.remove("/gone");

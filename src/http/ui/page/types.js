@@ -8,7 +8,7 @@
  *   v3?: string}} KeyNode
  * @typedef {{index: number, node: KeyNode, total: number, offset: number, children?: KeyNode[]}} Listing
  * @typedef {{auth: boolean, user?: string, root?: boolean, read?: string[], write?: string[]}} User
- * @typedef {{action: string, node: KeyNode, prevNode?: KeyNode}} Change
+ * @typedef {{action: string, node: KeyNode, prevNode?: KeyNode & {modifiedIndex: number}}} Change
  * @typedef {{index: number, previous: number, time: string, author?: string, authorKind?: string,
  *   note?: string, changes: Change[]}} Edit
  * @typedef {{member: string, mirrors?: number}} Replica A member, or so many of its mirrors.

@@ -18,7 +18,7 @@ const overlay = { opened: 0, toastUntil: 0 };
 /** Opens a dialog. `form` is called for each frame. @param {() => Form} form */
 export const openDialog = (form) => change(overlay, { form, opened: overlay.opened + 1 });
 
-/** Closes the dialog. The browser returns the focus to the control that opened it. */
+/** Closes the dialog. The focus returns to the control that opened it. */
 export function closeDialog() {
   document.querySelector("dialog")?.close();
   change(overlay, { form: undefined });
@@ -52,7 +52,11 @@ function dialog(form) {
     const fields = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(event.target)));
     change(state, { isBusy: true, failure: false });
     try {
-      if ((await form.submit(fields)) !== false) close();
+      if ((await form.submit(fields)) !== false && key === overlay.opened) {
+        closeDialog();
+        // The control that opened the dialog is often gone after a success.
+        document.querySelector("main")?.focus();
+      }
     } catch (error) {
       state.failure = failure(error);
     }

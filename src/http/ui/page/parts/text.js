@@ -24,9 +24,13 @@ export const marked = (text, kept = "") =>
 /** Shows text of the store within a line. @param {string} text */
 export const inline = (text) => h("bdi", marked(text));
 
+/** Shows a whole name or value, with a mark for a space at its start or end. @param {string} text */
+export const exact = (text) =>
+  h("bdi", text.split(/(^ | $)/).map((part, i) => (i % 2 === 0 ? marked(part) : h("span.mark", "␣"))));
+
 /** Shows a key. Its names keep their order, whatever their script. @param {string} key */
 export const keyText = (key) =>
-  h("span.key", { dir: "ltr" }, key === "/" ? key : namesOf(key).map((name) => ["/", inline(name)]));
+  h("span.key", { dir: "ltr" }, key === "/" ? key : namesOf(key).map((name) => ["/", exact(name)]));
 
 /** Returns text of the store for an attribute or the title. @param {string} text */
 export const plain = (text) => text.replace(INVISIBLE, markOf);

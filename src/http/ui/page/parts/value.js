@@ -2,7 +2,7 @@
 
 import { bytesOf, cached, change, count, h, indent, isJson, remember, size, toHex } from "../lib/index.js";
 import { pages } from "./controls.js";
-import { inline, marked } from "./text.js";
+import { exact, marked } from "./text.js";
 
 /** Characters and bytes on one page. A browser takes seconds to lay out a value of megabytes. */
 const TEXT_PAGE = 20_000;
@@ -15,7 +15,7 @@ export function preview(node) {
   if (node.dir) return node.count !== undefined && h("span.muted", count(node.count, "key"));
   if (node.secret) return masked();
   if (node.base64 !== undefined) return h("code.muted", toHex(bytesOf(node).slice(0, 16)));
-  return node.value ? h("code", inline(node.value), node.cut && "…") : h("span.muted", "empty");
+  return node.value ? h("code", exact(node.value), node.cut && "…") : h("span.muted", "empty");
 }
 
 /** The whole value, with a choice of forms. @param {KeyNode} node */

@@ -1,6 +1,6 @@
 // Locks with their holders and waiters, and registrations.
 
-import { CODE, asApiError, call, duration, h, mayWrite, now, path, query } from "../lib/index.js";
+import { CODE, asApiError, call, duration, h, mayRead, mayWrite, now, path, query } from "../lib/index.js";
 import {
   announce, badge, button, countdown, empty, heading, icon, keyLink, keyText, loaded, notice, openDialog,
   preview, section, table,
@@ -14,7 +14,8 @@ export const locksView = ({ key }) =>
 function show({ locks = [], registrations = [], stopped }) {
   if (locks.length + registrations.length === 0 && !stopped) {
     return empty("lock", "No locks and no registrations",
-      ["They appear while a program or ", h("code", "spinney lock"), " holds them."]);
+      ["They appear while a program or ", h("code", "spinney lock"), " holds them.",
+        !mayRead("/", true) && " Your roles may hide some."]);
   }
   const rows = registrations.map((node) =>
     ({ key: node.key, cells: [keyLink(node.key), preview(node), countdown(node.expires)] }));

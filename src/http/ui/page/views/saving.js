@@ -1,8 +1,8 @@
 // Saving: the bar that counts unsaved edits, and their review with a dry run and conflicts.
 
 import {
-  CODE, asApiError, cached, call, change, count, discard, drafts, duration, h, href, mistakeIn, newContent,
-  newTtl, path, pendingDrafts, transactionOf,
+  CODE, asApiError, cached, call, change, count, discard, drafts, duration, h, href, live, mistakeIn,
+  newContent, newTtl, path, pendingDrafts, transactionOf,
 } from "../lib/index.js";
 import {
   announce, badge, button, changeCard, closeDialog, difference, field, inline, notice, openDialog,
@@ -94,7 +94,8 @@ function summary(list, { isPassed, error, conflicts }, check) {
       "Nothing was written. Choose which version to keep.");
   }
   if (list.some(mistakeIn)) return notice("bad", "An edit needs a correction.", "Cancel, and edit it again.");
-  if (!error) return notice("info", "Checking the edits…", "Nothing is written yet.");
+  const doing = live.hasLeader ? "Checking the edits…" : "Waiting for a leader to check the edits…";
+  if (!error) return notice("info", doing, "Nothing is written yet.");
   const title = error.isTemporary ? "The edits cannot be checked now." : "The edits are refused.";
   return notice("bad", title, inline(error.message), button("Check again", check));
 }

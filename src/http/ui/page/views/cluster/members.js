@@ -26,7 +26,8 @@ function show(cluster) {
     h("p.facts", h("span", count(members.length, "member")), h("span", count(voters, "voter")),
       h("span", `Term ${cluster.term}`),
       problems.length === 0 && cluster.leader && badge("good", "no problems")),
-    problems.map(({ text, remedy }) => notice("warn", prose(text), remedy && prose(remedy))),
+    problems.map(({ text, remedy }, i) => notice("warn", prose(text[0].toUpperCase() + text.slice(1)),
+      remedy && remedy !== problems[i - 1]?.remedy && prose(remedy))),
     section("Members", self && ["As ", memberName(self), " sees them. Lag counts entries of the log."],
       picture(cluster)),
     section("Activity", "While this page is open, up to the last two minutes.", charts(cluster)),
@@ -41,7 +42,8 @@ function picture(cluster) {
   const leader = cluster.members.find(({ id }) => id === cluster.leader);
   const others = cluster.members.filter((member) => member !== leader);
   const link = (/** @type {Member} */ member) => {
-    const lag = member.lag ? `lags by ${number(member.lag)}` : member.lag === 0 ? "in sync" : "lag unknown";
+    const isLevel = member.lag === 0 && leader;
+    const lag = member.lag ? `lags by ${number(member.lag)}` : isLevel ? "in sync" : "lag unknown";
     const look = !member.reachable ? "broken" : member.role === "voter" ? "voting" : "following";
     return h("li", { key: member.id }, h(`span.link.${look}`, member.reachable ? lag : "unreachable"),
       memberCard(member, cluster));

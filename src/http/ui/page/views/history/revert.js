@@ -18,8 +18,11 @@ export function previewRevert(key, { index, previous, changes: edited }) {
       // The index is read first, so an edit during the dry run counts as a later one.
       const since = (await call(path("nodes", "/", { limit: 1 }))).index;
       const plan = await call(path("revert", whole(key), { index: previous, dry_run: true }), "POST");
-      const { own = [], other = [] } = Object.groupBy(plan.changes, (/** @type {Change} */ { node }) =>
-        edited.some((it) => isRelated(it.node.key, node.key)) ? "own" : "other");
+      // An edit does not list the keys with a TTL that its transaction wrote. Their index tells.
+      const isOwn = (/** @type {Change} */ { node, prevNode }) =>
+        (prevNode && prevNode.modifiedIndex <= index) ||
+        edited.some((it) => isRelated(it.node.key, node.key));
+      const { own = [], other = [] } = Object.groupBy(plan.changes, (it) => (isOwn(it) ? "own" : "other"));
       change(preview, { data: { changes: [...other, ...own], others: other.length, since } });
     } catch (error) {
       change(preview, { error: asApiError(error) });

@@ -46,10 +46,12 @@ function askForKey(dir) {
       h("p.muted", "End the name with / to create a directory."),
     ],
     action: "Continue",
-    submit({ name }) {
+    async submit({ name }) {
       const key = keyOf(namesOf(`${dir}/${name}`));
       if (key === dir) throw new Mistake("Type a name other than /, . and ..");
       if (!mayWrite(key)) throw new Mistake("Your roles do not allow this key. Choose another name.");
+      const exists = await call(path("nodes", key, { limit: 1 })).then(Boolean, () => false);
+      if (exists) throw new Mistake("This key exists already. Choose another name, or cancel and open it.");
       if (!drafts.has(key)) addDraft(key, name.endsWith("/") ? "mkdir" : "set");
       location.hash = href("keys", key);
     },

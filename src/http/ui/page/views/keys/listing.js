@@ -1,7 +1,7 @@
 // One page of a directory, and the label of a node, for the tree and the table.
 
 import { change, drafts, h, isPending, nameOf, path, query, remember } from "../../lib/index.js";
-import { icon, inline } from "../../parts/index.js";
+import { exact, icon } from "../../parts/index.js";
 
 /** Children on a page. Time and memory depend on this, not on the size of the directory. */
 export const PAGE = { tree: 25, view: 50 };
@@ -27,7 +27,7 @@ export function nodeLabel({ key, dir, v3 }) {
   const draft = drafts.get(key);
   return [
     icon(dir ? "dir" : "file"),
-    h(draft?.kind === "remove" ? "s.label" : "span.label", inline(name || "All keys")),
+    h(draft?.kind === "remove" ? "s.label" : "span.label", exact(name || "All keys")),
     isPending(draft) && h("span.dot.warn", { role: "img", "aria-label": "unsaved", title: "Unsaved edit" }),
   ];
 }

@@ -14,9 +14,10 @@ export function keysView({ key }) {
   const [seen, draft] = [page.data, drafts.get(key)];
   if (draft?.kind === "set") return [heading("keys", key), seen && facts(seen), editor(draft)];
 
-  const fate = draft?.kind === "remove" ? "deleted" : "created as a directory";
+  const fate = draft?.kind !== "remove" ? "key will be created as a directory"
+    : draft.base?.dir ? "directory will be deleted with all its keys" : "key will be deleted";
   const unsaved = draft &&
-    notice("warn", `This key will be ${fate} when you save.`, "", button("Discard", () => discard([draft])));
+    notice("warn", `This ${fate} when you save.`, "", button("Discard", () => discard([draft])));
   if (page.error?.code === CODE.missing) return [heading("keys", key), unsaved || missing(key)];
 
   const isMasked = seen?.node.secret && !(position.reveal && ("value" in seen.node || seen.node.base64));
