@@ -276,7 +276,8 @@ fn bytes_on(disk: &SimulatedDisk) -> u64 {
 fn the_log_stays_within_its_limit_and_shrinks() {
     let directory = directory_on_disk();
     let log_bytes = 4 * SEGMENT_BYTES;
-    let store = small().history(HISTORY).dir(directory.path()).log_bytes(log_bytes).open().unwrap();
+    let builder = small().history(HISTORY).edits(HISTORY);
+    let store = builder.dir(directory.path()).log_bytes(log_bytes).open().unwrap();
     let mut most = 0;
     std::thread::scope(|scope| {
         for writer in 0..4 {
@@ -304,7 +305,8 @@ fn the_log_stays_within_its_limit_and_shrinks() {
 #[ignore = "long"]
 fn one_snapshot_frees_the_log_without_further_writes() {
     let directory = directory_on_disk();
-    let store = small().history(HISTORY).dir(directory.path()).log_bytes(32 * SEGMENT_BYTES).open().unwrap();
+    let builder = small().history(HISTORY).edits(HISTORY);
+    let store = builder.dir(directory.path()).log_bytes(32 * SEGMENT_BYTES).open().unwrap();
     for n in 0..1000 {
         store.set(format!("/{}", n % 10), [b'x'; 1500]).unwrap();
     }
