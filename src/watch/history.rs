@@ -54,6 +54,8 @@ pub(crate) struct History {
     last: Index,
     /// Changes, oldest first.
     changes: VecDeque<Arc<Change>>,
+    /// Size of each change, so that dropping one need not read its nodes.
+    sizes: VecDeque<usize>,
     /// Deleted directories with their content, oldest first. They have a limit of their own, and snapshots omit
     /// them, so they do not affect which changes are kept.
     removed: VecDeque<RemovedDirectory>,
@@ -72,8 +74,8 @@ struct RemovedDirectory {
 impl History {
     /// Creates an empty history for a tree at index `last`.
     pub(crate) fn new(limits: HistoryLimits, last: Index) -> Self {
-        let (changes, removed) = (VecDeque::new(), VecDeque::new());
-        Self { limits, bytes: 0, first: last.next(), last, changes, removed, removed_bytes: 0 }
+        let (changes, sizes, removed) = Default::default();
+        Self { limits, bytes: 0, first: last.next(), last, changes, sizes, removed, removed_bytes: 0 }
     }
 
     /// Creates the history of a tree at index `last` from saved changes, oldest first.
@@ -90,9 +92,10 @@ impl History {
         let usable = changes.iter().rev().take_while(is_usable).count();
         changes.drain(..changes.len() - usable);
         changes.retain(|change| !change.refresh);
-        let bytes = changes.iter().map(|change| bytes_of(change)).sum();
+        let sizes: VecDeque<_> = changes.iter().map(|change| bytes_of(change)).collect();
+        let bytes = sizes.iter().sum();
         let first = changes.first().map_or(last.next(), |change| change.index());
-        let mut history = Self { bytes, first, changes: changes.into(), ..Self::new(limits, last) };
+        let mut history = Self { bytes, first, changes: changes.into(), sizes, ..Self::new(limits, last) };
         history.trim();
         history
     }
@@ -106,7 +109,9 @@ impl History {
         assert_eq!(change.index(), self.last.next(), "changes come in the order of their indexes");
         self.last = change.index();
         if !change.refresh {
-            self.bytes += bytes_of(&change);
+            let size = bytes_of(&change);
+            self.bytes += size;
+            self.sizes.push_back(size);
             self.changes.push_back(change);
             self.trim();
         }
@@ -160,7 +165,7 @@ impl History {
             || self.bytes > self.limits.bytes)
             && let Some(oldest) = self.changes.pop_front()
         {
-            self.bytes -= bytes_of(&oldest);
+            self.bytes -= self.sizes.pop_front().unwrap_or_default();
             self.first = oldest.index().next();
         }
         let first = self.first_index();
@@ -177,7 +182,11 @@ impl History {
     fn initial_changes(&self) -> usize {
         let is_initial =
             |change: &&Arc<Change>| change.index().get() <= INITIAL_CHANGES && change.key() == INITIAL_KEY;
-        self.changes.iter().take_while(is_initial).count()
+        if self.first.get() > INITIAL_CHANGES {
+            0
+        } else {
+            self.changes.iter().take_while(is_initial).count()
+        }
     }
 
     /// Index from which on the history has all changes that watchers get. It is at most the one after
@@ -210,8 +219,8 @@ impl History {
 
 /// Returns the size of a change's keys and values in bytes, including those that are shared.
 fn bytes_of(change: &Change) -> usize {
-    let nodes = std::iter::once(&change.node).chain(&change.prev_node);
-    nodes.map(|node| node.key().len() + node.value().len()).sum()
+    let size = |node: &Node| node.key().len() + node.value().len();
+    size(&change.node) + change.prev_node.as_ref().map_or(0, size)
 }
 
 /// Returns the memory of all nodes below a directory in bytes.

@@ -11,6 +11,7 @@
 mod image;
 
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -19,6 +20,9 @@ use crate::model::event::{Action, Change, Effect};
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
+
+/// Number of edits that are read at once before they are dropped.
+const PREFETCHED: u64 = 32;
 
 /// Limits of the edit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +135,13 @@ impl EditLog {
         {
             self.bytes -= dropped.bytes;
             self.oldest = dropped.index;
+            if dropped.index.get().is_multiple_of(PREFETCHED) {
+                // Old edits have left the processor's cache. It waits for these together, not for one in each write.
+                for Record { first: Effect { change, .. }, .. } in self.records.iter().take(PREFETCHED as _) {
+                    let previous = change.prev_node.as_ref().map(|node| node.value().first().copied());
+                    black_box((change.node.created(), previous));
+                }
+            }
         }
     }
 
