@@ -63,6 +63,14 @@ fn seeds_with_automatic_voters_pass() {
     }
 }
 
+/// Every fourth seed has commands of etcd's v3 API.
+#[test]
+fn seeds_with_v3_pass() {
+    let reports = crate::support::seeds(0..2).map(|seed| sweep(4 * seed + 3, 1, false));
+    let has_run = |report: &Report| report.coverage.iter().any(|(mark, _)| mark == "a command of v3 has run");
+    assert_ne!(reports.filter(has_run).count(), 0);
+}
+
 /// Runs the same seeds each time, and each of them twice to check that a run depends on its seed only. Many
 /// seeds must also meet all rare events, or they prove little.
 #[test]

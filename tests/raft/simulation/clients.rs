@@ -8,7 +8,7 @@ use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, Payload};
 use spinney::internals::raft::{ProposalError, Role};
 use spinney::internals::replica::{Answer, Input, Proposal};
-use spinney::internals::tree::Command;
+use spinney::internals::tree::{Command, v3};
 use spinney::{Change, Key, LogIndex};
 
 use super::linear::{self, Call, Operation, Verdict};
@@ -106,6 +106,13 @@ impl Clients {
         let history = self.histories.entry(register).or_default();
         history.push(Operation { called, answered: None, call });
         (register, history.len() - 1)
+    }
+
+    /// Lets a call that had no effect leave the history.
+    fn withdraw(&mut self, call: &PendingCall) {
+        if let Some(operation) = call.operation.and_then(|at| self.operation(at)) {
+            operation.call = Call::Swap { old: 0, new: 0, done: None };
+        }
     }
 
     fn operation(&mut self, (register, at): InHistory) -> Option<&mut Operation> {
@@ -272,6 +279,7 @@ impl World {
                 let result = result.map_err(|refused| model::duel::no(&refused));
                 self.check_written(&waiting, entry, result);
             }
+            Answer::WrittenV3 { entry, result } => self.check_written_v3(&waiting, entry, &result),
             Answer::Readable => {
                 self.clients.done = Some(token);
                 self.check_read(place, &waiting);
@@ -282,39 +290,25 @@ impl World {
                     Answer::Refused(ProposalError::Late) => "a write missed its deadline and was refused",
                     _ => "a call was refused",
                 });
-                // The call had no effect, so it leaves the history.
-                if let Some(at) = waiting.operation
-                    && let Some(operation) = self.clients.operation(at)
-                {
-                    operation.call = Call::Swap { old: 0, new: 0, done: None };
-                }
+                self.clients.withdraw(&waiting);
                 if self.clients.unique.contains_key(&waiting.encoded) {
                     self.clients.refused.insert(waiting.encoded);
                 }
             }
-            Answer::FromLeader(_) | Answer::WrittenV3 { .. } | Answer::Unknown => {
+            Answer::FromLeader(_) | Answer::Unknown => {
                 self.require(false, || format!("call {token} got the answer to another question"));
             }
         }
     }
 
-    /// Checks the answer to a write: it is the result of its entry, and the entry comes after all earlier
-    /// answers.
+    /// Checks the answer to a write: it is the result of its entry.
     fn check_written(
         &mut self,
         waiting: &PendingCall,
         entry: EntryId,
         result: Result<Vec<Arc<Change>>, model::No>,
     ) {
-        let slot = self.reference_log.slot(entry.index).cloned();
-        let Some(slot) = slot.filter(|slot| slot.id == entry) else {
-            return self.require(false, || {
-                format!("a write was answered by {entry:?}, which no member has applied")
-            });
-        };
-        self.require(carries(&slot, &waiting.encoded), || {
-            format!("{entry:?} has another command than the write")
-        });
+        let Some(slot) = self.check_entry(waiting, entry) else { return };
         let done = result.map(|changes| {
             let index = |change: Option<&Arc<Change>>| change.map(|change| change.index().get());
             (index(changes.first()), index(changes.last()))
@@ -325,6 +319,40 @@ impl World {
         self.require(Some(&done) == expected.as_ref() || is_empty, || {
             format!("the answer for {entry:?} is {done:?} instead of {expected:?}")
         });
+        self.note_answer(waiting, done.is_ok());
+    }
+
+    /// Does the same as [`World::check_written`], for a command of v3.
+    fn check_written_v3(
+        &mut self,
+        waiting: &PendingCall,
+        entry: EntryId,
+        result: &Result<v3::Reply, v3::Error>,
+    ) {
+        self.check_entry(waiting, entry);
+        let expected = self.reference_log.reply(entry.index);
+        self.require(Some(result) == expected, || {
+            format!("the answer for {entry:?} is {result:?} instead of {expected:?}")
+        });
+        match result {
+            Ok(reply) => {
+                self.coverage.reach("a command of v3 has run");
+                self.note_answer(waiting, super::v3::has_held(reply));
+            }
+            Err(_) => self.clients.withdraw(waiting),
+        }
+    }
+
+    /// Checks the entry that answers a write: it has the command, and comes after all earlier answers.
+    fn check_entry(&mut self, waiting: &PendingCall, entry: EntryId) -> Option<Slot> {
+        let slot = self.reference_log.slot(entry.index).filter(|slot| slot.id == entry).cloned();
+        self.require(slot.is_some(), || {
+            format!("a write was answered by {entry:?}, which no member has applied")
+        });
+        let slot = slot?;
+        self.require(carries(&slot, &waiting.encoded), || {
+            format!("{entry:?} has another command than the write")
+        });
         let is_first = self.clients.answered_at.insert(entry.index);
         self.require(is_first, || format!("{entry:?} answered two calls"));
         self.require(entry.index > waiting.floor, || {
@@ -332,13 +360,18 @@ impl World {
         });
         self.clients.floor = self.clients.floor.max(entry.index);
         self.clients.index_floor = self.clients.index_floor.max(slot.index);
+        Some(slot)
+    }
+
+    /// Completes a write in the history of its register. `has_held` tells whether it has found what it has expected.
+    fn note_answer(&mut self, waiting: &PendingCall, has_held: bool) {
         let happened = self.happened;
         if let Some(at) = waiting.operation
             && let Some(operation) = self.clients.operation(at)
         {
             operation.answered = Some(happened);
             match &mut operation.call {
-                Call::Swap { done: holds, .. } | Call::Remove { done: holds } => *holds = Some(done.is_ok()),
+                Call::Swap { done: holds, .. } | Call::Remove { done: holds } => *holds = Some(has_held),
                 _ => {}
             }
         }
@@ -523,6 +556,7 @@ fn is_unique(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::CreateInOrder(_) => true,
         Command::Transaction(transaction) => !transaction.operations.is_empty(),
+        Command::V3(command) => super::v3::is_unique(command),
         Command::Delete(_) | Command::Expire | Command::AdvanceIndex(_) | Command::Signed(_) => false,
     }
 }

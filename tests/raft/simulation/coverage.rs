@@ -27,6 +27,7 @@ const OFTEN: &[&str] = &[
     "a call had an unknown outcome",
     "a proposal was committed twice and applied once",
     "a key expired",
+    "a command of v3 has run",
     "a watcher got a resync",
     "a damaged frame was refused",
     "a frame of an older connection was dropped",

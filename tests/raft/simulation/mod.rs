@@ -9,6 +9,8 @@
 //!
 //!   faults ─► heal ─► recovery within a limit ─► final checks
 //! ```
+//! Every fourth seed enables etcd's v3 API, and mixes its commands with the others.
+//!
 //! There is one thread, and one clock that jumps from event to event. All random numbers come from the seed,
 //! so a seed that fails does so every time. [`run`] runs one seed, and [`shrink`] finds the faults that it
 //! needs to fail.
@@ -41,6 +43,7 @@ pub mod report;
 mod settings;
 mod steps;
 pub mod sweep;
+mod v3;
 mod watch_checker;
 mod workload;
 mod world;

@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, Payload};
-use spinney::internals::tree::{Command, EditLog};
+use spinney::internals::tree::{Command, EditLog, v3};
 use spinney::{Edit, Index, LogIndex, Node, Term};
 
+use super::v3::ReferenceTree;
 use crate::model::{self, Model, No};
 
 /// Committed entry with its effect.
@@ -39,6 +40,8 @@ pub type Ran = Result<(u64, u64), No>;
 pub struct ReferenceLog {
     slots: Vec<Slot>,
     model: Model,
+    /// Tree that computes `model`, in a run with v3.
+    tree: Option<ReferenceTree>,
     /// All changes, ordered by index from 1.
     events: Vec<model::Event>,
     /// History of each path: index and node.
@@ -50,6 +53,18 @@ pub struct ReferenceLog {
 }
 
 impl ReferenceLog {
+    /// Creates an empty log, for a run with or without v3.
+    #[must_use]
+    pub fn new(has_v3: bool) -> Self {
+        Self { tree: has_v3.then(ReferenceTree::default), ..Self::default() }
+    }
+
+    /// Returns the result of the command of v3 at `index`.
+    #[must_use]
+    pub fn reply(&self, index: LogIndex) -> Option<&Result<v3::Reply, v3::Error>> {
+        self.tree.as_ref()?.replies.get(&index)
+    }
+
     /// Returns the last position.
     #[must_use]
     pub fn last(&self) -> LogIndex {
@@ -121,7 +136,10 @@ impl ReferenceLog {
         let Some(bytes) = self.applied_proposals.admit(entry) else { return Ok(None) };
         let command: Command =
             codec::decode(bytes).map_err(|error| format!("{:?} has no valid command: {error}", entry.id))?;
-        let (events, outcome) = self.model.apply(entry.time.get(), command);
+        let (events, outcome) = match &mut self.tree {
+            Some(tree) => tree.apply(&mut self.model, entry.id.index, entry.time, command),
+            None => self.model.apply(entry.time.get(), command),
+        };
         let first = self.events.len() as u64 + 1;
         for event in events {
             self.note(&event);
@@ -161,6 +179,10 @@ impl ReferenceLog {
                 log.oldest()
             ));
         }
+        // The events do not tell which keys have a lease.
+        if self.tree.is_some() {
+            return Ok(());
+        }
         let has =
             |index: u64| own.iter().flat_map(|edit| &edit.changes).any(|one| one.index().get() == index);
         let is_permanent = |index: u64| {
@@ -186,6 +208,13 @@ impl ReferenceLog {
             return Err(format!("the tree has index {index} after {applied} instead of {expected}"));
         }
         if let Some(root) = root.filter(|_| applied == self.last()) {
+            if let Some(expected) =
+                self.tree.as_ref().map(ReferenceTree::root).filter(|expected| *expected != root)
+            {
+                return Err(format!(
+                    "the tree with stamps after {applied} is {root:?} instead of {expected:?}"
+                ));
+            }
             let content = model::duel::content_of(root);
             if content != self.model.content {
                 return Err(format!(

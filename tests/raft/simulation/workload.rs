@@ -1,12 +1,14 @@
 //! Workload: random requests of clients.
 
 use spinney::Key;
+use spinney::internals::tree::v3::Action;
 use spinney::internals::tree::{
     Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
 };
 
 use super::linear::Call;
 use super::random::Random;
+use super::v3;
 
 /// Number of keys that are used as registers. Their whole histories are checked.
 const REGISTERS: u64 = 3;
@@ -44,13 +46,16 @@ pub struct Workload {
     recent: Vec<u64>,
     /// Maximum size of a value.
     value_bytes_max: usize,
+    /// Whether half of the writes are commands of v3.
+    has_v3: bool,
 }
 
 impl Workload {
     /// Creates the workload of a seed.
     #[must_use]
     pub fn new(seed: u64, value_bytes_max: usize) -> Self {
-        Self { random: Random::stream(seed, "workload"), next_value: 1, recent: Vec::new(), value_bytes_max }
+        let (random, has_v3) = (Random::stream(seed, "workload"), v3::is_enabled_by(seed));
+        Self { random, next_value: 1, recent: Vec::new(), value_bytes_max, has_v3 }
     }
 
     /// Returns the next request.
@@ -121,11 +126,24 @@ impl Workload {
                 (Command::Put(set(key, value)), Call::Write(value))
             }
         };
+        let command = if self.uses_v3() { v3::register_command(&register(number), &call) } else { command };
         Request::Write { command, call: Some((number, call)) }
+    }
+
+    fn uses_v3(&mut self) -> bool {
+        self.has_v3 && self.random.one_in(2)
     }
 
     /// Returns any command of the tree, on few keys so that they affect each other.
     fn command(&mut self) -> Command {
+        if self.uses_v3() {
+            // Some commands come before v3 is enabled, but not many.
+            if self.next_value < 100 && self.random.one_in(2) {
+                return v3::command(Action::Enable);
+            }
+            let value = self.value();
+            return v3::any_command(&mut self.random, value);
+        }
         match self.random.below(12) {
             0 => Command::Transaction(self.transaction()),
             1 | 2 => Command::CreateInOrder(CreateInOrder {

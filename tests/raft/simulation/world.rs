@@ -137,7 +137,7 @@ impl World {
             network: Network::new(&plan),
             machines: Vec::new(),
             places: BTreeMap::new(),
-            reference_log: ReferenceLog::default(),
+            reference_log: ReferenceLog::new(super::v3::is_enabled_by(plan.seed)),
             clients: Clients::new(&plan, settings::value_bytes_max(&settings)),
             coverage: Coverage::default(),
             report: Report::default(),

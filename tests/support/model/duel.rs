@@ -134,7 +134,7 @@ pub(crate) fn entry(node: &Node) -> Entry {
     }
 }
 
-fn event(effect: &Effect) -> Event {
+pub(crate) fn event(effect: &Effect) -> Event {
     let change = &effect.change;
     for shown in [Some(&change.node), change.prev_node.as_ref()].into_iter().flatten() {
         assert_eq!(shown.descendants_with_hidden().count(), 0, "events show no children");
