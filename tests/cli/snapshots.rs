@@ -255,3 +255,38 @@ fn a_restore_of_a_directory_leaves_locks_and_registrations_alone() {
     let (code, _, err) = snapshot(&["restore", text(&file), "--prefix", "/app/job", "--yes"]);
     assert!(code == 1 && err.starts_with("/app/job had only locks or registrations"), "{err}");
 }
+
+#[test]
+fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
+    use crate::support::v3::{self, all, grant, holder, leased, put, revoke};
+
+    let (store, scratch) = (v3::open(spinney::Store::builder()), directory());
+    let (_server, url) = crate::history::serve(&store);
+    let command = |words: &[&str]| {
+        let (code, out, err) = run(spinney(), &[&["--endpoints", &url], words].concat(), "");
+        assert_eq!(code, 0, "{words:?}: {out}{err}");
+        (out, err)
+    };
+    let (backup, file) = (scratch.path().join("a.snap"), scratch.path().join("a.json"));
+    v3::run(&store, grant(1));
+    v3::run(&store, all([put("/app/port", "80"), put("/app/taken", "old"), leased("/app/gone", "first", 1)]));
+    command(&["snapshot", "save", text(&backup)]);
+    let (exported, notes) = command(&["export", "/app", "--all", "--format", "json"]);
+    assert!(notes.contains("omitted 1 key with a lease of the v3 API"), "{notes}");
+    fs::write(&file, exported).unwrap();
+    v3::run(&store, revoke(1));
+    v3::run(&store, grant(2));
+
+    for words in
+        [&["snapshot", "restore", text(&backup), "--prefix", "/app"][..], &["import", "/app", text(&file)]]
+    {
+        v3::run(
+            &store,
+            all([put("/app/port", "81"), leased("/app/taken", "new", 2), leased("/app/new", "new", 2)]),
+        );
+        command(&[words, &["--yes", "--prune"]].concat());
+        let found = ["/app/port", "/app/gone", "/app/taken", "/app/new"].map(|key| holder(&store, key));
+        let held = Some(("new".to_owned(), 2));
+        assert_eq!(found, [Some(("80".to_owned(), 0)), None, held.clone(), held], "{words:?}");
+    }
+}

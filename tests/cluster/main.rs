@@ -31,6 +31,7 @@ mod support;
 mod suspended;
 #[cfg(feature = "tls")]
 mod tls;
+mod v3;
 mod voters;
 mod whole_system;
 mod wrong_address;

@@ -17,3 +17,4 @@ mod power_loss;
 mod reopen;
 #[path = "../support/mod.rs"]
 mod support;
+mod v3;

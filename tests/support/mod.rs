@@ -18,6 +18,7 @@ pub(crate) mod recorded;
 pub(crate) mod run;
 pub(crate) mod scripts;
 pub(crate) mod slow_disk;
+pub(crate) mod v3;
 
 #[allow(unused_macros, reason = "not every test program has tests in two sizes")]
 mod sizes;

@@ -115,3 +115,31 @@ fn the_count_stops_at_the_limit() {
     let one = tree_after(vec![deep(0)]).bytes();
     assert_eq!(growth(Tree::new().root(), transaction((0..10).map(deep).collect()).iter(), one), 2 * one);
 }
+
+/// Returns a v3 put of a key with few parts, some of them odd.
+fn v3_put() -> impl Strategy<Value = v3::Op> {
+    let key = vec(select(&[&b"/a"[..], b"/bb", b"/", b"/\xff", b"~"][..]), 1..5);
+    let value = select(&[None, Some(0), Some(50), Some(1_000)][..]);
+    (key, value).prop_map(|(parts, length)| {
+        let value = length.map(|length| Value::new(vec![0; length]));
+        v3::Op::Put(v3::Put { key: parts.concat(), value, lease: Some(0) })
+    })
+}
+
+proptest! {
+    #[test]
+    fn the_growth_of_v3_covers_moves_and_is_below_its_bound(transactions in vec(vec(v3_put(), 1..4), 1..12)) {
+        let mut tree = Tree::new();
+        let transactions = transactions.into_iter().map(|success| Action::Txn(v3::Txn { success, ..v3::Txn::default() }));
+        let lease = Action::Grant { id: i64::MIN, ttl_s: u64::MAX };
+        for action in [Action::Enable, lease].into_iter().chain(transactions) {
+            let (before, growth) = (tree.bytes(), v3_growth(tree.root(), &action, usize::MAX));
+            prop_assert!(growth <= v3_growth_bound(&action));
+            let is_valid = !matches!(&action, Action::Txn(txn) if txn.validate().is_err());
+            if is_valid {
+                let _ = tree.apply(Timestamp::default(), Command::V3(Box::new(action.into())), &mut Vec::new());
+            }
+            prop_assert!(tree.bytes() <= before + growth, "{} after {before} and {growth}", tree.bytes());
+        }
+    }
+}

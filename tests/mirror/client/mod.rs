@@ -8,6 +8,7 @@ mod failures;
 mod golden;
 mod model;
 mod simulation;
+mod v3;
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;

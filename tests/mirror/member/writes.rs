@@ -121,3 +121,14 @@ fn large_frames_share_the_buffers_of_the_server() {
     slow.answer().unwrap();
     assert!(member.store.get("/b").is_err());
 }
+
+#[test]
+fn a_mirror_may_not_send_a_command_of_v3() {
+    use crate::support::v3;
+
+    let member = Member::of(v3::open(Store::builder()), Limits::default());
+    let command = Command::V3(Box::new(v3::all([v3::put("/a", "1")]).into()));
+    let error = Wire::mirror(member.address, &[]).ask(Ask::Write(command)).unwrap_err();
+    assert!(error.to_string().contains("a mirror cannot write through the v3 API"), "{error}");
+    assert_eq!(v3::revision(&member.store), 1);
+}

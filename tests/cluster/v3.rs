@@ -1,0 +1,196 @@
+//! etcd's v3 API in a cluster: when it can be enabled, which versions take part afterwards, and the way of its writes.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+
+use spinney::internals::entry::MemberAddresses;
+use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
+use spinney::internals::net::Refusal;
+use spinney::internals::net::wire::{
+    CLOSING_BYTES, Decoder, Encoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Purpose, Verdict,
+};
+use spinney::internals::tree::VERSION_WITH_V3;
+use spinney::internals::tree::v3::{self, Action, OpResult, Txn};
+use spinney::internals::{BootId, codec, submit_v3};
+use spinney::{ClusterId, Error, MemberId, RESTORE_INDEX_JUMP, Store};
+
+use crate::support::http_client::FOREVER;
+use crate::support::members::Members;
+use crate::support::v3::{all, grant, has_value, holder, leased, put, revision, revoke, try_run};
+use crate::support::{patiently, small, wait_until, with_small_sizes};
+
+/// Version of the protocol between members before v3.
+const EARLIER: u16 = VERSION_WITH_V3 - 1;
+
+fn enable(store: &Store) {
+    wait_until("v3 is enabled", || store.enable_v3().is_ok());
+}
+
+/// Repeats a write until it has a result. The tree may refuse the repetition.
+fn insist(store: &Store, action: &Action) {
+    wait_until("a write succeeds", || submit_v3(store, action.clone(), None).wait().is_ok());
+}
+
+/// Restarts all members but the last. They do not know its version afterwards.
+fn restart_without_the_last(members: &mut Members) {
+    members.stores.fill(None);
+    let open = |n| patiently(|| members.builder(n).open()).ok();
+    let stores =
+        thread::scope(|scope| [0, 1].map(|n| scope.spawn(move || open(n))).map(|open| open.join().unwrap()));
+    members.stores.splice(..2, stores);
+}
+
+/// Runs a handshake with `store` as a server whose newest protocol is `version`.
+fn connect(store: &Store, version: u16, member: Option<MemberId>) -> Result<TcpStream, Refusal> {
+    let cluster = store.cluster().unwrap();
+    let hello = Hello {
+        version_min: 1,
+        version_max: version,
+        purpose: if member.is_some() { Purpose::Messages } else { Purpose::Join },
+        has_secret: false,
+        cluster: member.map_or(ClusterId::new(0), |_| cluster.id()),
+        from: member.unwrap_or(MemberId::new(0)),
+        to: member.map_or(MemberId::new(0), |_| cluster.member_id()),
+        boot: BootId::new(u64::MAX),
+        session: 1,
+        nonce: [5; 32],
+    };
+    let mut socket = TcpStream::connect(cluster.address()).unwrap();
+    socket.set_read_timeout(Some(FOREVER)).unwrap();
+    socket.write_all(&hello.encode()).unwrap();
+    socket.read_exact(&mut [0; GREETING_BYTES]).unwrap();
+    socket.write_all(&Proof { proof: [0; 32] }.encode()).unwrap();
+    let mut verdict = [0; CLOSING_BYTES];
+    socket.read_exact(&mut verdict).unwrap();
+    Verdict::decode(&verdict).unwrap().refusal.map_or(Ok(socket), Err)
+}
+
+/// Asks `store` to add a server of an earlier version. Returns `None` if it does not respond.
+fn join_as_earlier(store: &Store) -> Option<JoinResponse> {
+    let addresses = MemberAddresses { name: "old".to_owned(), ..MemberAddresses::default() };
+    let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(addresses)));
+    let (mut socket, mut bytes, mut spans) = (connect(store, EARLIER, None).unwrap(), Vec::new(), Vec::new());
+    Encoder::new(FrameMac::Crc).encode(Kind::JoinRequest, &request, &mut bytes);
+    socket.write_all(&bytes).unwrap();
+    bytes.clear();
+    socket.read_to_end(&mut bytes).ok()?;
+    Decoder::new(FrameMac::Crc, &[Kind::JoinAnswer], 1 << 20).decode(&bytes, &mut spans).unwrap();
+    spans.first().map(|span| codec::decode(&bytes[span.start..span.end]).unwrap())
+}
+
+fn wait_for_refusal(store: &Store) {
+    wait_until("the last member is named", || match store.enable_v3() {
+        Ok(()) => panic!("v3 was enabled without the last member"),
+        Err(error) => matches!(error, Error::NotUpgraded { member } if member == "n3"),
+    });
+}
+
+/// The note proves that the missing member knows version 4, but no more.
+#[test]
+fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
+    let mut members = Members::start(3);
+    let last = members.cluster(2).member_id();
+    wait_until("a note is written", || members.store(0).txn().set("/a", 1).note("why").commit().is_ok());
+    restart_without_the_last(&mut members);
+    wait_for_refusal(members.store(0));
+
+    // The member may end a connection that stays silent.
+    let mut sockets = Vec::new();
+    wait_until("an earlier version is connected", || {
+        sockets = Vec::from_iter(connect(members.store(0), EARLIER, Some(last)));
+        thread::sleep(Duration::from_millis(50));
+        members.cluster(0).members().iter().all(|member| member.is_reachable)
+    });
+    wait_for_refusal(members.store(0));
+    assert!(!members.running().any(Store::is_v3_enabled));
+}
+
+#[test]
+fn with_v3_an_earlier_version_cannot_connect_or_join_and_is_told_why() {
+    let members = Members::start(1);
+    let store = members.store(0);
+    enable(store);
+    let stranger = Some(MemberId::new(77));
+    wait_until("an earlier version is refused", || {
+        connect(store, EARLIER, stranger).err() == Some(Refusal::Version)
+    });
+    assert!(connect(store, VERSION_WITH_V3, Some(MemberId::new(78))).is_ok());
+    wait_until("the server is told why", || match join_as_earlier(store) {
+        Some(JoinResponse::Refused(why)) => why.contains("v3 API") && why.contains("upgrade it"),
+        Some(other) => panic!("{other:?}"),
+        None => false,
+    });
+    assert_eq!(members.cluster(0).members().len(), 1);
+}
+
+#[test]
+fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
+    let mut members = Members::prepare(3, with_small_sizes);
+    members.start_all();
+    enable(members.store(1));
+    restart_without_the_last(&mut members);
+    enable(members.store(0));
+    insist(members.store(0), &grant(1));
+    insist(members.store(1), &all([put("/a", "1"), leased("/a/lock", "me", 1)]));
+    // These writes replace the logs by snapshots.
+    (0..40).for_each(|_| insist(members.store(0), &all([put("/filler", [b'x'; 8_000])])));
+    members.running().for_each(|store| store.snapshot().unwrap());
+    members.start_member(2);
+
+    insist(members.store(2), &revoke(1));
+    let root = members.store(2).view().root().clone();
+    wait_until("all members agree", || members.running().all(|store| *store.view().root() == root));
+    assert_eq!(members.store(2).get("/a").unwrap().text(), Some("1"), "the file has moved back");
+    assert_eq!(holder(members.store(2), "/a/lock"), None);
+}
+
+/// A swap that ran twice would report a failure, and one whose reply went to another caller a wrong value.
+#[test]
+fn each_member_gets_the_replies_of_its_own_writes_while_leaders_change() {
+    let cluster = crate::start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(30)));
+    enable(&cluster.store(0));
+    let count = |member: usize| {
+        let (store, key) = (cluster.store(member), format!("/count/{member}"));
+        insist(&store, &all([put(&key, "0")]));
+        for old in 0..40 {
+            let (old, new) = (old.to_string(), (old + 1).to_string());
+            let swap =
+                Txn { compares: vec![has_value(&key, &old)], success: vec![put(&key, new)], failure: vec![] };
+            // After an unknown outcome, nothing is promised about the repetition.
+            let Ok(reply) = try_run(&store, Action::Txn(swap.clone())) else {
+                insist(&store, &Action::Txn(swap));
+                continue;
+            };
+            let [OpResult::Put { previous: Some(previous), .. }] = &reply.results[..] else {
+                panic!("{reply:?}")
+            };
+            assert_eq!((previous.key().as_str(), previous.text()), (&*key, Some(&*old)));
+        }
+    };
+    thread::scope(|scope| {
+        let _counters = [0, 1, 2].map(|member| scope.spawn(move || count(member)));
+        for member in [1, 2, 0] {
+            let successor = cluster.store(member).cluster().unwrap();
+            // The member may not be ready for it.
+            let _ = successor.transfer(Some(successor.member_id()));
+        }
+    });
+    for member in 0..3 {
+        assert_eq!(holder(&cluster.store(member), &format!("/count/{member}")), Some(("40".to_owned(), 0)));
+    }
+}
+
+#[test]
+fn the_recovery_of_a_cluster_raises_the_revision() {
+    let mut members = Members::start(3);
+    enable(members.store(0));
+    insist(members.store(0), &all([put("/a", "1")]));
+    members.stores.fill(None);
+    patiently(|| Store::recover_cluster(members.path(0))).unwrap().recover().unwrap();
+    let store = patiently(|| small().dir(members.path(0)).open()).unwrap();
+    assert!(revision(&store) > RESTORE_INDEX_JUMP as i64);
+    assert_eq!(v3::compacted(store.view().root()), revision(&store));
+    assert_eq!(holder(&store, "/a"), Some(("1".to_owned(), 0)));
+}

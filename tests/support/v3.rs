@@ -1,0 +1,79 @@
+//! Writes of etcd's v3 API, without a server.
+
+use spinney::internals::submit_v3;
+use spinney::internals::tree::Value;
+use spinney::internals::tree::v3::{
+    self, Action, Compare, KeyRange, LeaseId, Op, Put, Relation, Reply, Revision, Stamp, Target, Txn,
+};
+use spinney::{Builder, Error, Store};
+
+/// TTL of a lease that no test outlives, in seconds.
+pub(crate) const HOUR_S: u64 = 3_600;
+
+/// Opens a store, and enables v3.
+pub(crate) fn open(builder: Builder) -> Store {
+    let store = builder.open().unwrap();
+    store.enable_v3().unwrap();
+    store
+}
+
+pub(crate) fn put(key: &str, value: impl AsRef<[u8]>) -> Op {
+    leased(key, value, 0)
+}
+
+pub(crate) fn leased(key: &str, value: impl AsRef<[u8]>, lease: LeaseId) -> Op {
+    Op::Put(Put { key: key.into(), value: Some(Value::new(value.as_ref())), lease: Some(lease) })
+}
+
+pub(crate) fn delete(key: &str) -> Op {
+    Op::Delete(KeyRange::single(key))
+}
+
+pub(crate) fn has_value(key: &str, value: impl AsRef<[u8]>) -> Compare {
+    let target = Target::Value(Value::new(value.as_ref()));
+    Compare { range: KeyRange::single(key), relation: Relation::Equal, target }
+}
+
+/// Returns a transaction without comparisons.
+pub(crate) fn all(ops: impl IntoIterator<Item = Op>) -> Action {
+    Action::Txn(Txn { success: ops.into_iter().collect(), ..Txn::default() })
+}
+
+pub(crate) fn grant(id: LeaseId) -> Action {
+    Action::Grant { id, ttl_s: HOUR_S }
+}
+
+pub(crate) fn revoke(id: LeaseId) -> Action {
+    Action::Revoke { id, writable: None }
+}
+
+/// Runs an action that the tree accepts, if the store does.
+pub(crate) fn try_run(store: &Store, action: Action) -> Result<Reply, Error> {
+    submit_v3(store, action, None).wait().map(Result::unwrap)
+}
+
+#[track_caller]
+pub(crate) fn run(store: &Store, action: Action) -> Reply {
+    try_run(store, action).unwrap()
+}
+
+/// Runs one operation, and returns the revision after it.
+#[track_caller]
+pub(crate) fn write(store: &Store, op: Op) -> Revision {
+    run(store, all([op])).revision
+}
+
+pub(crate) fn revision(store: &Store) -> Revision {
+    v3::revision(store.view().root())
+}
+
+/// Returns value and stamp of a key.
+pub(crate) fn get(store: &Store, key: &str) -> Option<(String, Stamp)> {
+    v3::get(store.view().root(), key.as_bytes())
+        .map(|file| (file.text().unwrap().to_owned(), v3::stamp(file)))
+}
+
+/// Returns value and lease of a key.
+pub(crate) fn holder(store: &Store, key: &str) -> Option<(String, LeaseId)> {
+    get(store, key).map(|(value, stamp)| (value, stamp.lease))
+}
