@@ -14,6 +14,8 @@ mod mirrors;
 mod nemesis;
 mod records;
 mod starts;
+#[cfg(feature = "v3")]
+mod v3;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -24,8 +26,8 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use spinney::Store;
 use spinney::testing::Cluster;
+use spinney::{Builder, Store};
 
 use crate::start_cluster;
 use crate::support::{Random, comes, seeds, side_by_side};
@@ -93,9 +95,13 @@ impl Drop for Ending<'_> {
 
 impl Run {
     fn start(seed: u64) -> Self {
+        Self::start_with(seed, |builder| builder)
+    }
+
+    fn start_with(seed: u64, configure: fn(Builder) -> Builder) -> Self {
         let turn = Turn::take();
-        let cluster = start_cluster(MEMBERS, |builder| {
-            let builder = builder.election_timeout(ELECTION_TIMEOUT_MAX / 2, ELECTION_TIMEOUT_MAX);
+        let cluster = start_cluster(MEMBERS, move |builder| {
+            let builder = configure(builder).election_timeout(ELECTION_TIMEOUT_MAX / 2, ELECTION_TIMEOUT_MAX);
             builder.request_timeout(REQUEST_TIMEOUT).history(1_000_000)
         });
         let (mirrors, restarts, records, rounds, is_over) = Default::default();
