@@ -26,6 +26,17 @@ fn tree_draws_directories_and_values() {
 }
 
 #[test]
+fn tree_shows_the_keys_of_v3() {
+    let server = Server::spinney(&[]);
+    for key in ["/a/_%", "/a/_%value", "/a/_hidden", "/a/b", "/~/dns/_tcp"] {
+        good(&server, &["set", key, "1"]);
+    }
+    let expected = "/\n├── a/\n│   ├── _% (v3 key \"/a/\")\n│   ├── _%value (v3 key \"/a\")\n│   └── b\n└── ~/\n    └── dns/\n        \
+                    └── _tcp (v3 key \"dns/_tcp\")\n\n3 directories, 4 values\n";
+    assert_eq!(good(&server, &["tree", "--keys-only"]), expected);
+}
+
+#[test]
 fn exported_files_can_be_imported() {
     let server = with_services();
     let directory = server.scratch();

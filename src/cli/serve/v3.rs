@@ -9,10 +9,12 @@ use super::log;
 use crate::cli::args::{ClusterState, EnableV3, Serve};
 use crate::cli::failure::explain;
 use crate::error::Error;
-use crate::model::ids::Index;
 use crate::store::Store;
 use crate::tree::VERSION_WITH_V3;
 use crate::tree::v3::Action;
+
+/// Index of a store that has no write but [`Command::begin`](crate::tree::Command::begin).
+const BEGUN_INDEX: u64 = 3;
 
 /// Interval between attempts. It is short, since clients of a new cluster are refused meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,7 +24,10 @@ pub(super) const CLIENTS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Completes when v3 is enabled, or is not to be. Poll it first when the member has caught up and has served no client.
 pub(super) async fn enable(store: &Store, serve: &Serve) {
-    let is_new = store.index() == Index::default() && serve.initial_cluster_state != ClusterState::Existing;
+    let view = store.view();
+    let is_unwritten = view.index().get() <= BEGUN_INDEX && view.root().children().next().is_none();
+    let is_new = is_unwritten && serve.initial_cluster_state != ClusterState::Existing;
+    drop(view);
     let is_requested = serve.enable_v3 == EnableV3::Always;
     if !(is_requested || is_new && serve.enable_v3 == EnableV3::IfNew) {
         return;

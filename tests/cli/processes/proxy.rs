@@ -410,3 +410,11 @@ impl Drop for FakeMember {
         let _ = self.thread.take().unwrap().join();
     }
 }
+
+#[test]
+fn the_v3_api_is_refused_with_the_way_out() {
+    let proxy = Proxy::start(&[free_address(&own_host())], &[]);
+    let reply = call(proxy.address, "POST", "/v3/kv/range", Some("{}")).unwrap();
+    assert_eq!((reply.head.status, &json(&reply)["code"]), (501, &12.into()));
+    assert!(reply.text().contains("use the client URLs of the members"), "{}", reply.text());
+}

@@ -1,0 +1,46 @@
+//! `serve --enable-v3`: which stores and clusters get the v3 API.
+
+use super::cluster::{Cluster, call, json};
+use crate::support::wait_until;
+
+/// Whether a member answers a call of the v3 API. Otherwise it has to name the flag.
+fn has_v3(cluster: &Cluster, member: usize) -> bool {
+    let mut answer = None;
+    wait_until("an answer", || {
+        let reply = call(cluster.addresses()[member], "POST", "/v3/lease/leases", Some("{}"));
+        answer = reply.ok().filter(|reply| reply.head.status != 503);
+        answer.is_some()
+    });
+    let reply = answer.unwrap();
+    assert!(reply.head.status == 200 || reply.text().contains("--enable-v3"), "{}", reply.text());
+    json(&reply)["header"].is_object()
+}
+
+#[test]
+fn an_existing_store_gets_v3_only_by_the_flag_and_keeps_it() {
+    let mut cluster = Cluster::prepared(1, &[]);
+    for (flags, expected) in [
+        (&["--enable-v3=false"][..], false),
+        (&[], false),
+        (&["--enable-v3"], true),
+        (&["--enable-v3=false"], true),
+    ] {
+        cluster.start_with(0, "new", flags);
+        cluster.wait_until_well();
+        wait_until(format!("v3 is {expected} with {flags:?}"), || has_v3(&cluster, 0) == expected);
+        wait_until("a write", || cluster.set(0, "/a", "1"));
+        cluster.stop(0);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_new_cluster_gets_v3_when_its_last_member_starts() {
+    let mut cluster = Cluster::prepared(3, &[]);
+    (0..2).for_each(|member| cluster.start(member, "new"));
+    cluster.wait_until_well();
+    wait_until("a write", || cluster.set(0, "/a", "1"));
+    assert!(!has_v3(&cluster, 0));
+    cluster.start(2, "new");
+    (0..3).for_each(|member| wait_until("v3", || has_v3(&cluster, member)));
+}
