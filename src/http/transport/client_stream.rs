@@ -24,6 +24,8 @@ use super::limits::Limits;
 use super::memory::{FORM_EXPANSION, Pool, Reservation, SMALL_BYTES_MAX};
 use super::pieces::{PIECE_BYTES, wake_after_other_tasks};
 use super::request_line::RequestLine;
+#[cfg(feature = "v3")]
+use super::url_authority::FirstRequest;
 use super::write_timeout::WriteTimeout;
 
 /// Maximum time for which a closing connection discards input.
@@ -171,6 +173,8 @@ pub(crate) struct ClientStream<S: Transport> {
     head: HeadMemory,
     /// Parser of the current request line.
     line: RequestLine,
+    #[cfg(feature = "v3")]
+    first_request: FirstRequest,
     /// Number of requests before the current head; `None` between requests.
     requests_before: Option<u64>,
     /// Input that hyper has not yet read.
@@ -226,6 +230,8 @@ impl<S: Transport> ClientStream<S> {
                 is_refused: false,
             },
             line: RequestLine::default(),
+            #[cfg(feature = "v3")]
+            first_request: FirstRequest::default(),
             requests_before: None,
             received: Vec::new(),
             error_response: Vec::new(),
@@ -235,16 +241,22 @@ impl<S: Transport> ClientStream<S> {
         }
     }
 
-    /// Whether the input begins with `start`. Reads until that is known, and keeps the input for hyper.
+    /// Whether the client speaks HTTP/2. Reads until that is known, and keeps the input for hyper.
     #[cfg(feature = "v3")]
-    pub(crate) async fn begins_with(&mut self, start: &[u8]) -> bool {
+    pub(crate) async fn detect_http2(&mut self) -> bool {
+        // No request of HTTP/1 begins like the preface.
+        let start = b"PRI * HTTP/2.0";
         while self.received.len() < start.len() && start.starts_with(&self.received) {
-            let read = std::future::poll_fn(|context| self.poll_read_ahead(context));
-            if !read.await {
+            if !std::future::poll_fn(|context| self.poll_read_ahead(context)).await {
                 break;
             }
         }
-        self.received.starts_with(start)
+        let is_http2 = self.received.starts_with(start);
+        if is_http2 {
+            self.first_request = FirstRequest::AWAITED;
+            self.state.set_upgraded();
+        }
+        is_http2
     }
 
     /// Reads input that hyper has not asked for. Returns `false` at its end, and after an error.
@@ -382,6 +394,8 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
             this.fill(buffer);
         }
         if this.state.is_upgraded.load(Ordering::Relaxed) {
+            #[cfg(feature = "v3")]
+            this.first_request.mask(&mut buffer.filled_mut()[before..]);
             return Poll::Ready(Ok(()));
         }
         if !this.state.is_body_unread() && !this.head.add(&this.state, buffer.filled().len() - before) {

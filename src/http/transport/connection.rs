@@ -156,8 +156,7 @@ async fn serve_http<S: Transport, H: Handler>(
     #[cfg(feature = "v3")]
     tokio::select! {
         biased;
-        is_http2 = stream.begins_with(http2::PREFACE) => if is_http2 {
-            state.set_upgraded();
+        is_http2 = stream.detect_http2() => if is_http2 {
             // The box keeps the state of HTTP/2 out of the future of each connection.
             let client = Client { address, connection: state };
             return Box::pin(http2::serve(stream, (client, user), context, thread)).await;

@@ -6,7 +6,7 @@
 //! HTTP/2 lets a client open many streams, and stop reading one of them. So that [`Limits`] still bound the memory:
 //!
 //! - Until its response is sent or waits for events, a stream takes a permit of all connections.
-//! - A connection ends when a piece of such a response stays unsent for one to two [`Limits::write_timeout`].
+//! - A connection ends when a piece of a response stays unsent for one to two [`Limits::write_timeout`].
 //! - A connection without streams ends after one to two [`Limits::head_timeout`].
 
 use std::collections::BTreeSet;
@@ -34,13 +34,12 @@ use super::certificate_user::CertificateUser;
 use super::client_stream::{ClientStream, Transport};
 use super::connection::{Client, Handler, ServerContext, Shutdown, WorkerThread, wait_for_stop};
 use super::limits::Limits;
-use super::memory::{SMALL_BYTES_MAX, Urgent};
+use super::memory::{Holding, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
+use super::upgrade::Stop;
+use super::url_authority;
 use super::waiting::{Waits, connection_aborted};
 use super::wake_batch::WakeBatch;
-
-/// First bytes of a connection. No request of HTTP/1 begins with them.
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0";
 
 /// Maximum number of open streams of a connection. Clients wait with further calls, and some have a stream per watch.
 const STREAMS_MAX: u32 = 4096;
@@ -48,9 +47,13 @@ const STREAMS_MAX: u32 = 4096;
 /// Maximum number of streams that a client has reset before the server has seen them. More end the connection.
 const RESETS_MAX: usize = 1024;
 
-/// Maximum size of the unread requests of a stream, and of its unsent responses beside one piece. A connection has
-/// four times as much for requests, so a stream that is not read blocks no other.
+/// Maximum size of the unread requests of a stream. A connection has four times as much, so a stream that is not read
+/// blocks no other.
 const WINDOW_BYTES: u32 = 128 << 10;
+
+/// Maximum size of a piece of a response. A response that waits for events may leave a frame of this size unread for
+/// any time: a slow watcher must not cost its client the connection, and the leases with it.
+pub(crate) const PIECE_BYTES: usize = 128 << 10;
 
 /// Creates the permits for the streams of all connections.
 pub(crate) fn stream_permits(limits: &Limits) -> Arc<Semaphore> {
@@ -69,10 +72,12 @@ pub(super) async fn serve<S: Transport, H: Handler>(
     let (busy_poll, wake_batch) = thread.unzip();
     let tasks = Tasks { set: Arc::default(), wake_batch };
     let busy_poll = busy_poll.map(|busy_poll| (busy_poll.new_connection(), busy_poll));
+    let handling = Arc::new(());
     let service = service_fn(|request: Request<Incoming>| {
         let request = adapt(request, &client, user.as_ref(), &shutdown);
         let (handler, busy_poll, shutdown) = (Arc::clone(&handler), busy_poll.clone(), shutdown.clone());
         let (activity, permit) = (Arc::clone(&activity), Arc::clone(&streams).try_acquire_owned());
+        let handling = Arc::clone(&handling);
         let checks_host = !S::IS_TLS && client.address.is_some();
         activity.requests.fetch_add(1, Ordering::Relaxed);
         async move {
@@ -83,7 +88,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
                 ));
             };
             // Concurrent requests count as those of several clients. The connection has the other handle.
-            let is_alone = Arc::strong_count(&activity) <= 2;
+            let is_alone = Arc::strong_count(&handling) <= 2;
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| {
                 busy_poll.on_request(if is_alone { *id } else { busy_poll.new_connection() })
             });
@@ -96,7 +101,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
                 busy_poll.on_response();
             }
             let response = response.map(|body| if is_head { Body::empty() } else { body });
-            Ok::<_, Infallible>(StreamBody::wrap(response, activity, permit, shutdown))
+            Ok::<_, Infallible>(StreamBody::wrap(response, activity, Arc::new(permit), shutdown))
         }
     });
     let connection = Builder::new(tasks.clone())
@@ -105,7 +110,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
         .max_header_list_size(limits.head_bytes.min(SMALL_BYTES_MAX) as u32)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(4 * WINDOW_BYTES)
-        .max_send_buf_size(WINDOW_BYTES as usize)
+        .max_send_buf_size(PIECE_BYTES / 4)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     let is_open = tokio::select! {
@@ -130,8 +135,9 @@ fn adapt(
     shutdown: &Shutdown,
 ) -> Request<Body> {
     let (mut parts, body) = request.into_parts();
-    if let Some(Ok(host)) = parts.uri.authority().map(|authority| authority.as_str().try_into()) {
+    if let Some(Ok(host)) = url_authority::host(&parts.uri).map(TryInto::try_into) {
         parts.headers.insert(HOST, host);
+        parts.uri = parts.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
     }
     parts.extensions.insert(client.clone());
     parts.extensions.insert(shutdown.clone());
@@ -204,14 +210,16 @@ impl Activity {
 struct Ticket {
     number: u64,
     activity: Arc<Activity>,
-    permit: Arc<OwnedSemaphorePermit>,
+    permit: Option<Permit>,
 }
 
+type Permit = Arc<OwnedSemaphorePermit>;
+
 impl Ticket {
-    fn new(activity: Arc<Activity>, permit: Arc<OwnedSemaphorePermit>) -> Self {
+    fn new(activity: &Arc<Activity>, permit: Option<Permit>) -> Self {
         let number = activity.tickets.fetch_add(1, Ordering::Relaxed);
         activity.unsent.lock().insert(number);
-        Self { number, activity, permit }
+        Self { number, activity: Arc::clone(activity), permit }
     }
 }
 
@@ -221,49 +229,32 @@ impl Drop for Ticket {
     }
 }
 
-/// Data with its ticket. hyper drops it when it is sent.
-struct Piece {
-    data: Bytes,
-    _ticket: Ticket,
-}
-
-impl AsRef<[u8]> for Piece {
-    fn as_ref(&self) -> &[u8] {
-        &self.data
-    }
-}
-
-/// Body of a response by HTTP/2.
+/// Body of a response by HTTP/2. It cuts its frames into pieces with tickets.
 struct StreamBody {
     body: Body,
-    kind: Kind,
-}
-
-enum Kind {
-    /// The response waits for events. The future completes when the server stops, which resets the stream.
-    Waits(Pin<Box<dyn Future<Output = ()> + Send>>),
-    /// The client has to read the response. `next` stands for the next piece, which may begin with `rest`.
-    Timed { next: Ticket, rest: Bytes, piece_bytes: usize },
+    activity: Arc<Activity>,
+    /// Rest of the last frame.
+    rest: Bytes,
+    piece_bytes: usize,
+    /// Ticket of the next piece. It is issued early, because hyper does not poll a body whose client reads nothing.
+    next: Option<Ticket>,
+    /// If the response waits for events: completes when the server stops, which resets the stream.
+    stop: Option<Stop>,
 }
 
 impl StreamBody {
     fn wrap(
         mut response: ApiResponse,
         activity: Arc<Activity>,
-        permit: OwnedSemaphorePermit,
+        permit: Permit,
         shutdown: Shutdown,
     ) -> ApiResponse {
         response.headers_mut().remove(CONNECTION);
         let is_urgent = response.extensions().get::<Urgent>().is_some();
-        let kind = match response.extensions().get() {
-            Some(Waits) => Kind::Waits(Box::pin(shutdown.begun())),
-            None => Kind::Timed {
-                next: Ticket::new(activity, Arc::new(permit)),
-                rest: Bytes::new(),
-                piece_bytes: if is_urgent { usize::MAX } else { WINDOW_BYTES as usize },
-            },
-        };
-        response.map(|body| Body::new(Self { body, kind }))
+        let piece_bytes = if is_urgent { usize::MAX } else { PIECE_BYTES };
+        let stop = response.extensions().get().map(|Waits| Box::pin(shutdown.begun()) as Stop);
+        let next = stop.is_none().then(|| Ticket::new(&activity, Some(permit)));
+        response.map(|body| Body::new(Self { body, activity, rest: Bytes::new(), piece_bytes, next, stop }))
     }
 }
 
@@ -275,31 +266,24 @@ impl HttpBody for StreamBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Self { body, kind } = &mut *self;
-        match kind {
-            Kind::Waits(stop) => match Pin::new(body).poll_frame(context) {
-                Poll::Pending => {
-                    stop.as_mut().poll(context).map(|()| Some(Err(axum::Error::new(connection_aborted()))))
-                }
-                ready => ready,
-            },
-            Kind::Timed { next, rest, piece_bytes } => {
-                if rest.is_empty() {
-                    match ready!(Pin::new(body).poll_frame(context)?).map(Frame::into_data) {
-                        Some(Ok(data)) => *rest = data,
-                        Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
-                        None => return Poll::Ready(None),
-                    }
-                }
-                let successor = Ticket::new(Arc::clone(&next.activity), Arc::clone(&next.permit));
-                let data = rest.split_to(rest.len().min(*piece_bytes));
-                let piece = Piece { data, _ticket: std::mem::replace(next, successor) };
-                Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(piece)))))
+        let Self { body, activity, rest, piece_bytes, next, stop } = &mut *self;
+        if rest.is_empty() {
+            let Poll::Ready(frame) = Pin::new(body).poll_frame(context)? else {
+                ready!(stop.as_mut().map_or(Poll::Pending, |stop| stop.as_mut().poll(context)));
+                return Poll::Ready(Some(Err(axum::Error::new(connection_aborted()))));
+            };
+            match frame.as_ref().and_then(Frame::data_ref) {
+                Some(data) if stop.is_none() || data.len() > PIECE_BYTES => *rest = data.clone(),
+                _ => return Poll::Ready(frame.map(Ok)),
             }
         }
+        let data = rest.split_to(rest.len().min(*piece_bytes));
+        let ticket = next.take().unwrap_or_else(|| Ticket::new(activity, None));
+        *next = (stop.is_none() || !rest.is_empty()).then(|| Ticket::new(activity, ticket.permit.clone()));
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(Holding { data, _held: ticket })))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream() && !matches!(&self.kind, Kind::Timed { rest, .. } if !rest.is_empty())
+        self.rest.is_empty() && self.body.is_end_stream()
     }
 }

@@ -328,14 +328,14 @@ struct ReservedBody {
     held: Arc<[Reservation; 2]>,
 }
 
-/// Data of a [`ReservedBody`]. It shares the reservations, because hyper drops a body before it has sent the last
-/// frame.
-struct ReservedData {
-    data: Bytes,
-    _held: Arc<[Reservation; 2]>,
+/// Data that holds a value, such as its reservation, until it is sent. A body cannot do that: hyper drops it before it
+/// has sent the last frame.
+pub(crate) struct Holding<T> {
+    pub(crate) data: Bytes,
+    pub(crate) _held: T,
 }
 
-impl AsRef<[u8]> for ReservedData {
+impl<T> AsRef<[u8]> for Holding<T> {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
@@ -350,7 +350,7 @@ impl HttpBody for ReservedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         Pin::new(&mut self.body).poll_frame(context).map_ok(|frame| {
-            frame.map_data(|data| Bytes::from_owner(ReservedData { data, _held: Arc::clone(&self.held) }))
+            frame.map_data(|data| Bytes::from_owner(Holding { data, _held: Arc::clone(&self.held) }))
         })
     }
 

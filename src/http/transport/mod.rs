@@ -5,7 +5,7 @@
 //!
 //!   sockets   TCP, or unix_socket
 //!   protocols HTTP/1 in connection, http2, upgrade
-//!   input     request_line, hosts, request_body, certificate_user
+//!   input     request_line, url_authority, hosts, request_body, certificate_user
 //!   output    response, pieces, pacing, waiting, write_timeout
 //!   bounds    limits, memory
 //!   threads   own_thread, wake_batch, busy_poll
@@ -34,6 +34,8 @@ pub(super) mod tls;
 #[cfg(unix)]
 mod unix_socket;
 pub(super) mod upgrade;
+#[cfg(feature = "v3")]
+mod url_authority;
 pub(super) mod waiting;
 mod wake_batch;
 pub(super) mod workers;

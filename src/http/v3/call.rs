@@ -146,14 +146,15 @@ impl Exchange {
         Box::pin(async move {
             let (interruption, timeout) = (call.interruption()?, wire::timeout(&call.parts.headers));
             let (limits, memory) = (call.context.limits(), call.context.memory().clone());
-            let requests = Requests::new(encoding, body, limits.body_bytes, memory);
-            let mut response = encoding.response(wire::stream_body(encoding, async move |responses| {
-                tokio::select! {
-                    biased;
-                    status = interruption => Err(status),
-                    result = within(timeout, handler(call, requests, responses)) => result,
-                }
-            }));
+            let requests = Requests::new(encoding, body, limits.body_bytes, memory.clone());
+            let mut response =
+                encoding.response(wire::stream_body(encoding, memory, async move |responses| {
+                    tokio::select! {
+                        biased;
+                        status = interruption => Err(status),
+                        result = within(timeout, handler(call, requests, responses)) => result,
+                    }
+                }));
             response.extensions_mut().insert(Waits);
             Ok(response)
         })
@@ -176,7 +177,7 @@ async fn respond(
     message: Box<dyn Message>,
 ) -> Result<ApiResponse, Status> {
     let bytes = wire::estimated_bytes(&*message);
-    let encode = move || encoding.response(wire::response_body(encoding, &*message, bytes + 64));
+    let encode = move || encoding.response(wire::response_body(encoding, &*message, bytes + bytes / 16 + 16));
     if bytes < LARGE_RESPONSE_BYTES {
         return Ok(encode());
     }

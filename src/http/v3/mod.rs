@@ -59,7 +59,6 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(status::members)),
     ("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], |call| call.unary(auth::authenticate)),
     ("/etcdserverpb.Auth/AuthStatus", &["auth/status"], |call| call.unary(auth::status)),
-
     ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
 ];
 

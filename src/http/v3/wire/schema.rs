@@ -83,19 +83,21 @@ impl Value<'_> {
     }
 }
 
-/// Returns about the size of a message in protobuf, without encoding it.
+/// Returns the size of a message in protobuf without encoding it, or a little less.
 pub(crate) fn estimated_bytes(message: &dyn Message) -> usize {
     fn of(value: Value<'_>) -> usize {
-        4 + match value {
+        2 + match value {
+            Value::Signed(number) => number.cast_unsigned().max(1).ilog2() as usize / 7,
+            Value::Unsigned(number) => number.max(&1).ilog2() as usize / 7,
             Value::Bytes(bytes) => bytes.len(),
             Value::Text(text) => text.len(),
             Value::Message(message) => estimated_bytes(message),
-            Value::List(list) => (0..).map_while(|position| list.item(position)).map(of).sum(),
-            _ => 0,
+            Value::List(list) => return (0..).map_while(|position| list.item(position)).map(of).sum(),
+            Value::Absent | Value::Bool(_) | Value::Enum(..) => 0,
         }
     }
     let mut bytes = 0;
-    message.visit(&mut |_, _, value| bytes += of(value));
+    message.visit(&mut |_, _, value| bytes += if value.is_default() { 0 } else { of(value) });
     bytes
 }
 

@@ -29,7 +29,8 @@ impl Code {
     pub(crate) fn http_status(self) -> StatusCode {
         match self {
             Self::Unknown | Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::InvalidArgument | Self::OutOfRange | Self::FailedPrecondition => StatusCode::BAD_REQUEST,
+            Self::InvalidArgument | Self::OutOfRange => StatusCode::BAD_REQUEST,
+            Self::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
             Self::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::PermissionDenied => StatusCode::FORBIDDEN,

@@ -12,6 +12,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -20,12 +21,16 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use parking_lot::Mutex;
 
 use super::encoding::{Encoding, Splitter, error_line, trailers};
-use super::schema::{Malformed, Message};
+use super::schema::{Malformed, Message, estimated_bytes};
 use super::status::{Code, Status};
-use crate::http::transport::memory::{MemoryBudget, Reservation, SMALL_BYTES_MAX};
+use crate::http::transport::http2::PIECE_BYTES;
+use crate::http::transport::memory::{Holding, MemoryBudget, Reservation, SMALL_BYTES_MAX};
 
 /// Size of the unsent responses from which a handler waits. Larger frames would save no system calls.
-const UNSENT_BYTES_MAX: usize = 64 << 10;
+const UNSENT_BYTES_MAX: usize = PIECE_BYTES / 4;
+
+/// Interval between attempts to reserve memory. In the queue of the pool, a stream that is not polled would block others.
+const RESERVE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The messages that a client sends.
 pub(crate) struct Requests<M> {
@@ -92,43 +97,57 @@ impl<M: Message + Default> Requests<M> {
 /// The messages that a client gets.
 pub(crate) struct Responses<M> {
     encoding: Encoding,
-    unsent: Arc<Mutex<Vec<u8>>>,
+    unsent: Arc<Mutex<Unsent>>,
+    memory: MemoryBudget,
     message: PhantomData<M>,
 }
 
+/// The next frame of a response.
+#[derive(Default)]
+struct Unsent {
+    bytes: Vec<u8>,
+    /// Memory of a large message among the bytes.
+    reservation: Option<Reservation>,
+}
+
 impl<M: Message> Responses<M> {
-    /// Sends a message. Waits first if the client has yet to read many earlier ones.
+    /// Sends a message. Waits first if the client has yet to read many earlier ones, or a large one finds no memory.
     pub(crate) async fn send(&self, message: &M) {
         // No waker is needed: the body returns a frame, so it is polled again.
-        poll_fn(
-            |_| if self.unsent.lock().len() < UNSENT_BYTES_MAX { Poll::Ready(()) } else { Poll::Pending },
-        )
-        .await;
+        let is_full = || self.unsent.lock().bytes.len() >= UNSENT_BYTES_MAX;
+        poll_fn(|_| if is_full() { Poll::Pending } else { Poll::Ready(()) }).await;
+        let (bytes, mut reservation) = (estimated_bytes(message), None);
+        while bytes > PIECE_BYTES && reservation.insert(self.memory.reserve_response(2 * bytes)).is_err() {
+            tokio::time::sleep(RESERVE_INTERVAL).await;
+        }
         let (open, close) = if self.encoding == Encoding::Json { ("{\"result\":", "}\n") } else { ("", "") };
         let mut unsent = self.unsent.lock();
-        unsent.extend_from_slice(open.as_bytes());
-        self.encoding.encode(message, &mut unsent);
-        unsent.extend_from_slice(close.as_bytes());
+        unsent.reservation = reservation.and_then(Result::ok);
+        unsent.bytes.reserve(bytes + 16);
+        unsent.bytes.extend_from_slice(open.as_bytes());
+        self.encoding.encode(message, &mut unsent.bytes);
+        unsent.bytes.extend_from_slice(close.as_bytes());
     }
 }
 
 /// Returns the body of a call that has one response.
 pub(crate) fn response_body(encoding: Encoding, message: &dyn Message, capacity: usize) -> Body {
-    let mut out = Vec::with_capacity(capacity);
-    encoding.encode(message, &mut out);
+    let mut bytes = Vec::with_capacity(capacity);
+    encoding.encode(message, &mut bytes);
+    let unsent = Arc::new(Mutex::new(Unsent { bytes, reservation: None }));
     let trailers = (encoding == Encoding::Grpc).then(|| trailers(None));
-    Body::new(ResponseBody { encoding, handler: None, unsent: Arc::new(Mutex::new(out)), trailers })
+    Body::new(ResponseBody { encoding, handler: None, unsent, trailers })
 }
 
 /// Returns the body of a call whose responses `handler` sends.
-pub(crate) fn stream_body<M, F>(encoding: Encoding, handler: impl FnOnce(Responses<M>) -> F) -> Body
-where
-    F: Future<Output = Result<(), Status>> + Send + 'static,
-{
+pub(crate) fn stream_body<M, F: Future<Output = Result<(), Status>> + Send + 'static>(
+    encoding: Encoding,
+    memory: MemoryBudget,
+    handler: impl FnOnce(Responses<M>) -> F,
+) -> Body {
     let unsent = Arc::default();
-    let handler =
-        Box::pin(handler(Responses { encoding, unsent: Arc::clone(&unsent), message: PhantomData }));
-    Body::new(ResponseBody { encoding, handler: Some(handler), unsent, trailers: None })
+    let responses = Responses { encoding, unsent: Arc::clone(&unsent), memory, message: PhantomData };
+    Body::new(ResponseBody { encoding, handler: Some(Box::pin(handler(responses))), unsent, trailers: None })
 }
 
 type Handler = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
@@ -137,7 +156,7 @@ struct ResponseBody {
     encoding: Encoding,
     /// `None` after its end.
     handler: Option<Handler>,
-    unsent: Arc<Mutex<Vec<u8>>>,
+    unsent: Arc<Mutex<Unsent>>,
     trailers: Option<HeaderMap>,
 }
 
@@ -154,13 +173,16 @@ impl HttpBody for ResponseBody {
             self.handler = None;
             match (self.encoding, result.err()) {
                 (Encoding::Grpc, error) => self.trailers = Some(trailers(error.as_ref())),
-                (Encoding::Json, Some(error)) => self.unsent.lock().extend(error_line(&error).bytes()),
+                (Encoding::Json, Some(error)) => self.unsent.lock().bytes.extend(error_line(&error).bytes()),
                 (Encoding::Json, None) => {}
             }
         }
-        let unsent = std::mem::take(&mut *self.unsent.lock());
+        let Unsent { bytes, reservation } = std::mem::take(&mut *self.unsent.lock());
         match self.handler {
-            _ if !unsent.is_empty() => Poll::Ready(Some(Ok(Frame::data(unsent.into())))),
+            _ if !bytes.is_empty() => {
+                let data = Bytes::from_owner(Holding { data: bytes.into(), _held: reservation });
+                Poll::Ready(Some(Ok(Frame::data(data))))
+            }
             Some(_) => Poll::Pending,
             None => Poll::Ready(self.trailers.take().map(Frame::trailers).map(Ok)),
         }
@@ -170,7 +192,7 @@ impl HttpBody for ResponseBody {
         if self.handler.is_some() {
             SizeHint::new()
         } else {
-            SizeHint::with_exact(self.unsent.lock().len() as u64)
+            SizeHint::with_exact(self.unsent.lock().bytes.len() as u64)
         }
     }
 }
