@@ -55,6 +55,10 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     let (applied, term) = context.store().position();
     let (watches, expired) = (&status.watches, context.store().expired());
     text.gauge("spinney_index", "Index of the newest change.", status.index);
+    #[cfg(feature = "v3")]
+    if let Some(view) = context.store().v3_view() {
+        text.gauge("etcd_debugging_mvcc_current_revision", "Revision of the v3 API.", view.revision);
+    }
     text.gauge("spinney_files", "Keys with a value.", status.files);
     text.gauge("spinney_ttl_keys", "Keys with a TTL.", status.timers);
     text.gauge("spinney_tree_bytes", "Approximate memory of all keys and values.", status.tree_bytes);
