@@ -50,6 +50,14 @@ mod settings_json;
 mod snapshot;
 #[path = "../fuzz/bodies/tree_model.rs"]
 mod tree_model;
+#[cfg(feature = "v3")]
+#[path = "../fuzz/bodies/v3_call.rs"]
+mod v3_call;
+#[path = "../fuzz/bodies/v3_key.rs"]
+mod v3_key;
+#[cfg(feature = "v3")]
+#[path = "../fuzz/bodies/v3_message.rs"]
+mod v3_message;
 
 #[test]
 fn key() {
@@ -164,6 +172,23 @@ fn proxy_events() {
 #[test]
 fn mirror() {
     replay("mirror", mirror::run);
+}
+
+#[cfg(feature = "v3")]
+#[test]
+fn v3_call() {
+    replay("v3_call", v3_call::run);
+}
+
+#[test]
+fn v3_key() {
+    replay("v3_key", v3_key::run);
+}
+
+#[cfg(feature = "v3")]
+#[test]
+fn v3_message() {
+    replay("v3_message", v3_message::run);
 }
 
 fn replay(target: &str, run: impl Fn(&[u8])) {

@@ -1,0 +1,74 @@
+//! Calls the v3 API of a store in memory. A stream is independent of how its bytes are split, and no call writes to
+//! the reserved directory, except for leases.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, Request};
+use http_body::Frame;
+use http_body_util::BodyExt;
+use spinney::Store;
+use spinney::http::Server;
+use tower_service::Service;
+
+/// Methods whose calls end with their requests. The first one has streams.
+const METHODS: [(&str, &str); 3] = [
+    ("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive"),
+    ("/etcdserverpb.KV/Txn", "/v3/kv/txn"),
+    ("/etcdserverpb.KV/Range", "/v3/kv/range"),
+];
+
+/// The first byte is the size of the pieces. An input without a brace after it is sent by gRPC.
+pub(crate) fn run(bytes: &[u8]) {
+    let Some((&first, input)) = bytes.split_first() else { return };
+    let is_json = input.starts_with(b"{");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    runtime.block_on(async {
+        let store = Store::in_memory();
+        store.enable_v3().unwrap();
+        let mut router = Server::new(store.clone()).router();
+        let mut call = async |(grpc, json), piece_bytes: usize| {
+            let (path, kind) = if is_json { (json, "application/json") } else { (grpc, "application/grpc") };
+            let pieces = Pieces(input.chunks(piece_bytes).rev().map(Bytes::copy_from_slice).collect());
+            let request = Request::post(path).header("content-type", kind).body(Body::new(pieces)).unwrap();
+            let body = router.call(request).await.unwrap().into_body().collect().await.unwrap();
+            (body.trailers().cloned(), body.to_bytes())
+        };
+        let (split, whole) =
+            (call(METHODS[0], usize::from(first) + 1).await, call(METHODS[0], usize::MAX).await);
+        // An error overtakes the renewals that are not answered yet.
+        let error = |(trailers, body): &(Option<HeaderMap>, Bytes)| match trailers {
+            Some(trailers) => trailers.get("grpc-message").map(|message| message.as_bytes().to_vec()),
+            None => body
+                .split(|byte| *byte == b'\n')
+                .find(|line| line.starts_with(b"{\"error"))
+                .map(<[u8]>::to_vec),
+        };
+        assert_eq!(error(&split), error(&whole));
+        assert!(error(&whole).is_some() || split == whole);
+        for method in METHODS {
+            let (_, body) = call(method, usize::MAX).await;
+            for line in body.split(|byte| *byte == b'\n').filter(|line| is_json && !line.is_empty()) {
+                serde_json::from_slice::<serde_json::Value>(line).expect("JSON is JSON");
+            }
+        }
+        assert!(store.get("/_spinney").is_err(), "no lease was granted");
+    });
+}
+
+/// Body with these frames, from the last to the first.
+struct Pieces(Vec<Bytes>);
+
+impl http_body::Body for Pieces {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.0.pop().map(Frame::data).map(Ok))
+    }
+}
