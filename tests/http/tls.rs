@@ -328,3 +328,19 @@ fn the_host_whitelist_applies_only_without_tls() {
     let mut plain = crate::support::http_client::Client::new(address).unwrap();
     assert_eq!(plain.call("GET", "/version", None).unwrap().head.status, 421);
 }
+
+#[cfg(feature = "v3")]
+#[test]
+fn only_a_client_without_http_1_gets_http_2() {
+    let authority = Authority::new();
+    let [certificate, key, _] = authority.files();
+    let (_running, address) = serve(Tls::new(certificate, key).unwrap());
+    for (offered, chosen) in [(&["h2", "http/1.1"][..], "http/1.1"), (&["h2"], "h2")] {
+        let mut config = Arc::unwrap_or_clone(client(&authority, None, rustls::DEFAULT_VERSIONS));
+        config.alpn_protocols = offered.iter().map(|name| name.as_bytes().to_vec()).collect();
+        let name = ServerName::try_from("localhost").unwrap();
+        let mut connection = ClientConnection::new(Arc::new(config), name).unwrap();
+        connection.complete_io(&mut TcpStream::connect(address).unwrap()).unwrap();
+        assert_eq!(connection.alpn_protocol(), Some(chosen.as_bytes()));
+    }
+}

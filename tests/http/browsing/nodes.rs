@@ -113,3 +113,17 @@ fn a_secret_is_neither_shown_nor_searched_until_it_is_asked_for() {
     assert_eq!(site.get("search?q=hunter")["matches"], json!([]));
     assert_eq!(site.get("nodes/app/password?reveal=true")["node"]["value"], "hunter2");
 }
+
+#[test]
+fn a_file_has_its_v3_key_if_that_differs_from_its_path() {
+    let site = Site::with(&[]);
+    for (path, key) in [
+        ("/~/traefik/x", Some("traefik/x")),
+        ("/a/_%", Some("/a/")),
+        ("/b/_%value", Some("/b")),
+        ("/c", None),
+    ] {
+        site.store.set(path, 1).unwrap();
+        assert_eq!(site.get(&format!("nodes{}", path.replace('%', "%25")))["node"]["v3"].as_str(), key);
+    }
+}

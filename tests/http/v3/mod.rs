@@ -9,11 +9,13 @@ mod auth;
 #[allow(dead_code, reason = "some calls are for tests that need other features")]
 mod client;
 mod election;
+mod http2;
 mod kv;
 mod lease;
 mod lock;
 mod requests;
 mod status;
+mod wire;
 
 // The client encodes messages with the server's code. Tests with etcd and with fixed bytes check that code.
 #[path = "../../../src/http/v3/wire/json.rs"]

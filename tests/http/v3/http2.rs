@@ -1,0 +1,199 @@
+//! HTTP/2, frame by frame: its other routes, pings, and clients that stop reading or stay idle.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _};
+use spinney::Store;
+use spinney::http::Server;
+
+use super::wire::serve_with;
+use crate::harness;
+use crate::support::http_client::FOREVER;
+use crate::support::wait_until;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RESET: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GO_AWAY: u8 = 7;
+
+/// Flag of the last frame of a stream, and of the answer to a ping.
+const END: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// A client that never enlarges its window of 64 KiB.
+struct Connection(TcpStream);
+
+struct Frame {
+    kind: u8,
+    flags: u8,
+    payload: Vec<u8>,
+}
+
+impl Connection {
+    fn open(address: SocketAddr) -> Self {
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(FOREVER)).unwrap();
+        stream.set_nodelay(true).unwrap();
+        // The preface may arrive in pieces.
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".chunks(5).for_each(|piece| stream.write_all(piece).unwrap());
+        let mut connection = Self(stream);
+        connection.send(SETTINGS, 0, 0, &[]);
+        connection
+    }
+
+    fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let mut frame = Vec::new();
+        frame.put_uint(payload.len() as u64, 3);
+        frame.extend([kind, flags]);
+        frame.put_u32(stream);
+        // A test notices a closed connection when it reads.
+        let _ = self.0.write_all(&[&frame, payload].concat());
+    }
+
+    fn request(&mut self, stream: u32, method: &str, host: &str, path: &str) {
+        let mut block = Vec::new();
+        for (name, value) in [(":method", method), (":scheme", "http"), (":authority", host), (":path", path)]
+        {
+            block.extend(
+                [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat(),
+            );
+        }
+        self.send(HEADERS, END | END_HEADERS, stream, &block);
+    }
+
+    /// Returns the next frame, or `None` if the server has closed the connection.
+    fn receive(&mut self) -> Option<Frame> {
+        let mut head = [0; 9];
+        if let Err(error) = self.0.read_exact(&mut head) {
+            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "the server is silent");
+            return None;
+        }
+        let mut payload = vec![0; (&head[..]).get_uint(3) as usize];
+        self.0.read_exact(&mut payload).ok()?;
+        Some(Frame { kind: head[3], flags: head[4], payload })
+    }
+
+    fn until(&mut self, kind: u8) -> Option<Frame> {
+        std::iter::from_fn(|| self.receive()).find(|frame| frame.kind == kind)
+    }
+
+    /// Returns the body of the next response.
+    fn body(&mut self) -> String {
+        let mut body = Vec::new();
+        loop {
+            let frame = self.receive().unwrap();
+            assert!(frame.kind != RESET && frame.kind != GO_AWAY);
+            if frame.kind == DATA {
+                body.extend(frame.payload);
+            }
+            if frame.kind <= HEADERS && frame.flags & END != 0 {
+                return String::from_utf8(body).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn the_v2_api_is_served_with_its_checks() {
+    let store = Store::in_memory();
+    let (running, address) = harness::start(Server::new(store.clone()).host_whitelist(["listed"]));
+    let mut connection = Connection::open(address);
+    connection.request(1, "PUT", "listed", "/v2/keys/a?value=1");
+    assert!(connection.body().contains(r#""value":"1""#));
+    connection.request(3, "PUT", "other", "/v2/keys/a?value=2");
+    assert!(connection.body().contains("DNS rebinding"));
+    connection.request(5, "HEAD", "listed", "/v2/keys/a");
+    assert_eq!(connection.body(), "");
+    assert_eq!(store.get("/a").unwrap().text(), Some("1"));
+
+    connection.request(7, "GET", "listed", "/v2/keys/a?wait=true");
+    wait_until("a watch", || store.status().watches.watchers == 1);
+    store.set("/a", "3").unwrap();
+    assert!(connection.body().contains(r#""value":"3""#));
+
+    // A regular end would look like a success.
+    connection.request(9, "GET", "listed", "/v2/keys/a?wait=true");
+    connection.until(HEADERS).unwrap();
+    running.stopper().stop();
+    assert!(connection.until(RESET).is_some());
+}
+
+/// `etcdctl endpoint status` of version 3.4 does this.
+#[test]
+fn a_url_may_be_the_authority() {
+    let (_running, address) =
+        harness::start(Server::new(Store::in_memory()).host_whitelist(["www.example.com"]));
+    let mut connection = Connection::open(address);
+    // `https://www.example.com` in the Huffman code, from RFC 7541, appendix C.6.1.
+    let new = b"\x41\x91\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3";
+    // The second request refers to the field of the first.
+    for (stream, authority) in [(1, &new[..]), (3, b"\xbe")] {
+        connection.send(
+            HEADERS,
+            END | END_HEADERS,
+            stream,
+            &[b"\x82\x86\x04\x08/version", authority].concat(),
+        );
+        assert!(connection.body().contains("etcdserver"));
+    }
+}
+
+#[test]
+fn each_ping_is_answered() {
+    let (_running, address) = harness::serve(&Store::in_memory());
+    let mut connection = Connection::open(address);
+    for number in 0..20 {
+        connection.send(PING, 0, 0, &[number; 8]);
+        let answer = connection.until(PING).unwrap();
+        assert_eq!((answer.flags, answer.payload), (END, vec![number; 8]));
+    }
+}
+
+#[test]
+fn a_client_that_stops_reading_a_response_loses_its_connection() {
+    let (store, _running, address) = serve_with(|limits| limits.write_timeout = Duration::from_millis(100));
+    store.set("/large", "x".repeat(500_000)).unwrap();
+    let mut connection = Connection::open(address);
+    connection.request(1, "GET", "test", "/v2/keys/large");
+    let frames = std::iter::from_fn(|| connection.receive()).filter(|frame| frame.kind == DATA);
+    assert!(frames.map(|frame| frame.payload.len()).sum::<usize>() <= 65_535);
+}
+
+#[test]
+fn a_connection_ends_when_it_is_idle_but_not_while_it_waits() {
+    const TIMEOUT: Duration = Duration::from_millis(200);
+    let (store, _running, address) = serve_with(|limits| {
+        (limits.head_timeout, limits.write_timeout, limits.stop_timeout) = (TIMEOUT, 10 * TIMEOUT, TIMEOUT);
+    });
+    let mut waiting = None;
+    // On a busy machine, a connection can be idle for too long before its request.
+    wait_until("a watch", || {
+        let connection = waiting.insert(Connection::open(address));
+        connection.request(1, "GET", "test", "/v2/keys/a?wait=true");
+        let is_answered =
+            |frame: Frame| [HEADERS, GO_AWAY].contains(&frame.kind).then_some(frame.kind == HEADERS);
+        std::iter::from_fn(|| connection.receive()).find_map(is_answered) == Some(true)
+    });
+    let mut connection = waiting.unwrap();
+    std::thread::sleep(4 * TIMEOUT);
+    store.set("/a", "1").unwrap();
+    assert!(connection.body().contains(r#""value":"1""#));
+    assert!(connection.until(HEADERS).is_none());
+}
+
+#[test]
+fn reset_streams_release_their_watches() {
+    let (store, _running, address) = serve_with(|_| {});
+    let mut connection = Connection::open(address);
+    let streams = (1..400).step_by(2);
+    streams.clone().for_each(|stream| connection.request(stream, "GET", "test", "/v2/keys/a?wait=true"));
+    wait_until("all watches", || store.status().watches.watchers == 200);
+    streams.take(150).for_each(|stream| connection.send(RESET, 0, stream, &[0, 0, 0, 8]));
+    wait_until("the other watches", || store.status().watches.watchers == 50);
+    drop(connection);
+    wait_until("no watch", || store.status().watches.watchers == 0);
+}
