@@ -98,6 +98,13 @@ impl Tree {
     /// has changed a key. `before` is the root before the command, if that has several effects.
     pub(in crate::tree) fn revise(&mut self, before: Option<&Node>, effects: &mut Vec<Effect>, own: usize) {
         let revision = self.revision() + 1;
+        // Most commands are one put of a key, and only that gives a file the next revision.
+        if let [only] = &mut effects[own..]
+            && only.change.node.stamp().mod_revision == revision
+        {
+            only.revision = revision;
+            return self.set_revision(revision);
+        }
         // A transaction that creates a key and deletes it again has changed nothing.
         let lasts = |file: &Node| {
             before
