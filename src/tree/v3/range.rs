@@ -18,21 +18,23 @@ const AFTER_ESCAPED: &[u8] = b"_&";
 
 /// Iterates over the files of the keys in `range`, in the order of the keys.
 ///
-/// Finding the first file takes a few searches for each level. No key is built, so counting is cheap, too.
+/// Finding the first file takes a few searches for each level. No key is built, and `count` needs no order.
 pub fn range<'a, 'r>(root: &'a Node, range: &'r KeyRange) -> impl Iterator<Item = &'a Node> + use<'a, 'r> {
     if range.is_single() {
-        return Files { single: mapping::get(root, &range.key), path: Vec::new() };
+        return Files { single: mapping::get(root, &range.key), path: Vec::new(), skipped: None };
     }
     let bounds = Bounds { low: &range.key, high: (!range.is_open()).then_some(&range.end) };
     let mut top = Directory::open(root.child(RELATIVE), Level::Relative, bounds);
     top.waiting.insert(0, Child { part: Cow::default(), node: root });
-    Files { single: None, path: vec![top] }
+    Files { single: None, path: vec![top], skipped: None }
 }
 
 /// Iterator over files. Its stack is on the heap, so the depth of the tree is not limited by the thread's stack.
 struct Files<'a, 'r> {
     single: Option<&'a Node>,
     path: Vec<Directory<'a, 'r>>,
+    /// While the iterator only counts: the number of keys in the directories that are wholly in the range.
+    skipped: Option<usize>,
 }
 
 impl<'a> Iterator for Files<'a, '_> {
@@ -42,9 +44,13 @@ impl<'a> Iterator for Files<'a, '_> {
         while let Some(directory) = self.path.last_mut() {
             if let Some(Child { part, node }) = directory.take_waiting() {
                 let level = if node.key().is_root() { Level::Root } else { Level::Below };
-                let content =
-                    directory.bounds.below(&part).map(|bounds| Directory::open(Some(node), level, bounds));
-                self.path.extend(content);
+                match (directory.bounds.below(&part), &mut self.skipped) {
+                    (Some(Bounds { low: [], high: None }), Some(skipped)) => {
+                        *skipped += count_below(node, level)
+                    }
+                    (Some(bounds), _) => self.path.push(Directory::open(Some(node), level, bounds)),
+                    (None, _) => {}
+                }
             } else if let Some(child) = directory.take_child() {
                 let node = child.node;
                 if node.is_dir() {
@@ -59,6 +65,24 @@ impl<'a> Iterator for Files<'a, '_> {
         }
         self.single.take()
     }
+
+    fn count(mut self) -> usize {
+        self.skipped = Some(0);
+        std::iter::from_fn(|| self.next()).count() + self.skipped.unwrap_or(0)
+    }
+}
+
+/// Returns the number of keys below `directory`. Without an order, the processor loads many nodes at once.
+fn count_below(directory: &Node, mut level: Level) -> usize {
+    let (mut count, mut directories) = (0, vec![directory]);
+    while let Some(children) = directories.pop().and_then(Node::entries) {
+        children.iter().filter(|child| level.part_of(child.name()).is_some()).for_each(|child| {
+            count += usize::from(mapping::file_of(child).is_some());
+            directories.extend(child.is_dir().then_some(child));
+        });
+        level = Level::Below;
+    }
+    count
 }
 
 /// Bounds of a range, without the start that all keys in a directory share.

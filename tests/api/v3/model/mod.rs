@@ -288,6 +288,11 @@ impl World {
             let expected = flat.keys.clone().into_iter().filter(|(key, _)| is_in(&range, key));
             let expected: Vec<_> = expected.collect();
             assert_eq!(v3::range(root, &range).map(pair).collect::<Vec<_>>(), expected, "{range:?}");
+            assert_eq!(
+                v3::range(root, &range).skip(1).count(),
+                expected.len().saturating_sub(1),
+                "{range:?}"
+            );
             let other = self.steps.range();
             for key in flat.keys.keys() {
                 assert_eq!(range.contains(key), is_in(&range, key));
