@@ -110,13 +110,10 @@ impl Tree {
             before
                 .is_none_or(|root| [root, self.root()].iter().any(|root| file_at(root, file.key()).is_some()))
         };
-        let mut has_changed = false;
-        for effect in &mut effects[own..] {
-            if writes_key(effect, revision, lasts) {
-                (effect.revision, has_changed) = (revision, true);
-            }
-        }
-        if has_changed {
+        if effects[own..].iter().any(|effect| writes_key(effect, revision, lasts)) {
+            // Even the writes that cancel each other: the history needs the first one to see that their key was missing.
+            let writes = effects[own..].iter_mut().filter(|effect| writes_key(effect, revision, |_| true));
+            writes.for_each(|effect| effect.revision = revision);
             self.set_revision(revision);
         }
         self.end_leases(effects, own);

@@ -3,7 +3,9 @@
 use spinney::Timestamp;
 use spinney::internals::codec;
 use spinney::internals::tree::v3::{self, Action, Error, KeyRange, Op, PARTS_MAX, Reply, Txn};
-use spinney::internals::tree::{Check, Command, Expect, NodeImages, Put, PutMode, Tree, Value};
+use spinney::internals::tree::{
+    Check, Command, Delete, Expect, NodeImages, Operation, Put, PutMode, Transaction, Tree, Value,
+};
 
 pub(super) fn run(tree: &mut Tree, command: impl Into<v3::Command>) -> Result<Reply, Error> {
     let reply = tree.apply_v3(Timestamp::new(0), command.into(), &mut Vec::new());
@@ -105,6 +107,41 @@ fn directories_of_the_library_and_those_with_a_ttl_stay() {
     let revision = tree.revision();
     tree.apply(Timestamp::new(1_000), Command::Expire, &mut Vec::new()).unwrap();
     assert_eq!((paths(&tree), tree.revision()), (vec!["/library"], revision + 1));
+}
+
+fn set(path: &str) -> Put {
+    Put {
+        key: path.parse().unwrap(),
+        mode: PutMode::Set,
+        value: Value::default(),
+        ttl_ms: None,
+        dir: false,
+        refresh: false,
+    }
+}
+
+#[test]
+fn a_file_without_a_key_does_not_move() {
+    let mut tree = enabled();
+    run(&mut tree, txn([put("a", "")])).unwrap();
+    tree.apply(Timestamp::new(0), Command::Put(set("/~/_%value")), &mut Vec::new()).unwrap();
+    run(&mut tree, txn([delete("a")])).unwrap();
+    assert_eq!(paths(&tree), ["/~", "/~/_%value"]);
+}
+
+/// Without the put, the history would take the new key for one that existed before.
+#[test]
+fn a_put_has_the_revision_even_if_its_transaction_removes_the_directory() {
+    let (mut tree, mut effects) = (enabled(), Vec::new());
+    run(&mut tree, txn([put("/d/old", "")])).unwrap();
+    for (directory, revisions) in [("/d", [3, 3]), ("/without_old_keys", [0, 0])] {
+        let remove = Delete { key: directory.parse().unwrap(), dir: true, recursive: true, condition: None };
+        let operations = vec![Operation::Put(set(&format!("{directory}/new"))), Operation::Delete(remove)];
+        let command = Command::Transaction(Transaction { checks: Vec::new(), operations });
+        tree.apply(Timestamp::new(0), command, &mut effects).unwrap();
+        assert_eq!(effects.drain(..).map(|effect| effect.revision).collect::<Vec<_>>(), revisions);
+    }
+    assert_eq!(tree.revision(), 3);
 }
 
 #[test]

@@ -249,20 +249,25 @@ impl World {
 
     fn check_events(&mut self, command: &Command, effects: &[Effect]) {
         let mut events = Vec::new();
+        // Whether each key existed before its first event, and after its last.
+        let mut existed = BTreeMap::new();
         for Effect { change, removed, revision } in effects.iter().filter(|effect| effect.revision != 0) {
-            let keys = removed.as_ref().map_or_else(
-                || vec![decode(change.key()).unwrap()],
-                |all| keys_in(all).into_keys().collect(),
-            );
-            events.extend(keys.into_iter().map(|key| (*revision, key)));
+            let one = || vec![decode(change.key()).unwrap()];
+            for key in removed.as_ref().map_or_else(one, |all| keys_in(all).into_keys().collect()) {
+                let (_, after) =
+                    existed.entry((*revision, key.clone())).or_insert((change.prev_node.is_some(), false));
+                *after = !change.action.is_removal() && !change.node.is_dir();
+                events.push((*revision, key));
+            }
         }
         let mut expected = std::mem::take(&mut self.flat.events);
         if let Command::Transaction(_) = command {
-            // The library can write a key twice, and delete a new one with a directory. The history nets that out.
-            events.retain(|(_, key)| {
-                expected.iter().any(|(_, other)| other == key) || self.flat.keys.contains_key(key)
-            });
-            events = BTreeSet::from_iter(events).into_iter().collect();
+            // The library can write a key twice, or delete a new one. The history keeps the net result.
+            events = existed
+                .into_iter()
+                .filter(|(_, (before, after))| *before || *after)
+                .map(|(event, _)| event)
+                .collect();
             expected.sort();
         }
         assert_eq!(events, expected, "{command:?}");

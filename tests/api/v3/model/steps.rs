@@ -168,9 +168,15 @@ impl Steps {
         }
         let path = self.path();
         if self.random.one_in(3) {
-            // Most operations have the same path, or that of the same key.
+            // Most operations have the same path, that of the same key, or the one above.
             let operations = self.several(4, |steps| {
-                let paths = [path.clone(), path.clone(), path.join("_%value").unwrap(), steps.path()];
+                let paths = [
+                    path.clone(),
+                    path.clone(),
+                    path.join("_%value").unwrap(),
+                    path.parent().unwrap_or(path.clone()),
+                    steps.path(),
+                ];
                 let path = steps.pick(&paths);
                 steps.operation(path)
             });
