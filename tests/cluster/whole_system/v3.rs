@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use spinney::http::{Running, Server};
 
 use super::nemesis::{Fault, Nemesis};
-use super::{Ending, MEMBERS, RUNS_AT_ONCE, Run, faults_of};
+use super::{Ending, MEMBERS, Run, faults_of};
 use crate::support::http_client::Client;
 use crate::support::{Random, seeds, side_by_side, v3, with_small_sizes};
 
@@ -124,25 +124,46 @@ fn write(world: &World<'_>, member: usize, random: &mut Random) -> io::Result<()
     Ok(())
 }
 
-/// Takes the lock with a new lease, writes twice as its holder, and mostly gives it back.
+/// Contends for the lock with a new lease. Most leases are revoked afterwards; a few are short, and left to expire.
 fn contend(world: &World<'_>, member: usize, random: &mut Random) -> io::Result<()> {
-    let lease = world.unique();
-    world.call(member, "lease/grant", &json!({ "ID": lease, "TTL": 2 }))?;
+    let (lease, is_short) = (world.unique(), random.one_in(12));
+    world.call(
+        member,
+        "lease/grant",
+        &json!({ "ID": lease, "TTL": if is_short { 1 } else { v3::HOUR_S } }),
+    )?;
+    let held = hold(world, member, lease, is_short, random);
+    // Any member will do, and any result but a failure of the cluster.
+    let mut members = (0..MEMBERS).cycle().skip(member);
+    while !is_short && !world.run.is_over.load(Ordering::SeqCst) {
+        let request = world.send(members.next().unwrap(), "lease/revoke", &json!({ "ID": lease }));
+        if request
+            .and_then(|mut client| client.reply("POST"))
+            .is_ok_and(|reply| [200, 404].contains(&reply.head.status))
+        {
+            break;
+        }
+        sleep(Duration::from_millis(20));
+    }
+    held
+}
+
+/// Takes the lock, and writes as its holder: twice, or with a short lease until that has ended.
+fn hold(world: &World<'_>, member: usize, lease: u64, is_short: bool, random: &mut Random) -> io::Result<()> {
     let lock = world.call(member, "lock/lock", &json!({ "name": encode(LOCK), "lease": lease }))?;
     let exists = json!({ "key": lock["key"], "target": "CREATE", "result": "GREATER", "create_revision": 0 });
-    for _ in 0..2 {
-        world.call(
-            member,
-            "kv/txn",
-            &json!({ "compare": [exists], "success": [put(FENCED, &decode(&lock["key"]))] }),
-        )?;
-        sleep(Duration::from_millis(random.below(30)));
+    let fenced = json!({ "compare": [exists], "success": [put(FENCED, &decode(&lock["key"]))] });
+    for _ in 0..if is_short { 100 } else { 2 } {
+        if world.call(member, "kv/txn", &fenced)?["succeeded"] != true {
+            assert!(is_short, "{lock} is lost, though its lease has not ended");
+            return Ok(());
+        }
+        sleep(Duration::from_millis(random.below(50)));
     }
-    match random.below(30) {
-        0 => Ok(()),
-        1..=14 => world.call(member, "lock/unlock", &json!({ "key": lock["key"] })).map(drop),
-        _ => world.call(member, "lease/revoke", &json!({ "ID": lease })).map(drop),
+    if random.one_in(2) {
+        world.call(member, "lock/unlock", &json!({ "key": lock["key"] }))?;
     }
+    Ok(())
 }
 
 /// Writes through the library, and takes snapshots: members restart from them, and get them when they are behind.
@@ -270,8 +291,9 @@ fn run_clients(world: &World<'_>, inject: impl FnOnce()) {
             let mut random = Random(run.seed << 8 | (member << 4 | number) as u64);
             scope.spawn(move || {
                 while !run.is_over.load(Ordering::SeqCst) {
-                    if round(world, member, &mut random).is_ok() {
-                        *run.rounds.lock().unwrap().entry((*name, member)).or_default() += 1;
+                    match round(world, member, &mut random) {
+                        Ok(()) => *run.rounds.lock().unwrap().entry((*name, member)).or_default() += 1,
+                        Err(error) => println!("seed {}: {name} at member {member}: {error}", run.seed),
                     }
                     sleep(Duration::from_millis(10 + random.below(60)));
                 }
@@ -292,7 +314,9 @@ fn a_few_faults_break_no_promise_of_v3() {
 #[test]
 #[ignore = "long"]
 fn many_faults_break_no_promise_of_v3() {
-    let seeds = seeds(1..4);
+    // Servers take processor time, too.
+    const RUNS_AT_ONCE: u64 = 2;
+    let seeds = seeds(1..5);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
         side_by_side(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));
     }
