@@ -20,12 +20,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
+#[cfg(feature = "v3")]
+use super::authority::AuthorityFilter;
 use super::limits::Limits;
 use super::memory::{FORM_EXPANSION, Pool, Reservation, SMALL_BYTES_MAX};
 use super::pieces::{PIECE_BYTES, wake_after_other_tasks};
 use super::request_line::RequestLine;
-#[cfg(feature = "v3")]
-use super::url_authority::FirstRequest;
 use super::write_timeout::WriteTimeout;
 
 /// Maximum time for which a closing connection discards input.
@@ -174,7 +174,7 @@ pub(crate) struct ClientStream<S: Transport> {
     /// Parser of the current request line.
     line: RequestLine,
     #[cfg(feature = "v3")]
-    first_request: FirstRequest,
+    filter: Option<AuthorityFilter>,
     /// Number of requests before the current head; `None` between requests.
     requests_before: Option<u64>,
     /// Input that hyper has not yet read.
@@ -231,7 +231,7 @@ impl<S: Transport> ClientStream<S> {
             },
             line: RequestLine::default(),
             #[cfg(feature = "v3")]
-            first_request: FirstRequest::default(),
+            filter: None,
             requests_before: None,
             received: Vec::new(),
             error_response: Vec::new(),
@@ -253,7 +253,7 @@ impl<S: Transport> ClientStream<S> {
         }
         let is_http2 = self.received.starts_with(start);
         if is_http2 {
-            self.first_request = FirstRequest::AWAITED;
+            self.filter = Some(AuthorityFilter::NEW);
             self.state.set_upgraded();
         }
         is_http2
@@ -387,6 +387,18 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        #[cfg(feature = "v3")]
+        while let Some(filter) = &mut this.filter {
+            if !filter.examine(&mut this.received) {
+                this.filter = None;
+            } else if let count @ 1.. = filter.next_frame.min(this.received.len()).min(buffer.remaining()) {
+                filter.next_frame -= count;
+                buffer.put_slice(this.received.drain(..count).as_slice());
+                return Poll::Ready(Ok(()));
+            } else if !ready!(this.poll_read_ahead(context)) {
+                return Poll::Ready(Ok(()));
+            }
+        }
         let before = buffer.filled().len();
         if this.received.is_empty() {
             ready!(this.poll_socket(context, buffer))?;
@@ -394,8 +406,6 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
             this.fill(buffer);
         }
         if this.state.is_upgraded.load(Ordering::Relaxed) {
-            #[cfg(feature = "v3")]
-            this.first_request.mask(&mut buffer.filled_mut()[before..]);
             return Poll::Ready(Ok(()));
         }
         if !this.state.is_body_unread() && !this.head.add(&this.state, buffer.filled().len() - before) {

@@ -29,6 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::authority::FILLER;
 use super::busy_poll::Load;
 use super::certificate_user::CertificateUser;
 use super::client_stream::{ClientStream, Transport};
@@ -37,7 +38,6 @@ use super::limits::Limits;
 use super::memory::{Holding, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
 use super::upgrade::Stop;
-use super::url_authority;
 use super::waiting::{Waits, connection_aborted};
 use super::wake_batch::WakeBatch;
 
@@ -78,7 +78,8 @@ pub(super) async fn serve<S: Transport, H: Handler>(
         let (handler, busy_poll, shutdown) = (Arc::clone(&handler), busy_poll.clone(), shutdown.clone());
         let (activity, permit) = (Arc::clone(&activity), Arc::clone(&streams).try_acquire_owned());
         let handling = Arc::clone(&handling);
-        let checks_host = !S::IS_TLS && client.address.is_some();
+        let is_overwritten = request.uri().host().is_some_and(|host| host.bytes().all(|byte| byte == FILLER));
+        let checks_host = !S::IS_TLS && client.address.is_some() && !is_overwritten;
         activity.requests.fetch_add(1, Ordering::Relaxed);
         async move {
             let Ok(permit) = permit else {
@@ -135,9 +136,8 @@ fn adapt(
     shutdown: &Shutdown,
 ) -> Request<Body> {
     let (mut parts, body) = request.into_parts();
-    if let Some(Ok(host)) = url_authority::host(&parts.uri).map(TryInto::try_into) {
+    if let Some(Ok(host)) = parts.uri.authority().map(|authority| authority.as_str().try_into()) {
         parts.headers.insert(HOST, host);
-        parts.uri = parts.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
     }
     parts.extensions.insert(client.clone());
     parts.extensions.insert(shutdown.clone());

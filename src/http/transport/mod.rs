@@ -5,7 +5,7 @@
 //!
 //!   sockets   TCP, or unix_socket
 //!   protocols HTTP/1 in connection, http2, upgrade
-//!   input     request_line, url_authority, hosts, request_body, certificate_user
+//!   input     request_line, authority, hosts, request_body, certificate_user
 //!   output    response, pieces, pacing, waiting, write_timeout
 //!   bounds    limits, memory
 //!   threads   own_thread, wake_batch, busy_poll
@@ -13,6 +13,8 @@
 //! The API and the proxy each implement [`Handler`](connection::Handler). They mark a response by an extension, such as
 //! [`Waits`](waiting::Waits), if its connection has to treat it specially.
 
+#[cfg(feature = "v3")]
+mod authority;
 pub(super) mod busy_poll;
 pub(super) mod certificate_user;
 pub(super) mod client_stream;
@@ -34,8 +36,6 @@ pub(super) mod tls;
 #[cfg(unix)]
 mod unix_socket;
 pub(super) mod upgrade;
-#[cfg(feature = "v3")]
-mod url_authority;
 pub(super) mod waiting;
 mod wake_batch;
 pub(super) mod workers;

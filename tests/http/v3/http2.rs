@@ -122,23 +122,32 @@ fn the_v2_api_is_served_with_its_checks() {
     assert!(connection.until(RESET).is_some());
 }
 
-/// `etcdctl endpoint status` of version 3.4 does this.
+/// etcd's Go clients 3.4 and 3.5.0 send such values.
 #[test]
-fn a_url_may_be_the_authority() {
-    let (_running, address) =
-        harness::start(Server::new(Store::in_memory()).host_whitelist(["www.example.com"]));
-    let mut connection = Connection::open(address);
-    // `https://www.example.com` in the Huffman code, from RFC 7541, appendix C.6.1.
-    let new = b"\x41\x91\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3";
-    // The second request refers to the field of the first.
-    for (stream, authority) in [(1, &new[..]), (3, b"\xbe")] {
-        connection.send(
-            HEADERS,
-            END | END_HEADERS,
-            stream,
-            &[b"\x82\x86\x04\x08/version", authority].concat(),
-        );
-        assert!(connection.body().contains("etcdserver"));
+fn an_authority_may_be_no_host() {
+    let (_running, address) = harness::start(Server::new(Store::in_memory()).host_whitelist(["listed"]));
+    let long = [&b"\x7f\x80\x01"[..], &[b'/'; 255]].concat();
+    // The first three have the Huffman code. The second and the third are from RFC 7541, appendix C.
+    for (value, expected) in [
+        (&b"\x83\xff\xa3\x57"[..], "etcdserver"),
+        (b"\x91\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3", "etcdserver"),
+        (b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff", r#""www.example.com" is refused"#),
+        (b"\x0b/run/socket", "etcdserver"),
+        (&long, "etcdserver"),
+    ] {
+        let mut connection = Connection::open(address);
+        // A request refers to the field of the one before, or has it again. One is larger than a read.
+        let new = [b"\x41", value].concat();
+        let large = [&new[..], b"\x00\x01x\x7f\x80\x20", &[b'x'; 127 + 4096]].concat();
+        for (stream, fields) in [(1, &new[..]), (3, b"\xbe"), (5, &large), (7, &new), (9, b"\xbf")] {
+            connection.send(
+                HEADERS,
+                END | END_HEADERS,
+                stream,
+                &[b"\x82\x86\x04\x08/version", fields].concat(),
+            );
+            assert!(connection.body().contains(expected), "{value:?}");
+        }
     }
 }
 
