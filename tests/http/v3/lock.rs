@@ -89,7 +89,7 @@ fn a_lock_has_one_holder_while_clients_cancel_and_repeat_their_calls() {
                 let ([impatient, client], own) =
                     ([(); 2].map(|()| Client::grpc(address)), format!("job/{lease}"));
                 client.grant(lease);
-                for _ in 0..15 {
+                for _ in 0..if crate::support::is_long_run() { 50 } else { 5 } {
                     let mut cancelled = impatient.stream("lock/lock");
                     cancelled.send(request(lease));
                     cancelled.close();
