@@ -141,8 +141,7 @@ impl Run {
 
     fn end_watches(&mut self, Watching { wire, active, mut sides }: Watching) {
         for (id, watch) in active {
-            let start = number(&watch["start_revision"]);
-            let is_compacted = (1..self.requests.compacted).contains(&start);
+            let is_compacted = self.requests.is_compacted(&watch);
             let last = if is_compacted { 0 } else { self.cause_event(&watch) };
             let [etcd, spinney] = [0, 1].map(|place| {
                 let (side, client) = (&mut sides[place], &self.clients[place]);

@@ -56,7 +56,7 @@ pub(super) struct Requests {
     pub(super) random: Random,
     keys: Vec<Vec<u8>>,
     pub(super) revision: i64,
-    pub(super) compacted: i64,
+    compacted: i64,
     leases: Vec<i64>,
     /// Result of the last campaign.
     leader: Option<Value>,
@@ -117,14 +117,22 @@ impl Requests {
         let mut watch = self.interval(2);
         self.maybe(&mut watch, 2, "prev_kv", |_| json!(true));
         self.maybe(&mut watch, 4, "filters", |this| json!([this.pick(&["NOPUT", "NODELETE"])]));
-        self.maybe(&mut watch, 4, "watch_id", |this| json!(this.pick(&[1, 2, 77])));
         self.maybe(&mut watch, 8, "fragment", |_| json!(true));
         // At the revision of the compaction itself, etcd 3.4 loses deletions and previous values.
         let start = self.some_revision().max(0);
         if start != self.compacted {
             self.maybe(&mut watch, 2, "start_revision", |_| json!(start));
         }
+        // etcd keeps the id of a compacted watch in use.
+        if !self.is_compacted(&watch) {
+            self.maybe(&mut watch, 3, "watch_id", |this| json!(this.pick(&[77, 78])));
+        }
         watch
+    }
+
+    /// Whether `watch` starts below the last compaction.
+    pub(super) fn is_compacted(&self, watch: &Value) -> bool {
+        (1..self.compacted).contains(&number(&watch["start_revision"]))
     }
 
     fn put(&mut self) -> Value {
