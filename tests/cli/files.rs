@@ -37,6 +37,16 @@ fn tree_shows_the_keys_of_v3() {
 }
 
 #[test]
+fn history_and_diff_show_the_hidden_keys_that_a_revert_undoes() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/dns/_tcp/x", "1"]);
+    for words in [&["history", "/"][..], &["diff", "/", "--from", "3"], &["tree", "--all"]] {
+        let shown = good(&server, words);
+        assert!(shown.contains("_tcp") && !shown.contains("_spinney"), "{words:?}: {shown}");
+    }
+}
+
+#[test]
 fn exported_files_can_be_imported() {
     let server = with_services();
     let directory = server.scratch();

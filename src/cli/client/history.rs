@@ -54,7 +54,8 @@ pub(crate) struct Reverted {
 }
 
 impl Cluster {
-    /// Returns the `edits`, or else the changes, at `key`, and below it if `recursive`.
+    /// Returns the `edits`, or else the changes, at `key`, and below it if `recursive`. Edits include hidden keys, as a
+    /// revert does.
     pub(crate) fn history(
         &self,
         key: &[u8],
@@ -64,7 +65,7 @@ impl Cluster {
     ) -> Result<History, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
         parse(&self.send(
-            &request.query(format!("recursive={recursive}&edits={edits}&limit={}", u32::MAX)),
+            &request.query(format!("recursive={recursive}&edits={edits}&hidden={edits}&limit={}", u32::MAX)),
             deadline,
         )?)
     }

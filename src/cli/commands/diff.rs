@@ -17,7 +17,7 @@ use crate::settings::REDACTED;
 pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), Failure> {
     let (cluster, key) = (context.cluster()?, diff.key.as_encoded_bytes());
     let state = |at: Option<u64>| {
-        let get = |recursive| Get { key, recursive, quorum: true, at, ..Get::default() };
+        let get = |recursive| Get { key, recursive, hidden: true, quorum: true, at, ..Get::default() };
         let read = |recursive| cluster.get(&get(recursive), context.deadline());
         // The user may have the permission to read this key, but not those below it.
         match read(false).and_then(|answer| if answer.node.dir { read(true) } else { Ok(answer) }) {

@@ -1,6 +1,6 @@
 //! `tree`: draws the keys below a directory.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 
 use anstyle::{AnsiColor, Style};
 
@@ -25,7 +25,9 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
     let get = Get { key, recursive: true, sorted: true, hidden: true, at: tree.at, ..Get::default() };
     let answer = cluster.get(&get, context.deadline());
     let mut answer = answer.map_err(|error| at_index_failure(&error, &tree.key))?;
-    remove_hidden(&mut answer.node);
+    if !tree.all && remove_hidden(&mut answer.node) && io::stderr().is_terminal() {
+        eprintln!("names that begin with _ are hidden: --all shows them");
+    }
     let mask = &Mask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
@@ -51,13 +53,18 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
     Ok(out.flush()?)
 }
 
-/// Removes the hidden nodes below `node`, except those that only a client of the v3 API writes.
-fn remove_hidden(node: &mut Node) {
+/// Removes the hidden nodes below `node`, except those that only a client of the v3 API writes. Returns whether there were any.
+fn remove_hidden(node: &mut Node) -> bool {
+    let before = node.nodes.len();
     node.nodes.retain(|child| {
         let is_hidden = child.key.rsplit('/').next().is_some_and(|name| name.starts_with('_'));
         !is_hidden || v3::other_key(&child.key).is_some()
     });
-    node.nodes.iter_mut().for_each(remove_hidden);
+    let mut has_removed = node.nodes.len() < before;
+    for child in &mut node.nodes {
+        has_removed |= remove_hidden(child);
+    }
+    has_removed
 }
 
 /// Removes from `node` what the drawing omits: nodes more than `depth` levels below it, and values.

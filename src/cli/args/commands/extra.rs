@@ -20,6 +20,9 @@ pub(crate) struct Tree {
     /// Maximum number of levels to draw
     #[arg(long, value_name = "LEVELS", value_parser = number::<usize>)]
     pub(crate) depth: Option<usize>,
+    /// Also draw hidden keys, whose names begin with _
+    #[arg(long)]
+    pub(crate) all: bool,
     /// Omit the values
     #[arg(long)]
     pub(crate) keys_only: bool,
@@ -30,8 +33,8 @@ pub(crate) struct Tree {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Keys with a TTL make no edits, and \
-        hidden keys are omitted.\n\nExamples:\n  spinney history /app\n  spinney -o json history /app/port"
+    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Keys with a TTL make no edits.\
+        \n\nExamples:\n  spinney history /app\n  spinney -o json history /app/port"
 )]
 pub(crate) struct History {
     /// Key or directory whose edits are listed
