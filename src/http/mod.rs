@@ -9,6 +9,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! With the feature `v3`, the same listeners serve etcd's v3 API by gRPC and JSON, once
+//! [`Store::enable_v3`](crate::Store::enable_v3) has been called. `docs/etcd-v3.md` describes it.
+//!
 //! Each client that reaches the server may read and change everything, until authentication is enabled with
 //! `spinney auth enable` or `/v2/auth/enable`, as in etcd.
 //!
@@ -23,7 +26,8 @@
 //   Server ─► transport/ ─► Handler ─┬─► api/ ─► Store       `Server`, and `startup` for `spinney serve`
 //             sockets                └─► proxy/ ─► members   `spinney proxy`
 //
-// `transport/` calls its `Handler`, and imports none of the others. `metrics/` and `ui/` serve both handlers.
+// `transport/` calls its `Handler`, and imports none of the others. `metrics/` and `ui/` serve both handlers. The
+// router of `api/` passes the paths of the v3 API to `v3/`.
 
 mod api;
 mod metrics;

@@ -55,9 +55,10 @@ const WINDOW_BYTES: u32 = 128 << 10;
 /// any time: a slow watcher must not cost its client the connection, and the leases with it.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
 
-/// Creates the permits for the streams of all connections.
+/// Creates the permits for the streams of all connections. Calls that wait for a lock cannot take them all.
 pub(crate) fn stream_permits(limits: &Limits) -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(limits.connections.clamp(STREAMS_MAX as usize, Semaphore::MAX_PERMITS)))
+    let permits = limits.connections.max(STREAMS_MAX as usize).saturating_add(limits.waits);
+    Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)))
 }
 
 /// Serves a connection until it ends. Its streams end with it.

@@ -16,7 +16,8 @@ use std::time::Duration;
 pub struct Limits {
     /// Maximum number of open connections. More wait in the system's queue. Default: 20,000.
     pub connections: usize,
-    /// Maximum number of waiting watches. More are refused with status 503. Default: 20,000.
+    /// Maximum number of waiting watches, and of streams and waiting calls of the v3 API. More are refused, in the v2
+    /// API with status 503. Default: 20,000.
     pub waits: usize,
     /// Maximum size of a request body in bytes. The store has its own limit for values. Default: 10 MiB, as
     /// in etcd.

@@ -13,12 +13,13 @@ use axum::http::Version;
 use axum::http::request::Parts;
 use tokio::time::sleep;
 
+use super::auth::Rights;
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
 use crate::http::api::context::{ApiContext, WatchPermit};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::connection::{Client, Shutdown};
-use crate::http::transport::memory::{BuffersFull, Prepaid};
-use crate::http::transport::request_body::BodyError;
+use crate::http::transport::memory::{BuffersFull, Prepaid, SMALL_BYTES_MAX};
+use crate::http::transport::request_body::{self, BodyError};
 use crate::http::transport::response::ApiResponse;
 use crate::http::transport::waiting::Waits;
 use crate::store::Store;
@@ -81,6 +82,8 @@ pub(super) struct Exchange {
     pub(super) call: Call,
     pub(super) encoding: Encoding,
     pub(super) body: Body,
+    /// Whether the handler may wait for any time. Its request then has to be so small that it reserves no memory.
+    pub(super) waits: bool,
 }
 
 impl Exchange {
@@ -91,11 +94,13 @@ impl Exchange {
         R: Message + 'static,
         F: Future<Output = Result<R, Status>> + Send,
     {
-        let Self { call, encoding, mut body } = self;
+        let Self { call, encoding, mut body, waits } = self;
         Box::pin(async move {
             let (context, mut request) = (Arc::clone(&call.context), Q::default());
             let _account = context.memory().meter(&mut body, encoding.expansion());
-            let input = context.read_body(&mut body).await.map_err(|error| match error {
+            let mut limits = context.limits().clone();
+            limits.body_bytes = if waits { SMALL_BYTES_MAX } else { limits.body_bytes };
+            let input = request_body::read(&mut body, &limits).await.map_err(|error| match error {
                 BodyError::TooLarge { .. } => Status::REQUEST_TOO_LARGE,
                 BodyError::BuffersFull => Status::TOO_MANY_REQUESTS,
                 BodyError::TooSlow { .. } | BodyError::Aborted(_) => {
@@ -118,7 +123,7 @@ impl Exchange {
         R: Message + 'static,
         F: Future<Output = Result<R, Status>> + Send,
     {
-        self.unary(async |call, request| {
+        Self { waits: true, ..self }.unary(async |call, request| {
             let interruption = call.interruption()?;
             // HTTP/2 drops the call of a client that leaves.
             let client =
@@ -142,17 +147,20 @@ impl Exchange {
         R: Message + 'static,
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let Self { call, encoding, body } = self;
+        let Self { call, encoding, body, .. } = self;
         Box::pin(async move {
+            // A client without any right gets the refusals of its first requests, but cannot keep its permit.
+            let refusal = Rights::of(&call).await.and_then(|rights| rights.check_user()).err();
+            let grace = call.context.limits().body_timeout / 3;
             let (interruption, timeout) = (call.interruption()?, wire::timeout(&call.parts.headers));
-            let (limits, memory) = (call.context.limits(), call.context.memory().clone());
-            let requests = Requests::new(encoding, body, limits.body_bytes, memory.clone());
+            let (requests, memory) = (Requests::new(encoding, body), call.context.memory().clone());
             let mut response =
                 encoding.response(wire::stream_body(encoding, memory, async move |responses| {
                     tokio::select! {
                         biased;
                         status = interruption => Err(status),
                         result = within(timeout, handler(call, requests, responses)) => result,
+                        Some(status) = async { refusal.as_ref()?; sleep(grace).await; refusal } => Err(status),
                     }
                 }));
             response.extensions_mut().insert(Waits);

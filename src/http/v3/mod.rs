@@ -108,7 +108,7 @@ pub(super) async fn handle(
         {
             return Err(Status::NOT_ENABLED);
         }
-        serve(Exchange { call, encoding, body: std::mem::take(body) }).await
+        serve(Exchange { call, encoding, body: std::mem::take(body), waits: false }).await
     });
     answer.await.unwrap_or_else(|mut status| {
         status.message = context.name_settings(&status.message).into();

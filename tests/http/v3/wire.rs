@@ -129,9 +129,13 @@ fn size_depth_and_items_of_a_request_are_limited() {
         let too_large = Error { code: 3, message: "etcdserver: request is too large".to_owned() };
         assert_eq!(client.call("kv/range", large.clone()), Err(too_large.clone()));
         let mut stream = client.stream("watch");
-        stream.send(json!({"create_request": large}));
-        assert_eq!(stream.next(), Err(too_large));
+        stream.send(json!({"create_request": {"key": b64([b'k'; 17_000])}}));
+        assert_eq!(stream.next(), Err(too_large.clone()));
+        assert_eq!(client.call("election/campaign", json!({"value": b64([b'v'; 17_000])})), Err(too_large));
     }
+    let (_store, _running, address) = serve();
+    let unknown = json!({"key": b64("a"), "unknown": vec![0; 140_000]});
+    assert!(Client::json(address).call("kv/range", unknown).unwrap_err().message.contains("too many"));
     let nest = |txn, _| TxnRequest { success: vec![RequestOp::Txn(txn)], ..TxnRequest::default() };
     let deep = (0..33).fold(TxnRequest::default(), nest);
     let wide = TxnRequest { compare: vec![Compare::default(); 16_385], ..TxnRequest::default() };
@@ -296,4 +300,35 @@ fn large_events_take_turns_at_the_buffers() {
             });
         }
     });
+}
+
+#[test]
+fn a_client_without_rights_cannot_keep_a_silent_stream() {
+    let (store, _patient, address) = serve();
+    for (resource, body) in
+        [("users/root", json!({"user": "root", "password": "root"})), ("enable", json!({}))]
+    {
+        assert!(harness::call_as(address, "", "PUT", &format!("/v2/auth/{resource}"), Some(body)).0 < 300);
+    }
+    let mut limits = Limits::default();
+    limits.body_timeout /= 100;
+    let (_running, address) = harness::start(Server::new(store).limits(limits));
+    for client in Client::both(address) {
+        for path in ["watch", "lease/keepalive", "election/observe"] {
+            assert_eq!(
+                client.with("authorization", "forged").stream(path).next().unwrap_err().code,
+                16,
+                "{path}"
+            );
+        }
+    }
+    // The role `guest` has all rights until it is removed.
+    harness::call_as(address, &format!("Basic {}", b64("root:root")), "DELETE", "/v2/auth/roles/guest", None);
+    for client in Client::both(address) {
+        let error = client.stream("watch").next().unwrap_err();
+        assert!(
+            ["user name is empty", "permission denied"].iter().any(|text| error.message.ends_with(text)),
+            "{error:?}"
+        );
+    }
 }

@@ -9,7 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde_json::Value as Json;
 
-use super::schema::{DEPTH_MAX, Malformed, Message, Slot, Value, append};
+use super::schema::{DEPTH_MAX, ITEMS_MAX, Malformed, Message, Slot, Value, append};
+
+/// Maximum number of values in a request: enough for the fields of its items.
+const VALUES_MAX: usize = 8 * ITEMS_MAX;
 
 /// Appends `message` to `out`.
 pub(crate) fn encode(message: &dyn Message, out: &mut Vec<u8>) {
@@ -27,6 +30,10 @@ pub(crate) fn encode(message: &dyn Message, out: &mut Vec<u8>) {
 
 /// Sets the fields of `message` that `input` has. An empty input has none.
 pub(crate) fn decode(message: &mut dyn Message, input: &[u8]) -> Result<(), Malformed> {
+    // The parser builds unknown fields, too, and takes up to 700 bytes for an object. No base64 has these bytes.
+    if input.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count() > VALUES_MAX {
+        return Err(Malformed::TooManyItems);
+    }
     match serde_json::Deserializer::from_slice(input).into_iter().next() {
         None | Some(Ok(Json::Null)) => Ok(()),
         Some(Ok(json @ Json::Object(_))) => read_field(Slot::Message(message), "", &json, 0, &mut 0),

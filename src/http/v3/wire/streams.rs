@@ -32,29 +32,20 @@ const UNSENT_BYTES_MAX: usize = PIECE_BYTES / 4;
 /// Interval between attempts to reserve memory. In the queue of the pool, a stream that is not polled would block others.
 const RESERVE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The messages that a client sends.
+/// The messages that a client sends. They have to be small, because a reservation could be held for any time.
 pub(crate) struct Requests<M> {
     encoding: Encoding,
     /// `None` after its end.
     body: Option<Body>,
     received: BytesMut,
     splitter: Splitter,
-    message_bytes_max: usize,
-    memory: MemoryBudget,
-    /// Memory of a large message while it arrives.
-    reservation: Reservation,
     message: PhantomData<M>,
 }
 
 impl<M: Message + Default> Requests<M> {
-    pub(crate) fn new(
-        encoding: Encoding,
-        body: Body,
-        message_bytes_max: usize,
-        memory: MemoryBudget,
-    ) -> Self {
-        let (body, (received, splitter, reservation, message)) = (Some(body), Default::default());
-        Self { encoding, body, received, splitter, message_bytes_max, memory, reservation, message }
+    pub(crate) fn new(encoding: Encoding, body: Body) -> Self {
+        let (received, splitter, message) = Default::default();
+        Self { encoding, body: Some(body), received, splitter, message }
     }
 
     /// Returns the next message, or `None` once the client has closed its side. Cancelling the call loses nothing.
@@ -65,21 +56,14 @@ impl<M: Message + Default> Requests<M> {
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<M>, Status>> {
         loop {
             let length = self.splitter.length(self.encoding, &self.received)?;
-            if length.unwrap_or(self.received.len()) > self.message_bytes_max {
+            if length.unwrap_or(self.received.len()) > SMALL_BYTES_MAX {
                 return Poll::Ready(Err(Status::REQUEST_TOO_LARGE));
             }
             if let Some(length) = length.filter(|length| *length <= self.received.len()) {
                 // A watch keeps its key, which must not keep the whole buffer.
                 let (input, mut message) =
                     (Bytes::copy_from_slice(&self.received.split_to(length)), M::default());
-                if length > SMALL_BYTES_MAX {
-                    (self.received, self.reservation) = (self.received[..].into(), Reservation::default());
-                }
                 return Poll::Ready(self.encoding.decode(&mut message, input).map(|()| Some(message)));
-            }
-            if self.received.len() > SMALL_BYTES_MAX {
-                let bytes = self.received.len().saturating_mul(self.encoding.expansion());
-                self.memory.grow_body(&mut self.reservation, bytes).or(Err(Status::TOO_MANY_REQUESTS))?;
             }
             let Some(body) = &mut self.body else {
                 let is_whole = self.received.trim_ascii().is_empty();
