@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use crate::model::event::Effect;
@@ -16,24 +15,29 @@ const EVENT_BYTES: usize = 128;
 /// Put or deletion of one key in one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyEvent {
-    /// Path of the key's file.
-    pub(super) path: Key,
     /// File after the revision. `None` if the key was deleted.
     pub file: Option<Node>,
     /// File before the revision, if there was one.
     pub previous: Option<Node>,
+    /// Path of a deleted file that the event does not have: see [`RevisionEvents::without_previous`].
+    pub(super) path: Option<Box<Key>>,
 }
 
 impl KeyEvent {
     /// Returns the key, as clients of v3 spell it.
     pub fn key(&self) -> Cow<'_, [u8]> {
-        v3::key_of(&self.path).unwrap_or_default()
+        self.path().and_then(|path| v3::key_of(path)).unwrap_or_default()
+    }
+
+    fn path(&self) -> Option<&Key> {
+        self.file.as_ref().or(self.previous.as_ref()).map(Node::key).or(self.path.as_deref())
     }
 
     /// Returns the approximate size in bytes, including values that are shared.
     pub fn bytes(&self) -> usize {
-        let values = self.file.iter().chain(&self.previous).map(|file| self.path.len() + file.value().len());
-        EVENT_BYTES + self.path.len() + values.sum::<usize>()
+        let bytes =
+            |file: &Option<Node>| file.as_ref().map_or(0, |file| file.key().len() + file.value().len());
+        EVENT_BYTES + bytes(&self.file) + bytes(&self.previous)
     }
 }
 
@@ -42,27 +46,62 @@ impl KeyEvent {
 pub struct RevisionEvents {
     /// Revision of the tree after these events.
     pub number: Revision,
-    pub(super) events: Arc<[KeyEvent]>,
+    events: Events,
     /// Size of the events in bytes.
     pub(super) bytes: usize,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Events {
+    /// Most revisions have one event, and so need no allocation.
+    One(KeyEvent),
+    /// In the order of their keys, as each single operation has them.
+    Sorted(Arc<[KeyEvent]>),
+    Unsorted(Arc<[KeyEvent]>),
+}
+
 impl RevisionEvents {
     /// Creates a revision. No key may have two events.
-    pub fn new(number: Revision, events: impl Into<Arc<[KeyEvent]>>) -> Self {
-        let events = events.into();
-        Self { number, bytes: events.iter().map(KeyEvent::bytes).sum(), events }
+    pub(super) fn new(number: Revision, events: Vec<KeyEvent>) -> Self {
+        match <[_; 1]>::try_from(events) {
+            Ok([event]) => Self::one(number, event),
+            Err(events) => {
+                let kind = if is_sorted(&events) { Events::Sorted } else { Events::Unsorted };
+                Self { number, bytes: events.iter().map(KeyEvent::bytes).sum(), events: kind(events.into()) }
+            }
+        }
+    }
+
+    fn one(number: Revision, event: KeyEvent) -> Self {
+        Self { number, bytes: event.bytes(), events: Events::One(event) }
     }
 
     /// Returns the revision without previous files, and so without the values of deleted keys.
     pub fn without_previous(&self) -> Self {
-        let events = self.events.iter().map(|event| KeyEvent { previous: None, ..event.clone() });
-        Self::new(self.number, events.collect::<Arc<[_]>>())
+        let strip = |event: &KeyEvent| KeyEvent {
+            file: event.file.clone(),
+            previous: None,
+            path: event.path().cloned().map(Box::new),
+        };
+        Self::new(self.number, self.events().iter().map(strip).collect())
+    }
+
+    pub(super) fn events(&self) -> &[KeyEvent] {
+        match &self.events {
+            Events::One(event) => std::slice::from_ref(event),
+            Events::Sorted(events) | Events::Unsorted(events) => events,
+        }
     }
 
     /// Iterates over the events of the keys in `range`.
     pub fn events_in(&self, range: &KeyRange) -> impl Iterator<Item = &KeyEvent> {
-        self.events.iter().filter(|event| range.contains(&event.key()))
+        let mut events = self.events();
+        // Otherwise each watch of one key would search all events of a large deletion.
+        if matches!(self.events, Events::Sorted(_)) {
+            events = &events[events.partition_point(|event| *event.key() < *range.key)..];
+            events = &events[..events.partition_point(|event| range.contains(&event.key()))];
+        }
+        events.iter().filter(|event| range.contains(&event.key()))
     }
 }
 
@@ -74,26 +113,29 @@ pub(super) fn revisions(mut effects: &[Effect]) -> impl Iterator<Item = Revision
         let own = effects.iter().take_while(|effect| effect.revision <= number).count();
         let own = effects.split_off(..own)?;
         Some(match own {
-            [only] if only.removed.is_none() => RevisionEvents::new(number, [file_event(only)]),
-            _ => {
-                RevisionEvents::new(number, net_events(own.iter().filter(|effect| effect.revision == number)))
-            }
+            [only] if only.removed.is_none() => RevisionEvents::one(number, file_event(only)),
+            _ => RevisionEvents::new(number, net_events(own, number)),
         })
     })
 }
 
-/// Returns one event for each key that `effects` change. It has the state before the first of them and after the last.
-fn net_events<'a>(effects: impl Iterator<Item = &'a Effect>) -> Vec<KeyEvent> {
-    let (mut events, mut positions) = (Vec::<KeyEvent>::new(), HashMap::<_, usize>::new());
-    for effect in effects {
-        let own = effect.removed.as_ref().map_or_else(|| vec![file_event(effect)], deletions);
-        for event in own {
-            match positions.entry(event.key().into_owned()) {
-                Entry::Occupied(position) => events[*position.get()].file = event.file,
-                Entry::Vacant(position) => {
-                    position.insert(events.len());
-                    events.push(event);
-                }
+/// Returns one event for each key that the effects with this revision change. It has the state before the first of
+/// them and after the last.
+fn net_events(effects: &[Effect], revision: Revision) -> Vec<KeyEvent> {
+    let mut events = Vec::new();
+    for effect in effects.iter().filter(|effect| effect.revision == revision) {
+        match &effect.removed {
+            Some(directory) => events.extend(deletions(directory)),
+            None => events.push(file_event(effect)),
+        }
+    }
+    if !is_sorted(&events) {
+        let mut positions = HashMap::new();
+        for event in std::mem::take(&mut events) {
+            let position = *positions.entry(event.key().into_owned()).or_insert(events.len());
+            match events.get_mut(position) {
+                Some(first) => first.file = event.file,
+                None => events.push(event),
             }
         }
     }
@@ -102,18 +144,21 @@ fn net_events<'a>(effects: impl Iterator<Item = &'a Effect>) -> Vec<KeyEvent> {
     events
 }
 
+/// Whether the keys of `events` rise, so that none is there twice.
+fn is_sorted(events: &[KeyEvent]) -> bool {
+    events.is_sorted_by(|one, next| one.key() < next.key())
+}
+
 /// Returns the event of an effect on one file. A directory that replaces the file deletes its key.
 fn file_event(Effect { change, .. }: &Effect) -> KeyEvent {
     let file = (!change.action.is_removal() && !change.node.is_dir()).then(|| change.node.clone());
-    KeyEvent { path: change.key().clone(), file, previous: change.prev_node.clone() }
+    KeyEvent { file, previous: change.prev_node.clone(), path: None }
 }
 
 /// Returns a deletion for each key in a removed directory, in the order of the keys.
-fn deletions(directory: &Node) -> Vec<KeyEvent> {
+fn deletions(directory: &Node) -> impl Iterator<Item = KeyEvent> {
     let files = directory.descendants_with_hidden().filter(|node| !node.is_dir());
     let mut keys: Vec<_> = files.filter_map(|file| Some((v3::key_of(file.key())?, file))).collect();
     keys.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let deletion =
-        |file: &Node| KeyEvent { path: file.key().clone(), file: None, previous: Some(file.clone()) };
-    keys.into_iter().map(|(_, file)| deletion(file)).collect()
+    keys.into_iter().map(|(_, file)| KeyEvent { file: None, previous: Some(file.clone()), path: None })
 }

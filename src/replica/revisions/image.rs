@@ -11,14 +11,14 @@ use crate::tree::v3::Revision;
 #[derive(Serialize, Deserialize)]
 enum Item<'a> {
     /// Path, file and previous file of an event.
-    Event(Key, #[serde(borrow)] Option<NodeImage<'a>>, Option<NodeImage<'a>>),
+    Event(Option<Box<Key>>, #[serde(borrow)] Option<NodeImage<'a>>, Option<NodeImage<'a>>),
     /// Number of the revision that has the events since the last such item.
     End(Revision),
 }
 
 /// Iterates over the items of `revision`, for [`codec::encode_into`].
 pub(in crate::replica) fn revision_items(revision: &RevisionEvents) -> impl Iterator<Item = impl Serialize> {
-    let events = revision.events.iter().map(|KeyEvent { path, file, previous }| {
+    let events = revision.events().iter().map(|KeyEvent { path, file, previous }| {
         Item::Event(path.clone(), file.as_ref().map(NodeImage::of), previous.as_ref().map(NodeImage::of))
     });
     events.chain([Item::End(revision.number)])

@@ -60,7 +60,7 @@ impl RevisionLog {
     /// Follows a tree that has reached `revision` without an event, because v3 was enabled or a backup restored.
     pub(super) fn advance_to(&mut self, revision: Revision) {
         if revision > self.last() {
-            self.push(RevisionEvents::new(revision, []));
+            self.push(RevisionEvents::new(revision, Vec::new()));
         }
     }
 

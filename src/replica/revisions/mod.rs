@@ -72,13 +72,18 @@ struct State {
 impl Revisions {
     /// Adds the revisions in `effects`, after which the tree is at `revision`, and wakes the cursors that they concern.
     pub fn record(&self, effects: &[Effect], revision: Revision) {
-        let mut wakers = Vec::new();
+        let (mut wakers, mut recorded) = (Vec::new(), 0);
         for revision in event::revisions(effects) {
             let State { log, parked, .. } = &mut *self.0.lock();
             parked.unpark_matching(&revision, &mut wakers);
+            // An earlier command of the same batch may have enabled v3.
+            log.advance_to(revision.number - 1);
+            recorded = revision.number;
             log.push(revision);
         }
-        self.0.lock().log.advance_to(revision);
+        if recorded != revision {
+            self.0.lock().log.advance_to(revision);
+        }
         wakers.into_iter().for_each(Waker::wake);
     }
 

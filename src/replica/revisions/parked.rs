@@ -61,7 +61,7 @@ impl ParkedCursors {
 
     /// Unparks the cursors that have a key of `revision` in their range, and adds their wakers to `wakers`.
     pub(super) fn unpark_matching(&mut self, revision: &RevisionEvents, wakers: &mut Vec<Waker>) {
-        for event in revision.events.iter() {
+        for event in revision.events() {
             if self.by_prefix.is_empty() {
                 return;
             }
