@@ -215,6 +215,15 @@ impl ApiContext {
         })
     }
 
+    /// Takes `count` further permits for a stream that has one. A quarter of all stays free, for other streams.
+    #[cfg(feature = "v3")]
+    pub(crate) fn further_watch_permits(&self, count: usize) -> Option<WatchPermit> {
+        let permits = Arc::clone(&self.watch_permits).try_acquire_many_owned(count.try_into().ok()?).ok()?;
+        (count == 0
+            || self.watch_permits.available_permits() >= self.limits.waits.min(Semaphore::MAX_PERMITS) / 4)
+            .then_some(permits)
+    }
+
     /// Takes a permit for sending a backup.
     pub(crate) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.backup_permits).try_acquire_owned().map_err(|_| {

@@ -31,6 +31,9 @@ use crate::tree::v3::KeyRange;
 /// Interval between the notifications of a watch with `progress_notify` and no events. The value is etcd's.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
+/// Size of a watch's keys that counts as one more watch towards `Limits::waits`, which so bounds their memory.
+const KEY_BYTES_PER_PERMIT: usize = 8 << 10;
+
 /// Serves a stream until the client leaves. That the client closes its own side does not end it.
 pub(super) async fn watch(
     call: Call,
@@ -71,7 +74,7 @@ fn admit(
     is_first: bool,
 ) -> Result<Admitted, Status> {
     caller.as_ref().map_err(Status::clone)?.rights(&call.context)?.check(Access::Read, range)?;
-    let permit =
-        (!is_first).then(|| call.context.watch_permit()).transpose().or(Err(Status::TOO_MANY_REQUESTS))?;
-    Ok(Admitted { compacted: call.store().compacted(), _permit: permit })
+    let count = usize::from(!is_first) + (range.key.len() + range.end.len()) / KEY_BYTES_PER_PERMIT;
+    let permit = call.context.further_watch_permits(count).ok_or(Status::TOO_MANY_REQUESTS)?;
+    Ok(Admitted { compacted: call.store().compacted(), _permit: Some(permit) })
 }
