@@ -15,6 +15,7 @@ mod lease;
 mod lock;
 mod requests;
 mod status;
+mod watch;
 mod wire;
 
 // The client encodes messages with the server's code. Tests with etcd and with fixed bytes check that code.

@@ -11,6 +11,8 @@
 
 mod ready;
 mod session;
+#[cfg(test)]
+mod tests;
 mod watcher;
 
 use std::future::poll_fn;
