@@ -193,7 +193,8 @@ impl Store {
     /// # Errors
     ///
     /// Those of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit). [`Error::Busy`] if other
-    /// writers were faster two hundred times.
+    /// writers were faster two hundred times. [`Error::NotADirectory`] if a key with a v3 lease is in the place of an
+    /// earlier directory with permanent keys.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();

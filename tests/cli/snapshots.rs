@@ -290,3 +290,24 @@ fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
         assert_eq!(found, [Some(("80".to_owned(), 0)), None, held.clone(), held], "{words:?}");
     }
 }
+
+#[test]
+fn a_restore_follows_a_file_that_a_leased_key_has_moved() {
+    use crate::support::v3::{self, all, delete, grant, holder, leased, put};
+
+    let (store, scratch) = (v3::open(spinney::Store::builder()), directory());
+    let (_server, url) = crate::history::serve(&store);
+    let file = scratch.path().join("a.snap");
+    let snapshot = |words: &[&str]| run(spinney(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
+    v3::run(&store, grant(1));
+    v3::run(&store, all([put("/app/down", "old"), put("/app/up", "old"), leased("/app/up/lock", "me", 1)]));
+    assert_eq!(snapshot(&["save", text(&file)]).0, 0);
+    v3::run(&store, all([delete("/app/up/lock"), leased("/app/down/lock", "me", 1)]));
+    v3::run(&store, all([put("/app/down", "new"), put("/app/up", "new")]));
+
+    let (code, out, err) = snapshot(&["restore", text(&file), "--prefix", "/app", "--yes", "--prune"]);
+    assert_eq!(code, 0, "{out}{err}");
+    let found = ["/app/down", "/app/up", "/app/down/lock", "/app/up/lock"].map(|key| holder(&store, key));
+    let old = Some(("old".to_owned(), 0));
+    assert_eq!(found, [old.clone(), old, Some(("me".to_owned(), 1)), None]);
+}

@@ -18,6 +18,7 @@ use crate::cli::transfer::backend::{Backend, Found};
 use crate::cli::transfer::current::{Content as CurrentContent, Current};
 use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Content, Doubt, Metadata, Selection};
+use crate::cli::transfer::moves::follow_moves;
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
 use crate::cli::transfer::report::{left_behind, show_kept, show_left_behind};
 
@@ -82,7 +83,7 @@ pub(super) fn import_source(
     source: Source,
     mode: &ImportMode,
 ) -> Result<(), Failure> {
-    let Source { lifetimes, index: source_index, notes, doubt, scope, omitted, renewed, adapts_names } =
+    let Source { mut lifetimes, index: source_index, notes, doubt, scope, omitted, renewed, adapts_names } =
         source;
     let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete } = *mode;
     let Found { node: mut current, index, .. } = backend.read(key, false)?;
@@ -90,6 +91,7 @@ pub(super) fn import_source(
         if adapts_names {
             formats::adapt_variables(&mut wanted, current);
         }
+        follow_moves(&mut wanted, current, &mut lifetimes);
         add_hidden(backend, key, &wanted, current)?;
         if let Some(scope) = &scope {
             narrow(current, scope);

@@ -12,6 +12,7 @@ pub(super) mod backend;
 pub(super) mod current;
 pub(super) mod document;
 pub(super) mod formats;
+pub(super) mod moves;
 pub(super) mod plan;
 pub(super) mod report;
 

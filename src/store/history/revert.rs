@@ -59,6 +59,11 @@ impl Revert<'_> {
             (is_leased(node) && !was_permanent(node, wanted)) || (is_unknown(node) && wanted.is_none())
         };
         if current.is_some_and(is_kept) {
+            // The earlier keys below a leased v3 key are not left out silently: the tree refuses them, and names it.
+            let earlier =
+                wanted.filter(|_| current.and_then(Node::lease).is_some()).into_iter().flat_map(children);
+            let below = earlier.filter(|child| child.name() != OWN_VALUE);
+            next.extend(below.map(|child| Step::Restore { current: None, wanted: Some(child) }));
             return self;
         }
         let wanted = wanted.filter(|wanted| {
@@ -76,6 +81,9 @@ impl Revert<'_> {
                     children(node).map(|child| Step::Restore { current: Some(child), wanted: moved(child) }),
                 );
             }
+            if let Some(file) = wanted.filter(|_| lacks_own_value(node)) {
+                self = self.put(&format!("{}/{OWN_VALUE}", node.key()), file, false);
+            }
             if !stays {
                 next.extend([Step::Delete { node, is_recursive }, Step::Restore { current: None, wanted }]);
             }
@@ -83,7 +91,7 @@ impl Revert<'_> {
         }
         let Some(wanted) = wanted else { return self };
         if current.is_none_or(|node| node.value() != wanted.value() || !has_equal_deadline(node, wanted)) {
-            self = self.put(wanted, current);
+            self = self.put(current.unwrap_or(wanted).key(), wanted, current.is_some());
         }
         let keys: BTreeSet<&Key> =
             current.into_iter().chain([wanted]).flat_map(children).map(Node::key).collect();
@@ -102,12 +110,12 @@ impl Revert<'_> {
         self
     }
 
-    /// Writes `node` without its children. It replaces `current`, which is of the same kind.
-    fn put(mut self, node: &Node, current: Option<&Node>) -> Self {
+    /// Writes `node` without its children at `key`. `exists` tells whether a node of the same kind is there.
+    fn put(mut self, key: &str, node: &Node, exists: bool) -> Self {
         let (ttl, is_strict) = (node.ttl_at(self.now), self.is_strict);
-        self.transaction = self.transaction.put(current.unwrap_or(node).key(), |put| {
+        self.transaction = self.transaction.put(key, |put| {
             let put = if node.is_dir() { put.dir() } else { put.value(node.value()) };
-            let put = match current.is_some() {
+            let put = match exists {
                 // Only the TTL of an existing directory can change.
                 true if node.is_dir() => put.if_exists(),
                 false if !is_strict => put.if_absent(),
@@ -123,6 +131,12 @@ impl Revert<'_> {
 /// Iterates over the children of `node`, including hidden ones.
 fn children(node: &Node) -> impl Iterator<Item = &Node> {
     node.entries().into_iter().flat_map(|children| children.iter())
+}
+
+/// Whether `directory` has leased v3 keys, but no file for its own key.
+fn lacks_own_value(directory: &Node) -> bool {
+    directory.child(OWN_VALUE).is_none()
+        && directory.descendants_with_hidden().any(|node| node.lease().is_some())
 }
 
 /// Whether `current` is the node `earlier`, which had no TTL. An update has added one then: a lease creates its keys.

@@ -2,7 +2,7 @@
 
 use spinney::internals::submit_v3;
 use spinney::internals::tree::v3::{self, Action};
-use spinney::{Author, Node, Store};
+use spinney::{Author, Error, Node, Store};
 
 use crate::support::v3::{all, delete, grant, holder, leased, open, put, revision, revoke, run, write};
 use crate::support::{Random, seeds, wait_until};
@@ -116,12 +116,17 @@ fn earlier_content_is_exact_from_the_history_and_has_the_permanent_keys_from_the
 }
 
 #[test]
-fn no_revert_changes_or_restores_a_leased_key() {
-    for (seed, history) in seeds(0..40).flat_map(|seed| [(seed, 1), (seed, 10_000)]) {
+fn a_revert_restores_all_permanent_keys_and_no_leased_one_or_names_the_obstacle() {
+    for (seed, history) in seeds(0..60).flat_map(|seed| [(seed, 1), (seed, 10_000)]) {
         let store = open(Store::builder().history(history));
         let earlier = write_randomly(&store, seed).swap_remove(seed as usize % 40);
         let before = store.view();
-        store.revert("/t", earlier.index()).wait().unwrap();
+        if let Err(error) = store.revert("/t", earlier.index()).wait() {
+            let Error::NotADirectory { key, .. } = error else { panic!("seed {seed}: {error}") };
+            assert_ne!(v3::stamp(&store.get(key).unwrap()).lease, 0, "seed {seed}");
+            assert_eq!(store.index(), before.index());
+            continue;
+        }
         let views = [&earlier, &before, &store.view()].map(|view| view.root().clone());
         for key in
             views.iter().flat_map(Node::descendants_with_hidden).filter_map(|node| v3::key_of(node.key()))
@@ -129,12 +134,8 @@ fn no_revert_changes_or_restores_a_leased_key() {
             let [earlier, before, after] = [0, 1, 2]
                 .map(|at| v3::get(&views[at], &key).map(|file| (file.value(), v3::stamp(file).lease)));
             let is_leased = |found: &(_, i64)| found.1 != 0;
-            let allowed = match before.filter(is_leased) {
-                Some(held) => [Some(held); 2],
-                // A leased key can be in the way.
-                None => [earlier.filter(|found| !is_leased(found)), None],
-            };
-            assert!(allowed.contains(&after), "seed {seed}, {key:?}: {earlier:?}, {before:?}, {after:?}");
+            let expected = before.filter(is_leased).or(earlier.filter(|found| !is_leased(found)));
+            assert_eq!(after, expected, "seed {seed}, {key:?}: first {earlier:?}, then {before:?}");
         }
     }
 }
