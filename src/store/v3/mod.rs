@@ -8,8 +8,6 @@ use crate::engine::Pending;
 use crate::error::Error;
 use crate::model::edit::Author;
 #[cfg(feature = "v3")]
-use crate::model::ids::Index;
-#[cfg(feature = "v3")]
 use crate::node::Node;
 use crate::tree::Command;
 use crate::tree::v3::{self, Action};
@@ -22,9 +20,7 @@ pub type PendingV3 = Pending<Result<v3::Reply, v3::Error>>;
 #[derive(Clone, Debug)]
 pub(crate) struct V3View {
     pub(crate) root: Node,
-    pub(crate) index: Index,
     pub(crate) revision: v3::Revision,
-    pub(crate) compacted: v3::Revision,
 }
 
 impl Store {
@@ -91,10 +87,9 @@ impl Store {
     /// Returns this member's current keys: a serializable read. `None` while v3 is not enabled.
     #[cfg(feature = "v3")]
     pub(crate) fn v3_view(&self) -> Option<V3View> {
-        let tree = self.engine().tree();
-        let (revision, compacted) = (tree.revision(), tree.compacted());
-        let view = V3View { root: tree.root().clone(), index: tree.index(), revision, compacted };
-        (revision != 0 && !self.engine().is_mirror()).then_some(view)
+        let root = self.engine().tree().root().clone();
+        let revision = v3::revision(&root);
+        (revision != 0 && !self.engine().is_mirror()).then_some(V3View { root, revision })
     }
 
     /// Returns the keys that are attached to a lease on this member, in byte order.
