@@ -118,7 +118,7 @@ fn the_count_stops_at_the_limit() {
 
 /// Returns a v3 put of a key with few parts, some of them odd.
 fn v3_put() -> impl Strategy<Value = v3::Op> {
-    let key = vec(select(&[&b"/a"[..], b"/bb", b"/", b"/\xff", b"~"][..]), 1..5);
+    let key = vec(select(vec![&b"/a"[..], b"/bb", b"/", b"/\xff", b"~"]), 1..5);
     let value = select(&[None, Some(0), Some(50), Some(1_000)][..]);
     (key, value).prop_map(|(parts, length)| {
         let value = length.map(|length| Value::new(vec![0; length]));
