@@ -2,7 +2,7 @@
 //!
 //! Each version has a process of its own, so neither changes the other's heap. They take short turns, and a row has
 //! new processes several times, because the layout of memory alone is worth some percent. This file uses only what
-//! version 0.2 has.
+//! version 0.2 has, except with its feature `v3`.
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
@@ -116,6 +116,10 @@ fn work(row: usize, directory: &Path) -> Result<()> {
         Some(durability) => Store::builder().dir(directory).durability(durability).open()?,
         None => Store::in_memory(),
     };
+    #[cfg(feature = "v3")]
+    if std::env::var_os("V3").is_some() {
+        store.enable_v3()?;
+    }
     let shuffled = (0..count).map(|number| number * 7_919 % count);
     let keys: Vec<String> =
         shuffled.map(|number| format!("/dir{:03}/key{number:06}", number % 100)).collect();
@@ -127,8 +131,10 @@ fn work(row: usize, directory: &Path) -> Result<()> {
             Call::Get => store.get(key).map(|node| drop(black_box(node))),
         })
     };
-    // All histories are full before the first turn.
-    run(if matches!(call, Call::Get) { Call::Set } else { call }, count.max(11_000))?;
+    // All histories are full before the first turn, except that of v3 if each write needs a sync.
+    let is_v3_filled = std::env::var_os("V3").is_some() && log != Some(Durability::Disk);
+    let writes = count.max(if is_v3_filled { 110_000 } else { 11_000 });
+    run(if matches!(call, Call::Get) { Call::Set } else { call }, writes)?;
     for _ in io::stdin().lines() {
         let (start, mut calls) = (Instant::now(), 0);
         while start.elapsed() < TURN {
