@@ -1,6 +1,7 @@
 //! Changes and events: the results of writes, and what watchers get.
 
 use std::fmt;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use serde::ser::SerializeStruct;
@@ -10,6 +11,10 @@ use super::ids::{Index, Timestamp};
 use super::key::Key;
 use super::stamp::Revision;
 use crate::node::Node;
+
+/// Number of old changes that a log loads into the processor's cache at once, before it drops them one by one. The
+/// processor then waits for them together, not for one in each write.
+pub(crate) const PREFETCHED: usize = 32;
 
 /// Type of a change. `Display` gives etcd's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -91,6 +96,14 @@ pub struct Change {
 impl Change {
     pub(crate) fn new(action: Action, node: Node, prev_node: Option<Node>, time: Timestamp) -> Self {
         Self { action, node, prev_node, time, refresh: false }
+    }
+
+    /// Loads the change and its nodes into the processor's cache.
+    #[inline]
+    pub(crate) fn prefetch(self: &Arc<Self>) {
+        black_box(Arc::strong_count(self));
+        self.node.prefetch();
+        self.prev_node.iter().for_each(Node::prefetch);
     }
 
     /// Index of the change.

@@ -15,6 +15,7 @@ mod children;
 pub(crate) mod leased;
 
 use std::fmt;
+use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -153,6 +154,17 @@ impl Node {
     /// Returns the node for a change. It is copied first if it is shared; the copy shares its children.
     pub(crate) fn make_mut(&mut self) -> &mut NodeData {
         Arc::make_mut(&mut self.0)
+    }
+
+    /// Loads what dropping the node reads into the processor's cache: its counter, key, stamp and value.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        black_box((
+            Arc::strong_count(&self.0),
+            self.key().len(),
+            self.lease(),
+            self.value().first().copied(),
+        ));
     }
 
     /// Whether both are the same allocation, and so are equal with everything below.

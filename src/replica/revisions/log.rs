@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use super::HistoryError;
 use super::event::{self, RevisionEvents};
-use crate::model::event::Effect;
+use crate::model::event::{Effect, PREFETCHED};
+use crate::node::Node;
 use crate::tree::v3::Revision;
 use crate::watch::HistoryLimits;
 
@@ -54,6 +55,11 @@ impl RevisionLog {
             && let Some(oldest) = self.revisions.pop_front()
         {
             self.bytes -= oldest.bytes;
+            if oldest.number % PREFETCHED as Revision == 0 {
+                let firsts =
+                    self.revisions.iter().take(PREFETCHED).filter_map(|revision| revision.events.first());
+                firsts.filter_map(|event| event.previous.as_ref()).for_each(Node::prefetch);
+            }
         }
     }
 

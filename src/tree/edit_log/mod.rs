@@ -11,18 +11,14 @@
 mod image;
 
 use std::collections::VecDeque;
-use std::hint::black_box;
 use std::iter::once;
 use std::sync::Arc;
 
 use crate::model::edit::{Author, Edit, Signature};
-use crate::model::event::{Action, Change, Effect};
+use crate::model::event::{Action, Change, Effect, PREFETCHED};
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
-
-/// Number of edits that are read at once before they are dropped.
-const PREFETCHED: u64 = 32;
 
 /// Limits of the edit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,12 +131,8 @@ impl EditLog {
         {
             self.bytes -= dropped.bytes;
             self.oldest = dropped.index;
-            if dropped.index.get().is_multiple_of(PREFETCHED) {
-                // Old edits have left the processor's cache. It waits for these together, not for one in each write.
-                for Record { first: Effect { change, .. }, .. } in self.records.iter().take(PREFETCHED as _) {
-                    let previous = change.prev_node.as_ref().map(|node| node.value().first().copied());
-                    black_box((change.node.created(), previous));
-                }
+            if dropped.index.get().is_multiple_of(PREFETCHED as u64) {
+                self.records.iter().take(PREFETCHED).for_each(|record| record.first.change.prefetch());
             }
         }
     }
