@@ -131,6 +131,7 @@ impl Key {
 
     /// Last part of the key. Empty for the root.
     #[must_use]
+    #[inline]
     pub fn name(&self) -> &str {
         name(self)
     }
@@ -208,6 +209,7 @@ pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Returns the last part of the canonical `path`.
+#[inline]
 pub(crate) fn name(path: &str) -> &str {
     last_slash(path).map_or(path, |slash| &path[slash + 1..])
 }
@@ -222,6 +224,7 @@ pub(crate) fn parent(path: &str) -> Option<&str> {
     }
 }
 
+#[inline]
 fn last_slash(path: &str) -> Option<usize> {
     path.bytes().rposition(|byte| byte == b'/')
 }
@@ -259,6 +262,8 @@ fn check_parts(path: &str) -> Result<(), KeyError> {
     let (mut start, mut slashes) = (0, 0);
     for (at, &byte) in bytes.iter().enumerate() {
         match byte {
+            // Letters and digits need only this comparison.
+            b'0'.. => {}
             b'/' => {
                 check_part(&bytes[start..at])?;
                 start = at + 1;

@@ -223,6 +223,7 @@ impl Node {
 
     /// Last part of the key. Empty for the root.
     #[must_use]
+    #[inline]
     pub fn name(&self) -> &str {
         self.0.key.name()
     }
@@ -386,6 +387,7 @@ impl<'a> Iterator for Descendants<'a> {
 }
 
 impl Named for Node {
+    #[inline]
     fn name(&self) -> &str {
         Self::name(self)
     }

@@ -182,8 +182,9 @@ impl Raft {
                 if !self.reads.unsent.is_empty() {
                     leader.rounds.waiting.push(Reader::Local(std::mem::take(&mut self.reads.unsent)));
                 }
+                let has_readers = leader.rounds.round.is_some() || !leader.rounds.waiting.is_empty();
                 // The round may have waited for members that are no longer voters.
-                if !self.count_round(now, outputs) {
+                if has_readers && !self.count_round(now, outputs) {
                     self.begin_round(now, outputs);
                 }
             }

@@ -27,8 +27,8 @@ use crate::wal::Reserve;
 /// Maximum size of an entry in a record without its payload: id, time, proposal id, kind and length.
 const ENTRY_BYTES: usize = 80;
 
-/// Proposals, each with the token of its caller, if one waits.
-type Proposed = Vec<(Option<u64>, raft::Proposal)>;
+/// Proposal with the token of its caller, if one waits.
+type Proposed = (Option<u64>, raft::Proposal);
 
 /// Proposals that wait for space, in the order of their arrival.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ pub(super) struct BlockedProposals {
 
 #[derive(Debug)]
 enum Blocked {
-    Proposed(Proposed),
+    Proposed(Vec<Proposed>),
     Forwarded(Envelope),
 }
 
@@ -195,33 +195,46 @@ impl Replica {
     }
 
     /// Proposes commands together, or one by one if the log has no space for all of them.
-    pub(super) fn propose(&mut self, now: Timestamp, all: Proposed, outputs: &mut dyn Outputs) {
+    ///
+    /// `all` is a `Vec`, or an array, which saves a single write an allocation.
+    pub(super) fn propose<A>(&mut self, now: Timestamp, all: A, outputs: &mut dyn Outputs)
+    where
+        A: AsRef<[Proposed]> + IntoIterator<Item = Proposed>,
+    {
         let bytes =
-            all.iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum::<usize>() + ENTRY_BYTES;
-        let is_wanted = all.iter().any(|(token, _)| token.is_some());
+            all.as_ref().iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum::<usize>()
+                + ENTRY_BYTES;
+        let is_wanted = all.as_ref().iter().any(|(token, _)| token.is_some());
         let space =
             if is_wanted { self.space_behind_others(bytes) } else { self.space(bytes, Reserve::Freeing) };
         match space {
             Availability::Ready => self.propose_now(now, all, outputs),
             // The next tick proposes the expiry again.
             Availability::NotYet if !is_wanted => {}
-            Availability::NotYet if self.may_block(bytes) => self.blocked.push(Blocked::Proposed(all), bytes),
+            Availability::NotYet if self.may_block(bytes) => {
+                self.blocked.push(Blocked::Proposed(Vec::from_iter(all)), bytes)
+            }
             Availability::NotYet => {
                 for (token, _) in all {
                     answer(token, Answer::Refused(ProposalError::Busy), outputs);
                 }
             }
-            Availability::None(why) => match &all[..] {
+            Availability::None(why) => match all.as_ref() {
                 [(_, proposal)] if is_freeing(&proposal.command) && self.has_space_to_free(bytes) => {
                     self.propose_now(now, all, outputs);
                 }
                 [(token, _)] => answer(*token, Answer::NoSpace(why), outputs),
-                _ => all.into_iter().for_each(|one| self.propose(now, vec![one], outputs)),
+                _ => all.into_iter().for_each(|one| self.propose(now, [one], outputs)),
             },
         }
     }
 
-    fn propose_now(&mut self, now: Timestamp, all: Proposed, outputs: &mut dyn Outputs) {
+    fn propose_now(
+        &mut self,
+        now: Timestamp,
+        all: impl IntoIterator<Item = Proposed>,
+        outputs: &mut dyn Outputs,
+    ) {
         let is_unnumbered = self.raft.proposes_unnumbered();
         let term = self.raft.hard_state().term;
         let add = |(token, proposal)| {

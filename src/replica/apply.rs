@@ -133,9 +133,9 @@ impl Applier {
             let may_advance = command.advances_index();
             let own = self.effects.len();
             let result = match command {
-                Command::V3(command) => Ran::V3(Box::new(tree.apply_v3(time, *command, &mut self.effects))),
+                Command::V3(command) => Ran::V3(Box::new(tree.run_v3(*command, &mut self.effects))),
                 command => {
-                    let result = tree.apply_to_nodes(time, command, &mut self.effects);
+                    let result = tree.run(command, &mut self.effects);
                     Ran::Changes(result.map(|own| own..self.effects.len()))
                 }
             };
@@ -203,15 +203,18 @@ impl Applier {
 
     /// Adds the edits to their log. This comes before the hub gets the changes: readers of the log wait for the hub.
     fn record_edits(&mut self, state: &StateMachine) {
-        let signatures = self.signatures.drain(..);
         if self.effects.iter().any(is_edit) {
             let (mut log, mut start) = (state.edits(), 0);
-            // Nodes may have expired after the last command.
-            for (own, signature) in signatures.chain([(self.effects.len()..self.effects.len(), None)]) {
-                log.record(&self.effects[start..own.end], own.start - start, signature);
+            for (own, signature) in &mut self.signatures {
+                log.record(&self.effects[start..own.end], own.start - start, signature.take());
                 start = own.end;
             }
+            // Nodes may have expired after the last command.
+            if let expired @ [_, ..] = &self.effects[start..] {
+                log.record(expired, expired.len(), None);
+            }
         }
+        self.signatures.clear();
     }
 }
 

@@ -195,7 +195,8 @@ pub(super) struct AppliedState {
     pub(super) applied: EntryId,
     /// Log time of the last applied entry.
     pub(super) time: Timestamp,
-    applier: Applier,
+    /// Boxed, because each call takes it out and puts it back.
+    applier: Option<Box<Applier>>,
     /// Signature of each member of `membership` that has written. All its edits share it.
     signatures: BTreeMap<Option<MemberId>, Arc<Signature>>,
     /// See [`ReplicaConfig::name`](super::ReplicaConfig::name).
@@ -214,7 +215,7 @@ impl AppliedState {
             membership,
             applied,
             time,
-            applier: Applier::default(),
+            applier: None,
             signatures: BTreeMap::new(),
             name: None,
         }
@@ -231,7 +232,7 @@ impl AppliedState {
         mut caller_of: impl FnMut(&Entry) -> Option<u64>,
         observer: &mut dyn ApplyObserver,
     ) -> Result<(), DecodeError> {
-        let mut applier = std::mem::take(&mut self.applier);
+        let mut applier = self.applier.take().unwrap_or_default();
         let commands = entries.iter().filter_map(|entry| {
             let command = self.admit(entry)?;
             Some(CommittedCommand {
@@ -242,7 +243,7 @@ impl AppliedState {
             })
         });
         let applied = applier.apply_all(state, commands, observer);
-        self.applier = applier;
+        self.applier = Some(applier);
         applied
     }
 

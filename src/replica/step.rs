@@ -44,13 +44,13 @@ impl Replica {
             Input::Connected(member) => self.step_raft(now, raft::Input::Connected(member), outputs),
             Input::Disconnected(member) => self.step_raft(now, raft::Input::Disconnected(member), outputs),
             Input::Propose { token, command } => {
-                self.propose(now, vec![(Some(token), command.into())], outputs);
+                self.propose(now, [(Some(token), command.into())], outputs);
             }
             Input::ProposeAll(all) => {
                 let limited = all.into_iter().map(|Proposal { token, command, timeout }| {
                     (Some(token), raft::Proposal { command, deadline: Some(reading.deadline(timeout)) })
                 });
-                self.propose(now, limited.collect(), outputs);
+                self.propose(now, limited.collect::<Vec<_>>(), outputs);
             }
             Input::Read { token } => self.step_raft(now, raft::Input::Read { token }, outputs),
             Input::Ask { token, request } => {
@@ -88,7 +88,9 @@ impl Replica {
     /// wait.
     pub fn flush(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
-        self.retry_blocked(now, outputs);
+        if self.is_blocked() {
+            self.retry_blocked(now, outputs);
+        }
         if !self.config.defers_syncs || self.writes.has_mark() {
             outputs.extend(self.begin_sync().map(Output::Sync));
         }
@@ -145,7 +147,7 @@ impl Replica {
             && self.state.is_anything_due(self.raft.log_time(now))
         {
             let command = Arc::clone(&self.config.raft.noop_command);
-            self.propose(now, vec![(None, command.into())], outputs);
+            self.propose(now, [(None, command.into())], outputs);
         }
     }
 

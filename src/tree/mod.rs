@@ -167,6 +167,11 @@ impl Tree {
         effects: &mut Vec<Effect>,
     ) -> Result<usize, TreeError> {
         while self.expire_due(time, usize::MAX, effects) {}
+        self.run(command, effects)
+    }
+
+    /// Does the rest of [`Tree::apply_to_nodes`], for a caller whose [`Tree::expire_due`] has just returned false.
+    pub(crate) fn run(&mut self, command: Command, effects: &mut Vec<Effect>) -> Result<usize, TreeError> {
         let own = effects.len();
         let outcome = match command {
             Command::Put(put) => self.put(put).map(|effect| effects.push(effect)),
@@ -174,7 +179,7 @@ impl Tree {
             Command::CreateInOrder(create) => self.create_in_order(create).map(|effect| effects.push(effect)),
             Command::Expire => Ok(()),
             Command::V3(command) => {
-                let _reply = self.apply_v3(time, *command, effects);
+                let _reply = self.run_v3(*command, effects);
                 return Ok(own);
             }
             Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Signed(_) => {

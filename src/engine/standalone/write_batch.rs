@@ -110,12 +110,15 @@ impl WaitingCallers {
 
     /// Sends the result of a write. A caller at a latch wakes when the returned opener is dropped.
     fn answer(&mut self, token: u64, result: Answer) -> Option<Opener> {
-        let caller = self.get(token).and_then(Option::take);
+        let caller = self.get(token)?;
+        // A caller is large, so only its responder is moved.
+        let responder = caller.as_mut()?.responder.take();
+        *caller = None;
         while let Some(None) = self.callers.front() {
             self.callers.pop_front();
             self.first += 1;
         }
-        let Some(responder) = caller?.responder else {
+        let Some(responder) = responder else {
             self.own_result = Some(result);
             return None;
         };

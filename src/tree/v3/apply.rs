@@ -41,7 +41,8 @@ impl Tree {
         self.run_v3(command, effects)
     }
 
-    fn run_v3(&mut self, command: Command, effects: &mut Vec<Effect>) -> Result<Reply, Error> {
+    /// Does the rest of [`Tree::apply_v3`], as [`Tree::run`] does.
+    pub(crate) fn run_v3(&mut self, command: Command, effects: &mut Vec<Effect>) -> Result<Reply, Error> {
         if self.revision() == 0 && command.action != Action::Enable {
             return Err(Error::NotEnabled);
         }
