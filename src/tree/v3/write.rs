@@ -100,20 +100,31 @@ impl Tree {
         }
     }
 
-    /// Removes the marked directories above `path` that are no longer needed, from the bottom up.
+    /// Removes the marked directories above `path` that are no longer needed, in one change.
     fn clean_up(&mut self, path: &str, action: Action, effects: &mut Vec<Effect>) {
-        for above in std::iter::successors(key::parent(path), |path| key::parent(path)) {
-            let is_ours = |directory: &&Node| directory.is_marked() && directory.deadline().is_none();
-            let Some(directory) = self.root().descendant(above).filter(is_ours) else { return };
-            match (directory.entries().map_or(0, Children::len), mapping::file_of(directory).cloned()) {
-                (0, _) => effects.push(self.remove(&directory.clone(), action)),
-                (1, Some(own_value)) if key_of(above).is_some() => {
-                    let directory = directory.clone();
-                    effects.push(self.remove(&directory, Action::Delete));
-                    return self.recreate(&own_value, directory.key().clone(), effects);
-                }
-                _ => return,
+        let mut names = key::parts(key::parent(path).unwrap_or_default());
+        let above: Vec<_> =
+            std::iter::successors(Some(self.root()), |node| node.child(names.next()?)).collect();
+        let (mut topmost, mut own_value) = (None, None);
+        for directory in
+            above.into_iter().rev().take_while(|node| node.is_marked() && node.deadline().is_none())
+        {
+            // The directory below goes with this one.
+            let remaining = directory.entries().map_or(0, Children::len) - usize::from(topmost.is_some());
+            if remaining == 1 {
+                own_value = mapping::file_of(directory).filter(|file| key_of(file.key()).is_some()).cloned();
             }
+            if remaining == 0 || own_value.is_some() {
+                topmost = Some(directory);
+            }
+            if remaining > 0 {
+                break;
+            }
+        }
+        let Some(directory) = topmost.cloned() else { return };
+        effects.push(self.remove(&directory, if own_value.is_some() { Action::Delete } else { action }));
+        if let Some(file) = own_value {
+            self.recreate(&file, directory.key().clone(), effects);
         }
     }
 }

@@ -85,7 +85,6 @@ fn a_file_moves_into_a_directory_and_back() {
         "create /a/_%value 0",
         "set /a/b/c 3",
         "delete /a/b/c 4",
-        "delete /a/b 0",
         "delete /a 0",
         "create /a 0",
     ];
