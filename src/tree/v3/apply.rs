@@ -67,7 +67,7 @@ impl Tree {
         expected: Option<Vec<bool>>,
         effects: &mut Vec<Effect>,
     ) -> Result<(bool, Vec<OpResult>), Error> {
-        let plan = Plan::of(self.root(), &txn);
+        let plan = Plan::of(self.root(), &txn)?;
         if expected.is_some_and(|expected| expected != plan.branches) {
             return Err(Error::Stale);
         }

@@ -6,22 +6,26 @@ use super::{Compare, Error, Op, OpResult, Relation, Reply, Revision, Stamp, Targ
 use super::{compacted, range, revision, write};
 use crate::node::Node;
 
+/// Maximum number of keys that the comparisons of a transaction may look at, in all. A request of a few KiB could
+/// otherwise keep each member from applying its log for minutes.
+const COMPARED_KEYS_MAX: usize = 1_000_000;
+
 /// Runs a transaction without writes on a view. Each read gets `root`, even if it asks for an earlier revision.
 ///
 /// # Errors
 ///
-/// [`Error::NotEnabled`], and [`Error::Compacted`] or [`Error::FutureRevision`] for a read.
+/// [`Error::NotEnabled`], [`Error::TooManyOps`], and [`Error::Compacted`] or [`Error::FutureRevision`] for a read.
 ///
 /// # Panics
 ///
 /// If the transaction takes a branch that writes.
 pub fn evaluate(root: &Node, txn: &Txn) -> Result<Reply, Error> {
-    fn read(root: &Node, txn: &Txn) -> Result<(bool, Vec<OpResult>), Error> {
-        let succeeded = holds(root, txn);
+    fn read(root: &Node, txn: &Txn, compared: &mut usize) -> Result<(bool, Vec<OpResult>), Error> {
+        let succeeded = holds(root, txn, compared)?;
         let result = |op: &Op| match op {
             Op::Read { revision } => check_revision(root, *revision).map(|()| OpResult::Read(root.clone())),
             Op::Txn(nested) => {
-                read(root, nested).map(|(succeeded, results)| OpResult::Txn { succeeded, results })
+                read(root, nested, compared).map(|(succeeded, results)| OpResult::Txn { succeeded, results })
             }
             Op::Put(_) | Op::Delete(_) => panic!("a transaction that writes goes through the log"),
         };
@@ -30,14 +34,15 @@ pub fn evaluate(root: &Node, txn: &Txn) -> Result<Reply, Error> {
     if revision(root) == 0 {
         return Err(Error::NotEnabled);
     }
-    let (succeeded, results) = read(root, txn)?;
+    let (succeeded, results) = read(root, txn, &mut 0)?;
     Ok(Reply { revision: revision(root), succeeded, results, ttl_s: 0 })
 }
 
-/// Returns whether the comparisons hold, for `txn` and each nested transaction that would run, in order.
+/// Returns whether the comparisons hold, for `txn` and each nested transaction that would run, in order. The
+/// result is empty if they look at too many keys.
 #[must_use]
 pub fn branches(root: &Node, txn: &Txn) -> Vec<bool> {
-    Plan::of(root, txn).branches
+    Plan::of(root, txn).unwrap_or_default().branches
 }
 
 /// Course of a transaction.
@@ -47,24 +52,26 @@ pub(super) struct Plan<'a> {
     pub(super) branches: Vec<bool>,
     /// Operations that run, in order, with nested transactions replaced by theirs.
     ops: Vec<&'a Op>,
+    /// Number of keys that the comparisons have looked at.
+    compared: usize,
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn of(root: &Node, txn: &'a Txn) -> Self {
+    pub(super) fn of(root: &Node, txn: &'a Txn) -> Result<Self, Error> {
         let mut plan = Self::default();
-        plan.add(root, txn);
-        plan
+        plan.add(root, txn).map(|()| plan)
     }
 
-    fn add(&mut self, root: &Node, txn: &'a Txn) {
-        let succeeded = holds(root, txn);
+    fn add(&mut self, root: &Node, txn: &'a Txn) -> Result<(), Error> {
+        let succeeded = holds(root, txn, &mut self.compared)?;
         self.branches.push(succeeded);
         for op in txn.branch(succeeded) {
             match op {
-                Op::Txn(nested) => self.add(root, nested),
+                Op::Txn(nested) => self.add(root, nested)?,
                 op => self.ops.push(op),
             }
         }
+        Ok(())
     }
 
     /// Checks that all operations can run. As in etcd, the error of a put comes before that of a read.
@@ -100,12 +107,16 @@ fn check_revision(root: &Node, wanted: Revision) -> Result<(), Error> {
     }
 }
 
-/// Whether all comparisons of `txn` itself hold.
-fn holds(root: &Node, txn: &Txn) -> bool {
-    txn.compares.iter().all(|compare| {
-        let mut files = range(root, &compare.range);
+/// Whether all comparisons of `txn` itself hold. Adds the keys that they look at to `compared`.
+fn holds(root: &Node, txn: &Txn, compared: &mut usize) -> Result<bool, Error> {
+    let all_hold = txn.compares.iter().all(|compare| {
+        let mut files = range(root, &compare.range).take_while(|_| {
+            *compared += 1;
+            *compared <= COMPARED_KEYS_MAX
+        });
         compare.holds_for(files.next()) && files.all(|file| compare.holds_for(Some(file)))
-    })
+    });
+    if *compared <= COMPARED_KEYS_MAX { Ok(all_hold) } else { Err(Error::TooManyOps) }
 }
 
 impl Compare {

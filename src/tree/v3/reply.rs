@@ -40,7 +40,8 @@ pub enum Error {
     NotEnabled,
     /// A key is empty.
     EmptyKey,
-    /// A transaction has more than [`OPS_MAX`] comparisons or operations, or 16,384 with all nested ones.
+    /// A transaction has more than [`OPS_MAX`] comparisons or operations, or 16,384 with all nested ones. Or its
+    /// comparisons look at more than 1,000,000 keys.
     TooManyOps,
     /// A transaction can write a key twice.
     DuplicateKey,
@@ -74,7 +75,9 @@ impl fmt::Display for Error {
         match self {
             Self::NotEnabled => f.write_str("the v3 API is not enabled in this store"),
             Self::EmptyKey => f.write_str("a key is empty"),
-            Self::TooManyOps => write!(f, "the transaction has more than {OPS_MAX} operations"),
+            Self::TooManyOps => {
+                write!(f, "the transaction has over {OPS_MAX} operations, or compares too many keys")
+            }
             Self::DuplicateKey => f.write_str("the transaction writes a key twice"),
             Self::TooDeep => write!(f, "a key has more than {PARTS_MAX} parts"),
             Self::KeyNotFound => f.write_str("the key does not exist"),

@@ -213,6 +213,23 @@ fn size_and_depth_of_a_transaction_are_limited() {
 }
 
 #[test]
+#[ignore = "long"]
+fn comparisons_look_at_a_million_keys_at_most() {
+    let mut tree = enabled();
+    run(&mut tree, txn((0..10_000).map(|number| put(format!("/{number}"), "")))).unwrap();
+    let compare = v3::Compare {
+        range: KeyRange::prefix("/"),
+        relation: v3::Relation::Equal,
+        target: v3::Target::Version(1),
+    };
+    for (count, expected) in [(100, Ok(true)), (101, Err(Error::TooManyOps))] {
+        let txn = Txn { compares: vec![compare.clone(); count], ..Txn::default() };
+        assert_eq!(v3::evaluate(tree.root(), &txn).map(|reply| reply.succeeded), expected);
+        assert_eq!(run(&mut tree, Action::Txn(txn)).map(|reply| reply.succeeded), expected);
+    }
+}
+
+#[test]
 fn a_raised_revision_is_compacted() {
     let (mut tree, mut without) = (enabled(), Tree::new());
     tree.raise_revision(100);
