@@ -7,10 +7,7 @@ use super::Call;
 use super::auth::{Access, Caller, Rights};
 use super::header::header;
 use super::kv::{latest, submit, work};
-use super::wire::messages::{
-    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseId, LeaseKeepAliveResponse,
-    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-};
+use super::wire::messages::*;
 use super::wire::{Requests, Responses, Status};
 use crate::store::v3::PendingV3;
 use crate::tree::v3::{self, Action, Reply};

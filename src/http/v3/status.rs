@@ -4,10 +4,7 @@ use super::Call;
 use super::auth::Rights;
 use super::header::{current_header, header};
 use super::kv::latest;
-use super::wire::messages::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Empty, HeaderResponse, Member,
-    MemberListRequest, MemberListResponse, StatusResponse,
-};
+use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::http::api::members::Membership;
 use crate::model::ids::MemberId;

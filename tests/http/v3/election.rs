@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Error, Stream, b64, text};
-use super::requests::by_both;
+use super::client::{Client, Error, Stream, b64, text};
+use super::requests::{by_both, key};
 use crate::support::wait_until;
 
 fn candidate(lease: i64, value: &str) -> Value {
@@ -63,4 +63,33 @@ fn an_earlier_leader_can_neither_proclaim_nor_resign() {
             assert_eq!(client.call(method, json!({})), unknown("\"leader\" field must be provided"));
         }
     });
+}
+
+#[test]
+fn observers_and_waiting_candidates_keep_no_buffers() {
+    let store = spinney::Store::in_memory();
+    store.enable_v3().unwrap();
+    // The pool of responses has space for two or three of these values.
+    let (mut limits, large) = (spinney::http::Limits::default(), "v".repeat(70_000));
+    limits.buffer_bytes = 600_000;
+    let (_running, address) = crate::harness::start(spinney::http::Server::new(store).limits(limits));
+    let (client, name) = (Client::grpc(address), json!({"name": b64("chair")}));
+    client.grant(1);
+    let leader = client.call("election/campaign", candidate(1, "")).unwrap()["leader"].clone();
+    client.call("election/proclaim", json!({"leader": leader, "value": b64(&large)})).unwrap();
+    let mut open = Vec::new();
+    for lease in 2..7 {
+        client.grant(lease);
+        let [mut campaign, mut observer] =
+            ["election/campaign", "election/observe"].map(|path| client.stream(path));
+        campaign.send(candidate(lease, ""));
+        campaign.close();
+        wait_until("the candidate has joined", || {
+            client.call("kv/range", key(format!("chair/{lease}"))).unwrap()["count"] == "1"
+        });
+        observer.send(name.clone());
+        assert_eq!(observed(&mut observer), large);
+        open.push((campaign, observer));
+    }
+    assert_eq!(client.call("election/observe", json!({"name": b64(&large)})).unwrap_err().code, 3);
 }

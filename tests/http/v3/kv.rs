@@ -140,6 +140,10 @@ fn of_several_errors_a_request_gets_the_one_that_etcd_reports() {
                 json!({"success": [{"request_txn": {"success": vec![&kept; 128]}}]}),
                 "too many operations in txn request",
             ),
+            (
+                json!({"success": vec![json!({"request_txn": {"compare": vec![range("a", "b"); 100]}}); 4]}),
+                "too many operations in txn request",
+            ),
             (json!({"compare": [{}], "success": [kept]}), "key is not provided"),
             (json!({"success": [{"request_range": {}}, kept]}), "key is not provided"),
             (
@@ -162,7 +166,7 @@ fn of_several_errors_a_request_gets_the_one_that_etcd_reports() {
             assert_eq!(client.call(method, json!({})), etcd_error(3, "key is not provided"));
         }
         assert_eq!(
-            client.call("kv/put", pair("a", &"v".repeat(2 << 20))),
+            client.call("kv/put", pair("a", &"v".repeat((1 << 20) + 1))),
             etcd_error(3, "request is too large")
         );
         assert_eq!(client.put_key("a", ""), 2, "no request has written");

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::queue::{self, Contender};
+use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::v3::auth::{Access, Caller, Rights};
 use crate::http::v3::header::header;
-use crate::http::v3::wire::messages::{
-    CampaignRequest, CampaignResponse, DeleteRangeRequest, HeaderResponse, LeaderKey, LeaderRequest,
-    LeaderResponse, ProclaimRequest, PutRequest, RequestOp, ResignRequest,
-};
+use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Requests, Responses, Status};
 use crate::http::v3::{Call, kv};
 use crate::replica::HistoryError;
@@ -67,10 +65,14 @@ pub(in crate::http::v3) async fn observe(
 ) -> Result<(), Status> {
     let caller = Caller::of(&call.context, &call.parts).await?;
     let name = requests.next().await?.unwrap_or_default().name;
+    // The stream keeps the name, in memory that is not reserved.
+    if name.len() > SMALL_BYTES_MAX {
+        return Err(Status::REQUEST_TOO_LARGE);
+    }
     let range = queue::range_of(&name);
     loop {
         let mut response =
-            kv::run(&call, &caller.rights(&call.context)?, kv::only(queue::first(&name))).await?;
+            queue::run(&call, &caller.rights(&call.context)?, kv::only(queue::first(&name))).await?;
         let mut cursor = call.store().cursor(range.clone(), response.header.revision + 1);
         let mut leader = None;
         if let Some(kv) = queue::pop_key(&mut response) {

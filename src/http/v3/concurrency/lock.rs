@@ -7,9 +7,7 @@ use bytes::Bytes;
 use super::queue::Contender;
 use crate::http::v3::auth::Rights;
 use crate::http::v3::wire::Status;
-use crate::http::v3::wire::messages::{
-    DeleteRangeRequest, HeaderResponse, LockRequest, LockResponse, UnlockRequest,
-};
+use crate::http::v3::wire::messages::*;
 use crate::http::v3::{Call, kv};
 
 pub(in crate::http::v3) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {

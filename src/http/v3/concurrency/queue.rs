@@ -5,10 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::http::v3::auth::{Access, Rights};
-use crate::http::v3::wire::messages::{
-    Compare, CompareTarget, KeyValue, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
-    ResponseOp, SortOrder, SortTarget, TxnRequest, TxnResponse,
-};
+use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::http::v3::{Call, kv, lease};
 use crate::model::edit::Author;
@@ -53,7 +50,7 @@ impl Contender {
         let (call, rights) = (call.clone(), Arc::clone(rights));
         // A task outlives the call. If the client leaves during the write, the task drops the contender after it.
         let joining = tokio::spawn(async move {
-            let mut response = kv::run(&call, &rights, request).await?;
+            let mut response = run(&call, &rights, request).await?;
             let (first, own) = (pop_key(&mut response), pop_key(&mut response));
             let own = own.expect("the key existed, or the transaction has created it");
             let is_first = first.is_none_or(|first| first.create_revision == own.create_revision);
@@ -68,12 +65,13 @@ impl Contender {
         let (KeyValue { key, create_revision, .. }, mut header) = (&self.own, self.header.clone());
         while self.waiting.is_some() {
             let last_before = RangeRequest {
+                keys_only: true,
                 sort_order: SortOrder::Descend,
                 max_create_revision: create_revision - 1,
                 ..by_creation(&self.name)
             };
             let request = if_created(key, *create_revision, vec![RequestOp::Range(last_before)]);
-            let mut response = kv::run(call, rights, request).await?;
+            let mut response = run(call, rights, request).await?;
             if !response.succeeded {
                 // The text is that of etcd 3.5. Version 3.4 gives the lock to a contender without a key.
                 return Err(Status::new(Code::Unknown, "mutex: session is expired"));
@@ -109,6 +107,11 @@ impl Drop for Contender {
         // If this write fails, the key ends with its lease.
         drop(store.submit_v3(Action::Txn(txn), author));
     }
+}
+
+/// Runs a transaction whose response is not that of the call, so that its memory is not reserved while the call lasts.
+pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Result<TxnResponse, Status> {
+    kv::run(&Call { prepaid: Default::default(), ..call.clone() }, rights, request).await
 }
 
 /// Returns the keys of the contenders for `name`.

@@ -17,10 +17,7 @@ pub(super) use self::response::key_value;
 use super::Call;
 use super::auth::Rights;
 use super::header::header;
-use super::wire::messages::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
-};
+use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::http::api::context::ApiContext;
 use crate::http::transport::busy_poll::Load;
@@ -79,16 +76,15 @@ pub(super) fn only(op: RequestOp) -> TxnRequest {
 
 /// Checks a transaction and the rights to it, and runs it.
 pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Result<TxnResponse, Status> {
-    let txn = request::parse(&request)?;
-    request::authorize(&request, rights, call.store())?;
+    let txn = request::admit(&request, rights, call.store())?;
+    let is_long = request::keys_left(&request, call.store(), INLINE_KEYS_MAX).is_none();
     let writes = txn.writes().next().is_some();
     let draft = if writes {
         let reply = submit(call, rights, Action::Txn(txn)).await?;
-        let is_long = request::reads_more_than(&request, call.store(), INLINE_KEYS_MAX);
         work(call, is_long, move |context| Draft::new(context, &request, reply)).await
     } else {
-        let root = if request::is_serializable(&request) { current(call)? } else { latest(call).await? };
-        let is_long = request::reads_more_than(&request, call.store(), INLINE_KEYS_MAX);
+        let local = request::is_serializable(&request).then(|| call.store().v3_view()).flatten();
+        let root = if let Some(view) = local { view.root } else { latest(call).await? };
         work(call, is_long, move |context| Draft::new(context, &request, v3::evaluate(&root, &txn)?)).await
     };
     let response = async {
@@ -120,11 +116,6 @@ pub(super) async fn submit(call: &Call, rights: &Rights, action: Action) -> Resu
 /// Returns the root of a view for a linearizable read.
 pub(super) async fn latest(call: &Call) -> Result<Node, Status> {
     Ok(call.store().latest_v3_view().await?.ok_or(Status::NOT_ENABLED)?.root)
-}
-
-/// Returns the root of a view for a serializable read.
-fn current(call: &Call) -> Result<Node, Status> {
-    Ok(call.store().v3_view().ok_or(Status::NOT_ENABLED)?.root)
 }
 
 /// Runs `task`, on another thread if it `is_long`.

@@ -1,19 +1,34 @@
 //! What a transaction asks for: whether it is valid, which rights it needs, and how much it reads.
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
 
 use crate::http::v3::auth::{Access, Rights};
 use crate::http::v3::wire::Status;
-use crate::http::v3::wire::messages::{
-    Compare, CompareResult, CompareTarget, PutRequest, RequestOp, TxnRequest,
-};
+use crate::http::v3::wire::messages::*;
 use crate::store::Store;
 use crate::tree::Value;
-use crate::tree::v3::{self, KeyRange, OPS_MAX, Op, Relation, Target, Txn};
+use crate::tree::v3::{self, KeyRange, OPS_MAX, Op, Relation, Target, Txn, Write};
 
-/// Returns the tree's transaction for `request`. Of several errors, it reports the one that etcd reports.
-pub(super) fn parse(request: &TxnRequest) -> Result<Txn, Status> {
+/// Maximum number of ranges in a request, at all depths. Each can visit all keys, and a transaction without nesting
+/// can have so many.
+const RANGES_MAX: usize = 3 * OPS_MAX;
+
+/// Checks `request` and the rights to it, and returns the tree's transaction. Errors come in etcd's order.
+pub(super) fn admit(request: &TxnRequest, rights: &Rights, store: &Store) -> Result<Txn, Status> {
     let txn = parse_txn(request, OPS_MAX)?;
+    if count_ranges(request) > RANGES_MAX {
+        return Err(Status::TOO_MANY_OPS);
+    }
+    if !rights.is_unlimited() {
+        authorize(request, rights)?;
+        // A key on the lease of another user would keep that user from revoking it.
+        let leases =
+            txn.writes().filter_map(|write| if let Write::Put(put) = write { put.lease } else { None });
+        for lease in BTreeSet::from_iter(leases) {
+            rights.check_keys(Access::Write, || store.v3_lease_keys(lease))?;
+        }
+    }
+    // The search for duplicates is expensive, so it comes after the rights, unlike in etcd.
     txn.validate()?;
     Ok(txn)
 }
@@ -43,7 +58,8 @@ fn parse_compare(compare: &Compare) -> Result<v3::Compare, Status> {
         CompareTarget::Value => Target::Value(Value::new(&*compare.value)),
         CompareTarget::Lease => Target::Lease(compare.lease),
     };
-    Ok(v3::Compare { range: key_range(required(&compare.key)?, &compare.range_end), relation, target })
+    let range = KeyRange::new(required(&compare.key)?, &*compare.range_end);
+    Ok(v3::Compare { range, relation, target })
 }
 
 fn parse_op(op: &RequestOp, ops_max: usize) -> Result<Op, Status> {
@@ -52,7 +68,7 @@ fn parse_op(op: &RequestOp, ops_max: usize) -> Result<Op, Status> {
         RequestOp::Range(range) => required(&range.key).map(|_| Op::Read { revision: range.revision }),
         RequestOp::Put(put) => parse_put(put).map(Op::Put),
         RequestOp::DeleteRange(delete) => {
-            Ok(Op::Delete(key_range(required(&delete.key)?, &delete.range_end)))
+            Ok(Op::Delete(KeyRange::new(required(&delete.key)?, &*delete.range_end)))
         }
         RequestOp::Txn(nested) => parse_txn(nested, ops_max).map(Op::Txn),
     }
@@ -70,35 +86,35 @@ fn parse_put(put: &PutRequest) -> Result<v3::Put, Status> {
     Ok(v3::Put { key, value, lease: (!put.ignore_lease).then_some(put.lease) })
 }
 
-fn required(key: &Bytes) -> Result<&Bytes, Status> {
+fn required(key: &[u8]) -> Result<&[u8], Status> {
     if key.is_empty() { Err(Status::EMPTY_KEY) } else { Ok(key) }
 }
 
-pub(super) fn key_range(key: &[u8], range_end: &[u8]) -> KeyRange {
-    KeyRange::new(key, range_end)
+fn count_ranges(request: &TxnRequest) -> usize {
+    let in_op = |op: &RequestOp| match op {
+        RequestOp::Range(RangeRequest { range_end, .. })
+        | RequestOp::DeleteRange(DeleteRangeRequest { range_end, .. }) => usize::from(!range_end.is_empty()),
+        RequestOp::Txn(nested) => count_ranges(nested),
+        RequestOp::Empty | RequestOp::Put(_) => 0,
+    };
+    let in_compares = request.compare.iter().filter(|compare| !compare.range_end.is_empty()).count();
+    in_compares + ops(request).map(in_op).sum::<usize>()
 }
 
 /// Checks the rights to all comparisons, and to the operations of both branches.
-pub(super) fn authorize(request: &TxnRequest, rights: &Rights, store: &Store) -> Result<(), Status> {
-    if rights.is_unlimited() {
-        return Ok(());
-    }
-    let read = |key, range_end| rights.check(Access::Read, &key_range(key, range_end));
-    let write = |key, range_end, prev_kv| {
-        rights.check(Access::Write, &key_range(key, range_end))?;
+fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Status> {
+    let read = |key: &[u8], range_end: &[u8]| rights.check(Access::Read, &KeyRange::new(key, range_end));
+    let write = |key: &[u8], range_end: &[u8], prev_kv| {
+        rights.check(Access::Write, &KeyRange::new(key, range_end))?;
         if prev_kv { read(key, range_end) } else { Ok(()) }
     };
     request.compare.iter().try_for_each(|compare| read(&compare.key, &compare.range_end))?;
     ops(request).try_for_each(|op| match op {
         RequestOp::Empty => Ok(()),
         RequestOp::Range(range) => read(&range.key, &range.range_end),
-        RequestOp::Put(put) => {
-            write(&put.key, &[], put.prev_kv)?;
-            // A key on the lease of another user would keep that user from revoking it.
-            rights.check_keys(Access::Write, || store.v3_lease_keys(put.lease))
-        }
+        RequestOp::Put(put) => write(&put.key, &[], put.prev_kv),
         RequestOp::DeleteRange(delete) => write(&delete.key, &delete.range_end, delete.prev_kv),
-        RequestOp::Txn(nested) => authorize(nested, rights, store),
+        RequestOp::Txn(nested) => authorize(nested, rights),
     })
 }
 
@@ -108,28 +124,22 @@ pub(super) fn is_serializable(request: &TxnRequest) -> bool {
     ops(request).next().is_some() && ops(request).all(accepts)
 }
 
-/// Whether the reads and comparisons may visit more than `keys_max` keys. A read of the past can visit the whole history.
-pub(super) fn reads_more_than(request: &TxnRequest, store: &Store, keys_max: usize) -> bool {
-    keys_left(request, store, keys_max).is_none()
-}
-
-/// Subtracts the keys that `request` visits from `left`, and visits no more than that itself.
-fn keys_left(request: &TxnRequest, store: &Store, left: usize) -> Option<usize> {
-    let visit = |left: usize, key: &[u8], range_end: &[u8]| match range_end {
-        [] => left.checked_sub(1),
-        _ => left.checked_sub(
-            v3::range(&store.v3_view()?.root, &key_range(key, range_end)).take(left + 1).count(),
-        ),
+/// Subtracts the keys that `request` may visit from `left`, and visits no more than that itself. Returns `None` if they
+/// are more. A read of the past can visit the whole history.
+pub(super) fn keys_left(request: &TxnRequest, store: &Store, mut left: usize) -> Option<usize> {
+    let visit = |left: usize, key: &[u8], end: &[u8]| match end {
+        [] => Some(1),
+        _ => Some(v3::range(&store.v3_view()?.root, &KeyRange::new(key, end)).take(left + 1).count()),
     };
-    let left = request
-        .compare
-        .iter()
-        .try_fold(left, |left, compare| visit(left, &compare.key, &compare.range_end))?;
+    for compare in &request.compare {
+        left = left.checked_sub(visit(left, &compare.key, &compare.range_end)?)?;
+    }
     ops(request).try_fold(left, |left, op| match op {
         RequestOp::Range(range) if range.revision > 0 => None,
-        RequestOp::Range(range) => visit(left, &range.key, &range.range_end),
-        // Its keys are gone by now, so they cannot be counted.
-        RequestOp::DeleteRange(delete) if delete.prev_kv && !delete.range_end.is_empty() => None,
+        RequestOp::Range(RangeRequest { key, range_end, .. })
+        | RequestOp::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv: true }) => {
+            left.checked_sub(visit(left, key, range_end)?)
+        }
         RequestOp::Txn(nested) => keys_left(nested, store, left),
         RequestOp::Empty | RequestOp::Put(_) | RequestOp::DeleteRange(_) => Some(left),
     })

@@ -2,16 +2,12 @@
 
 use bytes::Bytes;
 
-use super::request::key_range;
 use super::selection::{Selection, select};
 use crate::http::api::context::ApiContext;
-use crate::http::v3::wire::messages::{
-    DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
-    ResponseOp, TxnRequest, TxnResponse,
-};
+use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::node::Node;
-use crate::tree::v3::{self, OpResult, Reply, Revision, Stamp};
+use crate::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
 
 /// Maximum size of a value that a message copies. Sharing costs an allocation, too.
 const COPIED_BYTES_MAX: usize = 256;
@@ -122,7 +118,7 @@ impl Lists {
                            `buffer_bytes`";
             return Err(Status::new(Code::ResourceExhausted, message));
         }
-        let (range, revision) = (key_range(&request.key, &request.range_end), v3::revision(root));
+        let (range, revision) = (KeyRange::new(&*request.key, &*request.range_end), v3::revision(root));
         let Selection { files, count, more } = if (1..revision).contains(&request.revision) {
             select(context.store().range_at(root, &range, request.revision)?, request)
         } else {

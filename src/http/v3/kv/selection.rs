@@ -16,16 +16,20 @@ pub(super) struct Selection {
 }
 
 /// Applies the options of `request` to `files`, which are in the order of their keys.
-pub(super) fn select<N: Borrow<Node>>(files: impl Iterator<Item = N>, request: &RangeRequest) -> Selection {
+pub(super) fn select<N: Borrow<Node>>(
+    mut files: impl Iterator<Item = N>,
+    request: &RangeRequest,
+) -> Selection {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let candidates_max = candidates_max(request, limit);
     let (mut candidates, mut count) = (Vec::new(), 0);
-    for file in files {
+    while candidates.len() < candidates_max
+        && let Some(file) = files.next()
+    {
         count += 1;
-        if candidates.len() < candidates_max && passes_filters(file.borrow(), request) {
-            candidates.push(file);
-        }
+        candidates.extend(passes_filters(file.borrow(), request).then_some(file));
     }
+    count += files.count() as i64;
     // The sort is stable, so equal files stay in the order of their keys.
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::Descend) => candidates.reverse(),
