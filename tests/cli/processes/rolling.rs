@@ -4,10 +4,11 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::cluster::{Cluster, spinney, url};
+use super::cluster::{Cluster, call, spinney, url};
 use super::counters::{self, COUNTERS};
 use super::watchers;
 use crate::own::run;
+use crate::support::wait_until;
 
 /// Number of acknowledged writes to wait for after each step.
 const PROGRESS: usize = 100;
@@ -74,6 +75,40 @@ fn an_import_raises_the_index_during_an_upgrade() {
     upgrade(&mut cluster, 2);
     let (code, out, err) = import(&cluster, 2_000_000);
     assert!(code == 0 && out.ends_with("the index is 2000000\n"), "{out}{err}");
+}
+
+/// Needs `SPINNEY_OLD_PROGRAM`, as the tests before.
+#[test]
+#[ignore = "long"]
+fn the_v3_api_waits_for_the_last_upgrade_and_ends_the_way_back() {
+    let Some(old) = std::env::var_os("SPINNEY_OLD_PROGRAM") else {
+        eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
+        return;
+    };
+    let has_key = |cluster: &Cluster, member: usize| {
+        let reply = call(cluster.members[member].clients, "POST", "/v3/kv/range", Some(r#"{"key": "L2E="}"#));
+        reply.is_ok_and(|reply| reply.text().contains(r#""value":"MQ==""#))
+    };
+    let mut cluster = Cluster::of_version(old.as_ref());
+    wait_until("a write", || cluster.set(0, "/a", "1"));
+    for member in 0..3 {
+        assert!(!has_key(&cluster, 0), "v3 is served beside a member of an earlier version");
+        cluster.stop(member);
+        cluster.members[member].program = None;
+        cluster.start_with(member, "new", if member == 0 { &["--enable-v3"] } else { &[] });
+        cluster.wait_until_well();
+        cluster.wait_until_whole(member);
+    }
+    (0..3).for_each(|member| wait_until("v3 is served", || has_key(&cluster, member)));
+
+    // The earlier version refuses the directory, and does it no harm.
+    cluster.stop(2);
+    cluster.members[2].program = Some(old.into());
+    cluster.start(2, "new");
+    assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
+    cluster.members[2].program = None;
+    cluster.start(2, "new");
+    wait_until("v3 is served again", || has_key(&cluster, 2));
 }
 
 /// Whether `program` is version 0.1, which has no command `history`. Version 0.2 also prints 0.1.0 for `--version`.
