@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use spinney::Store;
 
 use crate::history::serve;
-use crate::servers::{Server, clients, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, clients, spinney};
 use crate::support::addresses::own_host;
 use crate::support::manual::{Step, play, transcript};
 use crate::support::run::{Run as _, ended};
@@ -236,7 +236,7 @@ fn the_user_of_the_manual_has_the_rights_of_a_mirror() {
     let server = Server::spinney(&[]);
     for (command, printed) in transcript("docs/mirrors.md", "Users and rights") {
         let words = command.split(' ').skip(1).map(|word| word.trim_matches('\''));
-        let output = spinney().args(["--endpoints", &server.url]).args(words).run();
+        let output = spinney().args(["--endpoints", &server.url]).args(LONG_TIMEOUTS).args(words).run();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), printed, "{command}");
     }
     let connector = Store::connector([&server.url])
@@ -457,8 +457,7 @@ fn the_transcript_of_users_is_correct() {
     for (command, printed) in transcript("docs/security.md", "Users") {
         let command = command.replace('\'', "");
         let words = command.strip_prefix("spinney ").unwrap().split(' ');
-        // On a busy machine, the hash of a password takes longer than usual.
-        let output = spinney().args(["--endpoints", &server.url, "--timeout", "30s"]).args(words).run();
+        let output = spinney().args(["--endpoints", &server.url]).args(LONG_TIMEOUTS).args(words).run();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(said, printed, "{command}");
     }

@@ -14,6 +14,9 @@ use crate::support::{QUICK_SEGMENT, is_long_run};
 /// Peer URL that the servers advertise. No program listens there.
 pub(crate) const PEER_URL: &str = "http://127.0.0.1:9";
 
+/// Flags of a client that wait long enough for a busy machine, where the hash of a password takes seconds.
+pub(crate) const LONG_TIMEOUTS: [&str; 4] = ["--timeout", "30s", "--total-timeout", "30s"];
+
 /// A server that runs until it is dropped.
 pub(crate) struct Server {
     child: Child,

@@ -3,13 +3,13 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use crate::servers::{Server, clear_settings, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, clear_settings, spinney};
 use crate::serving::refused;
 use crate::support::run::Run as _;
 
 /// Runs a command at `endpoints`. Returns its exit code, and stdout followed by stderr.
 fn run(endpoints: &str, words: &str) -> (i32, String) {
-    let output = spinney().args(["--endpoints", endpoints]).args(words.split(' ')).run();
+    let output = spinney().args(["--endpoints", endpoints]).args(LONG_TIMEOUTS).args(words.split(' ')).run();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
