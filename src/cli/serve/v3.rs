@@ -22,8 +22,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum time for which clients wait for the attempts. After that, the v2 API is served without v3.
 pub(super) const CLIENTS_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Completes when v3 is enabled, or is not to be. Poll it first when the member has caught up and has served no client.
+/// Completes when v3 is enabled, or is not to be, and logs which. Poll it first when the member has caught up and has
+/// served no client.
 pub(super) async fn enable(store: &Store, serve: &Serve) {
+    propose_if_due(store, serve).await;
+    log(match (store.is_v3_enabled(), serve.enable_v3) {
+        (true, EnableV3::Never) => "the v3 API is on despite --enable-v3=false: enabling it cannot be undone",
+        (true, _) => "the v3 API is on",
+        (false, _) => "the v3 API is off; --enable-v3 turns it on",
+    });
+}
+
+async fn propose_if_due(store: &Store, serve: &Serve) {
     let view = store.view();
     let is_unwritten = view.index().get() <= BEGUN_INDEX && view.root().children().next().is_none();
     let is_new = is_unwritten && serve.initial_cluster_state != ClusterState::Existing;
@@ -36,9 +46,7 @@ pub(super) async fn enable(store: &Store, serve: &Serve) {
     while !store.is_v3_enabled() {
         let Err(error) = store.submit_v3(Action::Enable, None).await else { return };
         if !is_requested && store.cluster().is_some_and(|cluster| cluster.has_member_below(VERSION_WITH_V3)) {
-            return log(
-                "note: the v3 API stays off, because a member has an earlier version; see --enable-v3",
-            );
+            return log("note: the v3 API is not enabled by itself, because a member has an earlier version");
         }
         if waited == CLIENTS_WAIT_MAX {
             log(&match error {

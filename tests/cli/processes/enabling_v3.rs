@@ -31,6 +31,9 @@ fn an_existing_store_gets_v3_only_by_the_flag_and_keeps_it() {
         wait_until("a write", || cluster.set(0, "/a", "1"));
         cluster.stop(0);
     }
+    for state in ["is off;", "is on\n", "is on despite --enable-v3=false"] {
+        assert!(cluster.said(0).contains(&format!("the v3 API {state}")), "{}", cluster.said(0));
+    }
 }
 
 #[test]

@@ -31,7 +31,7 @@ use super::serve::Serve;
 #[derive(Subcommand)]
 #[command(disable_help_subcommand = true)]
 pub(crate) enum Command {
-    /// Serve a data directory over etcd's v2 API
+    /// Serve a data directory over etcd's v2 and v3 APIs
     Serve(Box<Serve>),
     /// Forward requests to the members of a cluster, on a host without a member
     Proxy(Proxy),

@@ -86,7 +86,8 @@ impl Status {
     pub(crate) const NOT_ENABLED: Self = Self {
         code: Code::FailedPrecondition,
         message: Cow::Borrowed(
-            "the v3 API is not enabled: start a member with `spinney serve --enable-v3`, or call `Store::enable_v3`",
+            "the v3 API is not enabled: start a member with `spinney serve --enable-v3`, or call `Store::enable_v3`; \
+             a new cluster enables it by itself, once all its initial members have started",
         ),
     };
 
