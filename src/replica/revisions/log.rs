@@ -57,7 +57,7 @@ impl RevisionLog {
             self.bytes -= oldest.bytes;
             if oldest.number % PREFETCHED as Revision == 0 {
                 let firsts =
-                    self.revisions.iter().take(PREFETCHED).filter_map(|revision| revision.events.first());
+                    self.revisions.iter().take(PREFETCHED).filter_map(|revision| revision.events().first());
                 firsts.filter_map(|event| event.previous.as_ref()).for_each(Node::prefetch);
             }
         }
