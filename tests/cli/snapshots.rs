@@ -311,3 +311,30 @@ fn a_restore_follows_a_file_that_a_leased_key_has_moved() {
     let old = Some(("old".to_owned(), 0));
     assert_eq!(found, [old.clone(), old, Some(("me".to_owned(), 1)), None]);
 }
+
+#[test]
+fn a_plain_export_has_all_permanent_v3_keys() {
+    use crate::support::v3::{self, all, holder, put};
+
+    const KEYS: [&str; 4] = ["/app/a", "/app/a/b", "/app/routes/", "/app//c"];
+    let (source, scratch) = (v3::open(spinney::Store::builder()), directory());
+    let (_server, url) = crate::history::serve(&source);
+    v3::run(&source, all(KEYS.map(|key| put(key, key))));
+    for format in ["json", "yaml", "toml"] {
+        let (code, out, err) =
+            run(spinney(), &["--endpoints", &url, "export", "/app", "--format", format], "");
+        assert_eq!((code, err.as_str()), (0, ""), "{format}");
+        let (target, file) =
+            (v3::open(spinney::Store::builder()), scratch.path().join(format!("a.{format}")));
+        fs::write(&file, out).unwrap();
+        let (_server, url) = crate::history::serve(&target);
+        let (code, out, err) =
+            run(spinney(), &["--endpoints", &url, "import", "/app", text(&file), "--yes"], "");
+        assert!(code == 0 && !out.contains("hidden"), "{format}: {out}{err}");
+        assert_eq!(
+            KEYS.map(|key| holder(&target, key)),
+            KEYS.map(|key| Some((key.to_owned(), 0))),
+            "{format}"
+        );
+    }
+}

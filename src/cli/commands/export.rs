@@ -12,6 +12,7 @@ use crate::cli::transfer::current::{Content, Current};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
 use crate::cli::transfer::formats::{self, Metadata, Variables};
 use crate::compat::url::clean_path;
+use crate::tree::v3::ESCAPE;
 
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
     let key = directory(&export.key)?;
@@ -166,7 +167,9 @@ impl Exporter<'_> {
                 let mut children = Children::new();
                 for node in nodes {
                     let name = name(&node.key).to_owned();
-                    if !self.all && name.starts_with('_') {
+                    // No key is hidden for clients of the v3 API. A variable cannot have such a name.
+                    let is_v3 = name.starts_with(ESCAPE) && self.format != TextFormat::Env;
+                    if !self.all && name.starts_with('_') && !is_v3 {
                         self.omitted.hidden.push(node.key);
                     } else if node.has_lease {
                         self.omitted.leased += 1;

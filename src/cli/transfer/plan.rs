@@ -10,6 +10,7 @@ use super::document::{self, Document};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::node::leased::is_contender;
+use crate::tree::v3::ESCAPE;
 
 /// Remaining TTLs in seconds, by key. Other keys have no TTL.
 pub(crate) type Lifetimes = BTreeMap<String, u64>;
@@ -125,12 +126,13 @@ impl ImportPlan {
     }
 
     /// Returns the new keys below `key` that are hidden, because a name on their path begins with `_`. There are none in
-    /// a copy, where they are hidden in the source, too.
+    /// a copy, where they are hidden in the source, too. The names of v3 keys do not count.
     pub(crate) fn new_hidden_keys(&self, key: &str) -> Vec<String> {
         let above = key.trim_end_matches('/').len();
         let is_new = |step: &&Step| self.rules.lifetimes.is_none() && step.guard == Guard::Absent;
         let new = self.steps.iter().filter(is_new).map(|step| &step.key);
-        new.filter(|key| key[above..].contains("/_")).cloned().collect()
+        let is_hidden = |name: &str| name.starts_with('_') && !name.starts_with(ESCAPE);
+        new.filter(|key| key[above..].split('/').any(is_hidden)).cloned().collect()
     }
 
     fn compare(&mut self, key: &str, now: Option<&Current>, wanted: &Document) -> Result<(), String> {

@@ -20,7 +20,7 @@ pub(super) const RELATIVE: &str = "~";
 const RESERVED: &str = "_spinney";
 
 /// Start of the name of an odd part. The `_` hides the node from listings of the library and v2.
-pub(super) const ESCAPE: &str = "_%";
+pub(crate) const ESCAPE: &str = "_%";
 
 /// Name of the file that has the key of its directory.
 pub(crate) const OWN_VALUE: &str = "_%value";
