@@ -69,11 +69,18 @@ impl Call {
         Ok(async move {
             let _permit = permit;
             tokio::select! {
-                Some(()) = async { Some(shutdown?.begun().await) } => Status::STOPPED,
-                Some(()) = async { Some(leader_lost(store?).await) } => Status::NO_LEADER,
-                status = pending() => status,
+                () = if_any(shutdown.map(Shutdown::begun)) => Status::STOPPED,
+                () = if_any(store.map(leader_lost)) => Status::NO_LEADER,
             }
         })
+    }
+}
+
+/// Completes when `event` does, and never if there is none.
+async fn if_any(event: Option<impl Future<Output = ()>>) {
+    match event {
+        Some(event) => event.await,
+        None => pending().await,
     }
 }
 
@@ -133,7 +140,7 @@ impl Exchange {
                 biased;
                 result = handler(call, request) => result,
                 status = interruption => Err(status),
-                Some(()) = async { Some(connection?.half_closed().await) } => {
+                () = if_any(connection.as_ref().map(|connection| connection.half_closed())) => {
                     Err(Status::new(Code::Unavailable, "the client has closed the connection"))
                 }
             }

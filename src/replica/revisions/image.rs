@@ -9,6 +9,7 @@ use crate::tree::NodeImage;
 use crate::tree::v3::Revision;
 
 #[derive(Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "only one exists at a time")]
 enum Item<'a> {
     /// Path, file and previous file of an event.
     Event(Option<Box<Key>>, #[serde(borrow)] Option<NodeImage<'a>>, Option<NodeImage<'a>>),
