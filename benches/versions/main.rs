@@ -25,12 +25,12 @@ const TURN: Duration = Duration::from_millis(20);
 /// Name, number of keys, log and call of each row.
 const ROWS: [(&str, usize, Option<Durability>, Call); 7] = [
     ("set, in memory, 1,000 keys", 1_000, None, Call::Set),
-    ("set, in memory, 100,000 keys", 100_000, None, Call::Set),
-    ("set, log without a sync", 1_000, Some(Durability::Process), Call::Set),
-    ("set, durable", 1_000, Some(Durability::Disk), Call::Set),
-    ("set with a TTL, in memory", 1_000, None, Call::SetWithTtl),
-    ("set with a TTL, log without a sync", 1_000, Some(Durability::Process), Call::SetWithTtl),
-    ("get, 100,000 keys", 100_000, None, Call::Get),
+    ("set, in memory", 100_000, None, Call::Set),
+    ("set, log without a sync", 100_000, Some(Durability::Process), Call::Set),
+    ("set, durable, 1,000 keys", 1_000, Some(Durability::Disk), Call::Set),
+    ("set with a TTL, in memory", 100_000, None, Call::SetWithTtl),
+    ("set with a TTL, log without a sync", 100_000, Some(Durability::Process), Call::SetWithTtl),
+    ("get", 100_000, None, Call::Get),
 ];
 
 #[derive(Clone, Copy)]
@@ -50,7 +50,9 @@ fn main() -> Result<()> {
 }
 
 fn compare(earlier: &Path, scratch: &Path) -> Result<()> {
-    println!("| nanoseconds per call | earlier | this | ratio (quartiles) |\n| --- | --- | --- | --- |");
+    println!(
+        "| nanoseconds per call, 100,000 keys | earlier | this | ratio (quartiles) |\n| --- | --- | --- | --- |"
+    );
     for (row, (name, ..)) in ROWS.iter().enumerate() {
         let mut times = Vec::new();
         for _ in 0..PAIRS {

@@ -1,7 +1,6 @@
 //! Changes and events: the results of writes, and what watchers get.
 
 use std::fmt;
-use std::hint::black_box;
 use std::sync::Arc;
 
 use serde::ser::SerializeStruct;
@@ -98,12 +97,13 @@ impl Change {
         Self { action, node, prev_node, time, refresh: false }
     }
 
-    /// Loads the change and its nodes into the processor's cache.
+    /// Loads what dropping this handle will touch into the processor's cache.
     #[inline]
     pub(crate) fn prefetch(self: &Arc<Self>) {
-        black_box(Arc::strong_count(self));
-        self.node.prefetch();
-        self.prev_node.iter().for_each(Node::prefetch);
+        if Arc::strong_count(self) == 1 {
+            self.node.prefetch();
+            self.prev_node.iter().for_each(Node::prefetch);
+        }
     }
 
     /// Index of the change.

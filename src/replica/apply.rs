@@ -180,9 +180,6 @@ impl Applier {
         if revision != 0 {
             state.revisions().record(&self.effects, revision);
         }
-        if self.effects.len() > 1 {
-            state.hub.prefetch_oldest(self.effects.len());
-        }
         for effect in &self.effects {
             if effect.change.action == Action::Expire {
                 state.expired.fetch_add(1, Ordering::Relaxed);

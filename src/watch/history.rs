@@ -1,10 +1,9 @@
 //! History of the last changes, for watches that start in the past or are lagging.
 
 use std::collections::VecDeque;
-use std::hint::black_box;
 use std::sync::Arc;
 
-use crate::model::event::{Change, Effect};
+use crate::model::event::{Change, Effect, PREFETCHED};
 use crate::model::ids::Index;
 use crate::node::Node;
 
@@ -150,16 +149,6 @@ impl History {
         self.last = self.last.max(last);
     }
 
-    /// Loads the changes into the processor's cache that the next `count` ones will replace. The processor
-    /// waits for all of them together here. When they are dropped, it would wait for one after the other.
-    pub(crate) fn prefetch_oldest(&self, count: usize) {
-        let dropped = (self.changes.len() + count).saturating_sub(self.limits.changes);
-        for change in self.changes.iter().take(dropped) {
-            let previous = change.prev_node.as_ref().map(|node| node.value().first());
-            black_box((change.node.key().len(), previous));
-        }
-    }
-
     fn trim(&mut self) {
         while (self.changes.len() - self.initial_changes() > self.limits.changes
             || self.bytes > self.limits.bytes)
@@ -167,6 +156,9 @@ impl History {
         {
             self.bytes -= self.sizes.pop_front().unwrap_or_default();
             self.first = oldest.index().next();
+            if self.first.get().is_multiple_of(PREFETCHED as u64) {
+                self.changes.iter().take(PREFETCHED).for_each(Change::prefetch);
+            }
         }
         let first = self.first_index();
         while let Some(oldest) = self.removed.front()

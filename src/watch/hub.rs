@@ -188,11 +188,6 @@ impl Hub {
         catch_up
     }
 
-    /// Makes the next `count` calls of [`Hub::publish`] faster: see [`History::prefetch_oldest`].
-    pub(crate) fn prefetch_oldest(&self, count: usize) {
-        self.state.lock().history.prefetch_oldest(count);
-    }
-
     /// Starts a watch. No change is missed or delivered twice, even if changes are published at the same
     /// time.
     ///

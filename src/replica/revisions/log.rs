@@ -58,7 +58,7 @@ impl RevisionLog {
             if oldest.number % PREFETCHED as Revision == 0 {
                 let firsts =
                     self.revisions.iter().take(PREFETCHED).filter_map(|revision| revision.events().first());
-                firsts.filter_map(|event| event.previous.as_ref()).for_each(Node::prefetch);
+                firsts.flat_map(|event| [&event.file, &event.previous]).flatten().for_each(Node::prefetch);
             }
         }
     }
