@@ -45,7 +45,10 @@ fn main() -> Result<()> {
     match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["--beside", earlier, scratch] => compare(Path::new(earlier), Path::new(scratch)),
         ["--row", row, directory] => work(row.parse()?, Path::new(directory)),
-        _ => Ok(println!("nothing is measured except by benches/versions/run")),
+        _ => {
+            println!("nothing is measured except by benches/versions/run");
+            Ok(())
+        }
     }
 }
 
