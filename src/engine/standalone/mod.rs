@@ -95,14 +95,14 @@ impl From<Closed> for Error {
 impl StandaloneEngine {
     /// Writes and waits for the result. Without concurrent writes, this thread writes by itself.
     pub(crate) fn write(&self, command: Command) -> Answer {
-        let mut write = QueuedWrite::new(command);
         if let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer)?
         {
-            let written = self.write_here(writer, write, Ticket::default());
+            let written = self.write_here(writer, command, Ticket::default());
             return written.unwrap_or_else(|result| pending::wait(&result));
         }
+        let mut write = QueuedWrite::new(command);
         let (latch, opener) = self.next_latch.join();
         let result = write.respond(Some(opener), Ticket::default());
         self.push(write)?;
@@ -126,7 +126,7 @@ impl StandaloneEngine {
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer) == Ok(true)
         {
-            return match self.write_here(writer, QueuedWrite::new(command), ticket) {
+            return match self.write_here(writer, command, ticket) {
                 Ok(answer) => Pending::ready(answer),
                 Err(result) => Pending::new(Ok(result), &self.shared.callbacks),
             };

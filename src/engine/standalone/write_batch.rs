@@ -227,10 +227,12 @@ impl StandaloneEngine {
     pub(super) fn write_here(
         &self,
         mut writer: MutexGuard<'_, Writer>,
-        write: QueuedWrite,
+        command: Command,
         ticket: Ticket,
     ) -> Result<Answer, Arc<Oneshot<Answer>>> {
-        writer.batch.push(write);
+        // Only the log reads the encoding: the tree gets the command from its caller.
+        let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };
+        writer.batch.push(QueuedWrite { command, payload, responder: None });
         self.write_batch(&mut writer);
         writer.callers.take_own_result(ticket)
     }
