@@ -37,7 +37,9 @@ pub use evaluate::{branches, evaluate};
 pub use key_range::KeyRange;
 pub(super) use leases::Attachments;
 pub use leases::{LEASES, Lease, lease, leases};
-pub(crate) use mapping::{ESCAPE, OWN_VALUE};
+#[cfg(feature = "client")]
+pub(crate) use mapping::ESCAPE;
+pub(crate) use mapping::OWN_VALUE;
 pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};
 pub use range::range;
 pub use reply::{Error, OpResult, Reply};
