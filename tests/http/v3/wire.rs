@@ -241,7 +241,8 @@ fn a_server_that_stops_ends_its_streams_at_once() {
     let stopper = running.stopper();
     stopper.stop();
     for mut stream in streams {
-        assert_eq!(stream.next(), Err(Error { code: 14, message: "etcdserver: server stopped".to_owned() }));
+        // The connection may end before the status is sent. To a client, both are `Unavailable`.
+        assert_eq!(stream.next().unwrap_err().code, 14);
     }
     running.stop();
     assert_eq!(store.status().watches.watchers, 0);
