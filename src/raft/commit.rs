@@ -3,9 +3,11 @@
 //! The leader advances the commit index in [`Raft::advance_commit_index`]. Followers learn it from the
 //! leader's messages.
 
+use std::sync::Arc;
+
 use super::quorum::quorum_value;
 use super::{Output, Raft, State, StopReason};
-use crate::model::entry::{Entry, EntryId, Membership};
+use crate::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::model::ids::{LogIndex, MemberId, Timestamp};
 
 impl Raft {
@@ -25,6 +27,30 @@ impl Raft {
         }
         self.commit_to(agreed);
         self.continue_change(now, outputs);
+    }
+
+    /// Appends and commits `command` in one call, for an owner without a log on disk. The owner applies the entry.
+    ///
+    /// This has the effect of [`Input::Propose`](super::Input::Propose) and
+    /// [`Input::Persisted`](super::Input::Persisted). It gives the command back unless this member is alone and idle.
+    pub(crate) fn commit_in_memory(
+        &mut self,
+        now: Timestamp,
+        command: Arc<[u8]>,
+    ) -> Result<Entry, Arc<[u8]>> {
+        let has_no_peers = matches!(&self.state, State::Leader(leader) if leader.peers.is_empty());
+        let is_idle = self.applied == self.log.last() && self.writes.newest().is_none();
+        if !(has_no_peers && is_idle && self.proposes_unnumbered()) {
+            return Err(command);
+        }
+        let id = EntryId { term: self.hard_state.term, index: self.applied.index.next() };
+        let entry =
+            Entry { id, time: self.log_time(now), proposal_id: None, payload: Payload::Command(command) };
+        self.log.pass(&entry);
+        self.writes.pass(id.index);
+        self.commit_to(id.index);
+        self.applied = id;
+        Ok(entry)
     }
 
     /// Raises the commit index to `index`, unless it is higher already.

@@ -101,11 +101,21 @@ impl Log {
 
     /// Appends the next entry.
     pub(super) fn push(&mut self, entry: Entry) {
+        self.count(&entry);
+        self.memory.push_back(Slot { entry, end: self.bytes });
+    }
+
+    /// Appends the next entry, and keeps no entry in memory.
+    pub(super) fn pass(&mut self, entry: &Entry) {
+        self.count(entry);
+        self.memory.clear();
+    }
+
+    fn count(&mut self, entry: &Entry) {
         debug_assert!(entry.id.index == self.last.index.next() && entry.id.term >= self.last.term);
         self.terms.push(entry.id, entry.time);
         self.last = entry.id;
         self.bytes += weight(&entry.payload);
-        self.memory.push_back(Slot { entry, end: self.bytes });
     }
 
     /// Drops the entries from `from` on.

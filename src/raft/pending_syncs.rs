@@ -48,6 +48,13 @@ impl PendingSyncs {
         sequence
     }
 
+    /// Adds an append that is durable at once, and after which the log ends at `last`. No other may be pending.
+    pub(super) fn pass(&mut self, last: LogIndex) {
+        debug_assert!(self.pending.is_empty());
+        self.next_sequence += 1;
+        self.durable = last;
+    }
+
     /// Marks all appends up to `sequence` as durable. Returns whether there were any.
     pub(super) fn confirm(&mut self, sequence: u64) -> bool {
         let mut reached = None;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use proptest::prelude::*;
+
 use super::*;
 use crate::model::entry::{Entry, MemberAddresses, Payload};
 use crate::model::ids::Term;
@@ -215,4 +217,44 @@ fn a_leader_does_not_wait_for_proposals_that_an_earlier_leader_accepted() {
     assert_eq!(taken(&step(&mut raft, 21, forward(3, 0, &["c"]))), 0, "the second proposal is missing");
     // An earlier leader has accepted `b`, and it is applied by now.
     assert_eq!(taken(&step(&mut raft, 22, forward(3, 2, &["c"]))), 1);
+}
+
+proptest! {
+    /// Between any other inputs, a commit in memory leaves the core as a proposal does that is durable at once.
+    #[test]
+    fn a_commit_in_memory_is_a_proposal_that_is_durable_at_once(
+        steps in proptest::collection::vec((0..8, 0_u64..100), 1..40),
+    ) {
+        let mut raft = alone(only_member());
+        for (kind, now) in steps {
+            let next = raft.writes.next_sequence();
+            let proposal = Input::Propose(vec![command("a").into()]);
+            let other = match kind {
+                0 => Input::Campaign,
+                1 => Input::Tick,
+                2 => Input::Read { token: now },
+                3 => proposal,
+                4 | 5 => Input::Persisted(next - 1),
+                _ => {
+                    let mut stepped = raft.clone();
+                    if let Ok(entry) = raft.commit_in_memory(Timestamp::new(now), command("a")) {
+                        step(&mut stepped, now, proposal);
+                        prop_assert_eq!(step(&mut stepped, now, Input::Persisted(next)), [Output::Apply(vec![entry])]);
+                    }
+                    prop_assert_eq!(&raft, &stepped);
+                    continue;
+                }
+            };
+            step(&mut raft, now, other);
+        }
+    }
+}
+
+#[test]
+fn commits_in_memory_only_while_it_is_idle() {
+    let mut raft = leader();
+    let entry = raft.commit_in_memory(Timestamp::new(20), command("a")).unwrap();
+    assert_eq!(entry.id, raft.applied());
+    step(&mut raft, 21, Input::Propose(vec![command("b").into()]));
+    assert_eq!(raft.commit_in_memory(Timestamp::new(22), command("c")), Err(command("c")));
 }

@@ -1,5 +1,6 @@
 //! Steps of a replica: each handles an input and everything that follows from it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::apply::{Outcomes, Ran};
@@ -43,6 +44,9 @@ impl Replica {
             }
             Input::Connected(member) => self.step_raft(now, raft::Input::Connected(member), outputs),
             Input::Disconnected(member) => self.step_raft(now, raft::Input::Disconnected(member), outputs),
+            Input::Propose { token, command } if self.wal.is_none() && self.failure.is_none() => {
+                self.propose_in_memory(now, token, command, outputs);
+            }
             Input::Propose { token, command } => {
                 self.propose(now, [(Some(token), command.into())], outputs);
             }
@@ -137,6 +141,25 @@ impl Replica {
         self.clock.lead(reading, self.raft.hard_state().term, time);
     }
 
+    /// Proposes a command in a replica without a log. If the core is alone, no input or output of it is needed.
+    fn propose_in_memory(
+        &mut self,
+        now: Timestamp,
+        token: u64,
+        command: Arc<[u8]>,
+        outputs: &mut dyn Outputs,
+    ) {
+        match self.raft.commit_in_memory(now, command) {
+            Ok(entry) => {
+                self.proposals.add_unnumbered(entry.id.term, Some(token));
+                if let Some(input) = self.apply(Cow::Borrowed(&[entry]), outputs) {
+                    self.step_raft(now, input, outputs);
+                }
+            }
+            Err(command) => self.propose(now, [(Some(token), command.into())], outputs),
+        }
+    }
+
     fn tick(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         self.watch_space(now, outputs);
         self.step_raft(now, raft::Input::Tick, outputs);
@@ -202,7 +225,7 @@ impl Replica {
     }
 
     /// Applies committed entries, notifies watchers, and answers callers.
-    fn apply(&mut self, entries: Vec<Entry>, outputs: &mut dyn Outputs) -> Option<raft::Input> {
+    fn apply(&mut self, entries: Cow<'_, [Entry]>, outputs: &mut dyn Outputs) -> Option<raft::Input> {
         let Self { state, replicated, proposals, config, .. } = self;
         if let Some(observer) = outputs.observer() {
             let applied = replicated.apply(state, &entries, |entry| proposals.take(entry), observer);
@@ -218,7 +241,7 @@ impl Replica {
             callers.into_iter().for_each(|(token, ..)| answer(Some(token), Answer::Unknown, outputs));
             return self.fail_to_decode(outputs);
         }
-        outputs.push(Output::Applied(entries));
+        outputs.push(Output::Applied(entries.into_owned()));
         for ((token, entry, is_expired_proposal), result) in callers.into_iter().zip(outcomes) {
             let written = match result {
                 Ran::Changes(result) => Answer::Written { entry, result },
@@ -266,7 +289,7 @@ impl Replica {
                 Err(error) => return self.fail(error, outputs),
             };
             next = LogIndex::new(next.get() + entries.len() as u64);
-            if let Some(input) = self.apply(entries, outputs) {
+            if let Some(input) = self.apply(entries.into(), outputs) {
                 return Some(input);
             }
         }
@@ -314,7 +337,7 @@ impl Replica {
                 outputs.extend(free.map(Output::Send));
             }
             RaftOutput::Apply(entries) => {
-                return self.apply(entries, outputs).or_else(|| self.check_later_boot());
+                return self.apply(entries.into(), outputs).or_else(|| self.check_later_boot());
             }
             RaftOutput::ApplyStored { first, last } => {
                 return self.apply_stored(first, last, outputs).or_else(|| self.check_later_boot());
