@@ -290,6 +290,7 @@ fn check_part(part: &[u8]) -> Result<(), KeyError> {
 impl Deref for Key {
     type Target = str;
 
+    #[inline]
     fn deref(&self) -> &str {
         self.as_str()
     }

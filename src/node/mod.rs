@@ -217,6 +217,7 @@ impl Node {
 
     /// Key of the node.
     #[must_use]
+    #[inline]
     pub fn key(&self) -> &Key {
         &self.0.key
     }

@@ -46,12 +46,14 @@ impl PathIndex {
 }
 
 impl Borrow<str> for NodeByKey {
+    #[inline]
     fn borrow(&self) -> &str {
         self.0.key()
     }
 }
 
 impl PartialEq for NodeByKey {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.0.key() == other.0.key()
     }

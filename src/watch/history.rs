@@ -53,8 +53,8 @@ pub(crate) struct History {
     last: Index,
     /// Changes, oldest first.
     changes: VecDeque<Arc<Change>>,
-    /// Size of each change, so that dropping one need not read its nodes.
-    sizes: VecDeque<usize>,
+    /// Index and size of each change, so that dropping one need not read its nodes.
+    sizes: VecDeque<(Index, usize)>,
     /// Deleted directories with their content, oldest first. They have a limit of their own, and snapshots omit
     /// them, so they do not affect which changes are kept.
     removed: VecDeque<RemovedDirectory>,
@@ -91,8 +91,8 @@ impl History {
         let usable = changes.iter().rev().take_while(is_usable).count();
         changes.drain(..changes.len() - usable);
         changes.retain(|change| !change.refresh);
-        let sizes: VecDeque<_> = changes.iter().map(|change| bytes_of(change)).collect();
-        let bytes = sizes.iter().sum();
+        let sizes: VecDeque<_> = changes.iter().map(|change| (change.index(), bytes_of(change))).collect();
+        let bytes = sizes.iter().map(|(_, size)| size).sum();
         let first = changes.first().map_or(last.next(), |change| change.index());
         let mut history = Self { bytes, first, changes: changes.into(), sizes, ..Self::new(limits, last) };
         history.trim();
@@ -110,7 +110,7 @@ impl History {
         if !change.refresh {
             let size = bytes_of(&change);
             self.bytes += size;
-            self.sizes.push_back(size);
+            self.sizes.push_back((self.last, size));
             self.changes.push_back(change);
             self.trim();
         }
@@ -152,10 +152,11 @@ impl History {
     fn trim(&mut self) {
         while (self.changes.len() - self.initial_changes() > self.limits.changes
             || self.bytes > self.limits.bytes)
-            && let Some(oldest) = self.changes.pop_front()
+            && let Some((oldest, size)) = self.sizes.pop_front()
         {
-            self.bytes -= self.sizes.pop_front().unwrap_or_default();
-            self.first = oldest.index().next();
+            self.changes.pop_front();
+            self.bytes -= size;
+            self.first = oldest.next();
             if self.first.get().is_multiple_of(PREFETCHED as u64) {
                 self.changes.iter().take(PREFETCHED).for_each(Change::prefetch);
             }
