@@ -4,6 +4,9 @@
 pub(crate) mod addresses;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;
+// The client is that of hyper, which `ui` adds.
+#[cfg(all(feature = "v3", feature = "ui"))]
+pub(crate) mod grpc;
 pub(crate) mod http_client;
 pub(crate) mod line;
 #[cfg(feature = "cluster")]

@@ -1,25 +1,20 @@
 //! A blocking client of etcd's v3 API, by gRPC and by JSON. Messages are JSON values in both cases.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
-use hyper::body::{Body, Frame, Incoming};
+use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::{HeaderMap, Request};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinSet;
 
 use super::protobuf::{decode, encode};
+use crate::support::grpc::{self, Upload};
 use crate::support::http_client::{self, FOREVER};
-
-/// Length of the prefix of a gRPC message: a flag for compression, and the length.
-const PREFIX: usize = 5;
 
 /// Name of a method's messages without `Request` or `Response`, its path in gRPC, and its path in JSON.
 const METHODS: [(&str, &str, &str); 17] = [
@@ -52,13 +47,14 @@ pub(super) enum Wire {
 pub(super) struct Client {
     address: SocketAddr,
     json: http_client::Client,
-    grpc: http2::SendRequest<Outgoing>,
+    grpc: http2::SendRequest<Upload>,
+    _connection: JoinSet<()>,
     runtime: Runtime,
 }
 
 /// A call whose responses are read one by one. Dropping it ends the call.
 pub(super) enum Stream {
-    Grpc { method: &'static str, requests: Option<UnboundedSender<Bytes>>, body: Incoming, buffer: Vec<u8> },
+    Grpc { method: &'static str, requests: Option<UnboundedSender<Bytes>>, body: Incoming, buffer: BytesMut },
     Json { connection: http_client::Client, buffer: Vec<u8> },
 }
 
@@ -66,15 +62,9 @@ impl Client {
     pub(super) fn connect(url: &str) -> Self {
         let address = url.strip_prefix("http://").unwrap().parse().unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let grpc = wait(&runtime, async {
-            let socket = tokio::net::TcpStream::connect(address).await.unwrap();
-            socket.set_nodelay(true).unwrap();
-            let (grpc, connection) =
-                http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.unwrap();
-            tokio::spawn(connection);
-            grpc
-        });
-        Self { address, json: http_client::Client::new(address).unwrap(), grpc, runtime }
+        let (grpc, _connection) =
+            wait(&runtime, async { grpc::handshake(grpc::connect(address).await).await.unwrap() });
+        Self { address, json: http_client::Client::new(address).unwrap(), grpc, _connection, runtime }
     }
 
     /// Returns the response to one request. An error has `code` and `message`, and in JSON the HTTP `status`.
@@ -113,12 +103,12 @@ impl Client {
     }
 
     fn open_grpc(&mut self, method: &'static str, requests: &[Value], is_all: bool) -> Result<Stream, Value> {
-        let (sender, receiver) = unbounded_channel();
+        let (sender, upload) = Upload::channel();
         requests.iter().for_each(|request| sender.send(framed(method, request)).unwrap());
         let requests = (!is_all).then_some(sender);
         let request = Request::post(format!("http://{}/{}", self.address, paths(method).0));
         let request = request.header("content-type", "application/grpc").header("te", "trailers");
-        let response = wait(&self.runtime, self.grpc.send_request(request.body(Outgoing(receiver)).unwrap()));
+        let response = wait(&self.runtime, self.grpc.send_request(request.body(upload).unwrap()));
         let (head, body) = response.unwrap().into_parts();
         assert_eq!(
             (head.status.as_u16(), head.headers["content-type"].as_bytes()),
@@ -127,7 +117,7 @@ impl Client {
         if head.headers.contains_key("grpc-status") {
             return Err(status(&head.headers));
         }
-        Ok(Stream::Grpc { method, requests, body, buffer: Vec::new() })
+        Ok(Stream::Grpc { method, requests, body, buffer: BytesMut::new() })
     }
 
     /// Waits for the next response of `stream`. At the end of a gRPC call, returns its status.
@@ -135,11 +125,11 @@ impl Client {
         loop {
             match stream {
                 Stream::Grpc { method, body, buffer, .. } => {
-                    if let Some(message) = take_message(buffer) {
+                    if let Some(message) = grpc::take_message(buffer) {
                         return decode(&format!("{method}Response"), &message);
                     }
                     match wait(&self.runtime, body.frame()).expect("no status").unwrap().into_data() {
-                        Ok(data) => buffer.extend(data),
+                        Ok(data) => buffer.extend_from_slice(&data),
                         Err(frame) => return status(frame.trailers_ref().unwrap()),
                     }
                 }
@@ -160,25 +150,6 @@ impl Stream {
         let Self::Grpc { method, requests: Some(requests), .. } = self else { return false };
         requests.send(framed(method, request)).unwrap();
         true
-    }
-}
-
-/// Body of a gRPC request. It ends when the sender is dropped.
-struct Outgoing(UnboundedReceiver<Bytes>);
-
-impl Body for Outgoing {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.0.poll_recv(context).map(|data| data.map(|data| Ok(Frame::data(data))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_closed() && self.0.is_empty()
     }
 }
 
@@ -203,20 +174,11 @@ fn unwrapped(mut line: Value) -> Value {
     line["result"].take()
 }
 
-#[allow(clippy::big_endian_bytes, reason = "gRPC has this order")]
 fn framed(method: &str, request: &Value) -> Bytes {
-    let message = encode(&format!("{method}Request"), request);
-    [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat().into()
+    grpc::framed(&encode(&format!("{method}Request"), request))
 }
 
-/// Removes the first gRPC message from `buffer`, if it is complete.
-#[allow(clippy::big_endian_bytes, reason = "gRPC has this order")]
-fn take_message(buffer: &mut Vec<u8>) -> Option<Vec<u8>> {
-    let end = PREFIX + u32::from_be_bytes(buffer.get(1..PREFIX)?.try_into().unwrap()) as usize;
-    (end <= buffer.len()).then(|| buffer.drain(..end).skip(PREFIX).collect())
-}
-
-fn status(headers: &HeaderMap) -> Value {
-    let text = |name| headers.get(name).map_or("", |value| value.to_str().unwrap());
-    json!({"code": text("grpc-status").parse::<u32>().unwrap(), "message": text("grpc-message")})
+fn status(trailers: &HeaderMap) -> Value {
+    let (code, message) = grpc::status(trailers);
+    json!({"code": code, "message": message})
 }

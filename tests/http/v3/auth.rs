@@ -13,7 +13,7 @@ use spinney::Store;
 use spinney::http::Running;
 
 use super::client::{Client, Error, b64};
-use super::requests::{etcd_error, items, key, merged, pair, range};
+use super::requests::{etcd_error, items, key, manage, merged, pair, range};
 use crate::harness::call_as;
 
 /// Server with the users `root` and `amy`, who has the role `app`. Guests may read `/public/*`.
@@ -34,9 +34,9 @@ impl Protected {
         let mut server = Self { store, address, root: guest.clone(), amy: guest.clone(), guest, _running };
         server.set_role("guest", &["/public/*"], &[]);
         server.set_role("app", read, write);
-        server.manage("users/root", json!({"user": "root", "password": "root"}));
-        server.manage("users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
-        server.manage("enable", json!({}));
+        manage(server.address, "users/root", json!({"user": "root", "password": "root"}));
+        manage(server.address, "users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
+        manage(server.address, "enable", json!({}));
         [server.root, server.amy] =
             ["root", "amy"].map(|name| server.guest.with("token", &server.token(name)));
         server
@@ -49,14 +49,7 @@ impl Protected {
     fn set_role(&self, name: &str, read: &[&str], write: &[&str]) {
         call_as(self.address, &basic("root:root"), "DELETE", &format!("/v2/auth/roles/{name}"), None);
         let kv = json!({"read": read, "write": write});
-        self.manage(&format!("roles/{name}"), json!({"role": name, "permissions": {"kv": kv}}));
-    }
-
-    /// Changes a resource below `/v2/auth` as `root`.
-    fn manage(&self, resource: &str, body: Value) {
-        let target = format!("/v2/auth/{resource}");
-        let (status, answer) = call_as(self.address, &basic("root:root"), "PUT", &target, Some(body));
-        assert!(status < 300, "{resource}: {answer}");
+        manage(self.address, &format!("roles/{name}"), json!({"role": name, "permissions": {"kv": kv}}));
     }
 
     /// Returns all keys with their stamps and values.
@@ -100,7 +93,7 @@ fn a_token_names_its_user_until_the_password_changes() {
     let mut renewals = server.amy.stream("lease/keepalive");
     renewals.send(json!({"ID": 1}));
     renewals.next().unwrap().unwrap();
-    server.manage("users/amy", json!({"user": "amy", "password": "new"}));
+    manage(server.address, "users/amy", json!({"user": "amy", "password": "new"}));
     let invalid = etcd_error(16, "invalid auth token");
     renewals.send(json!({"ID": 1}));
     assert_eq!(renewals.next().err(), invalid.clone().err());

@@ -1,30 +1,28 @@
 //! A blocking client of the v3 API, by gRPC or JSON. Either way, a test writes and reads messages as etcd's JSON.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use http_body::{Body, Frame};
+use bytes::{Bytes, BytesMut};
+use http_body::Frame;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
-use hyper::{HeaderMap, Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::messages::*;
 use super::schema::Message;
 use super::{json, protobuf};
+use crate::support::grpc::{self, Upload, connect};
 
 /// Maximum time for one step. A busy machine stays far below it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -79,12 +77,16 @@ impl Client {
     }
 
     pub(crate) fn grpc(address: SocketAddr) -> Self {
-        block_on(async {
-            let handshake = http2::handshake(TokioExecutor::new(), connect(address).await);
-            let ((sender, connection), mut task) = (handshake.await.unwrap(), JoinSet::new());
-            task.spawn(async { _ = connection.await });
-            Self { grpc: Some((sender, Arc::new(task))), ..Self::json(address) }
-        })
+        Self::grpc_over(address, block_on(connect(address))).unwrap()
+    }
+
+    /// Returns a client that calls by gRPC on `stream`, which is connected to `address`.
+    pub(crate) fn grpc_over(
+        address: SocketAddr,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    ) -> Result<Self, Error> {
+        let (sender, task) = block_on(grpc::handshake(stream))?;
+        Ok(Self { grpc: Some((sender, Arc::new(task))), ..Self::json(address) })
     }
 
     pub(crate) fn both(address: SocketAddr) -> [Self; 2] {
@@ -124,15 +126,16 @@ impl Client {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        let (sender, receiver) = unbounded_channel();
-        let mut request = request.body(Upload(receiver)).unwrap();
+        let (sender, upload) = Upload::channel();
+        let mut request = request.body(upload).unwrap();
         let (_context, mut connection) = (RUNTIME.enter(), JoinSet::new());
         let response = match self.grpc.clone() {
             Some((mut grpc, _)) => tokio::spawn(grpc.send_request(request)),
             None => {
                 request.headers_mut().entry("host").or_insert(self.address.to_string().try_into().unwrap());
-                let (mut http, task) =
-                    block_on(async { http1::handshake(connect(self.address).await).await.unwrap() });
+                let (mut http, task) = block_on(async {
+                    http1::handshake(TokioIo::new(connect(self.address).await)).await.unwrap()
+                });
                 connection.spawn(async { _ = task.await });
                 tokio::spawn(http.send_request(request))
             }
@@ -140,12 +143,6 @@ impl Client {
         let (client, sender, received) = (self.clone(), Some(sender), BytesMut::new());
         Stream { client, messages, sender, response, body: None, received, _connection: connection }
     }
-}
-
-async fn connect(address: SocketAddr) -> TokioIo<TcpStream> {
-    let stream = TcpStream::connect(address).await.unwrap();
-    stream.set_nodelay(true).unwrap();
-    TokioIo::new(stream)
 }
 
 /// A call in progress.
@@ -167,9 +164,7 @@ impl Stream {
         let ([mut message, _], mut encoded) = ((self.messages)(), Vec::new());
         json::decode(&mut *message, request.to_string().as_bytes()).unwrap();
         protobuf::encode(&*message, &mut encoded);
-        let mut frame = vec![0];
-        frame.put_u32(encoded.len().try_into().unwrap());
-        self.send_bytes([frame, encoded].concat());
+        self.send_bytes(grpc::framed(&encoded));
     }
 
     pub(crate) fn send_bytes(&self, bytes: impl Into<Bytes>) {
@@ -204,7 +199,10 @@ impl Stream {
                     None if !self.received.trim_ascii().is_empty() || !response.status().is_success() => {
                         return parse_json(&self.received.split()).map(Some);
                     }
-                    None if self.client.is_grpc() => return grpc_status(response.headers()).map(|()| None),
+                    None if self.client.is_grpc() => {
+                        let (code, message) = grpc::status(response.headers());
+                        return if code == 0 { Ok(None) } else { Err(Error { code, message }) };
+                    }
                     None => return Ok(None),
                 }
             }
@@ -216,10 +214,9 @@ impl Stream {
             let end = self.received.iter().position(|byte| *byte == b'\n')?;
             return Some(parse_json(&self.received.split_to(end + 1)));
         }
-        let length = 5 + self.received.get(1..5)?.get_u32() as usize;
-        self.received.get(..length)?;
+        let encoded = grpc::take_message(&mut self.received)?;
         let ([_, mut message], mut out) = ((self.messages)(), Vec::new());
-        protobuf::decode(&mut *message, self.received.split_to(length).freeze().slice(5..)).unwrap();
+        protobuf::decode(&mut *message, encoded).unwrap();
         json::encode(&*message, &mut out);
         Some(parse_json(&out))
     }
@@ -242,35 +239,6 @@ fn parse_json(bytes: &[u8]) -> Result<Value, Error> {
             Err(Error { code, message: message.to_owned() })
         }
         None => Ok(json.get("result").unwrap_or(&json).clone()),
-    }
-}
-
-fn grpc_status(headers: &HeaderMap) -> Result<(), Error> {
-    let code = headers["grpc-status"].to_str().unwrap().parse().unwrap();
-    if code == 0 {
-        return Ok(());
-    }
-    let mut parts = headers["grpc-message"].to_str().unwrap().split('%');
-    let mut message = parts.next().unwrap().as_bytes().to_vec();
-    for part in parts {
-        message.push(u8::from_str_radix(&part[..2], 16).unwrap());
-        message.extend(part[2..].bytes());
-    }
-    Err(Error { code, message: String::from_utf8_lossy(&message).into_owned() })
-}
-
-/// Body of a request, which ends when its sender is dropped.
-struct Upload(UnboundedReceiver<Bytes>);
-
-impl Body for Upload {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.0.poll_recv(context).map(|bytes| bytes.map(Frame::data).map(Ok))
     }
 }
 

@@ -67,12 +67,9 @@ fn an_earlier_leader_can_neither_proclaim_nor_resign() {
 
 #[test]
 fn observers_and_waiting_candidates_keep_no_buffers() {
-    let store = spinney::Store::in_memory();
-    store.enable_v3().unwrap();
     // The pool of responses has space for two or three of these values.
-    let (mut limits, large) = (spinney::http::Limits::default(), "v".repeat(70_000));
-    limits.buffer_bytes = 600_000;
-    let (_running, address) = crate::harness::start(spinney::http::Server::new(store).limits(limits));
+    let large = "v".repeat(70_000);
+    let (_store, _running, address) = super::serve_with(|limits| limits.buffer_bytes = 600_000);
     let (client, name) = (Client::grpc(address), json!({"name": b64("chair")}));
     client.grant(1);
     let leader = client.call("election/campaign", candidate(1, "")).unwrap()["leader"].clone();

@@ -8,7 +8,7 @@ use bytes::{Buf as _, BufMut as _};
 use spinney::Store;
 use spinney::http::Server;
 
-use super::wire::serve_with;
+use super::serve_with;
 use crate::harness;
 use crate::support::http_client::FOREVER;
 use crate::support::wait_until;

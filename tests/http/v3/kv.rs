@@ -1,7 +1,6 @@
 //! The service KV.
 
 use serde_json::{Value, json};
-use spinney::http::{Limits, Server};
 
 use super::client::{Client, b64, number, text};
 use super::requests::{by_both, etcd_error, items, key, keys_of, merged, pair, range, revision};
@@ -175,15 +174,11 @@ fn of_several_errors_a_request_gets_the_one_that_etcd_reports() {
 
 #[test]
 fn one_range_may_exceed_the_buffers_but_a_transaction_cannot_multiply_it() {
-    let store = spinney::Store::in_memory();
-    store.enable_v3().unwrap();
+    let (store, _running, address) = super::serve_with(|limits| limits.buffer_bytes = 100_000);
     let names: Vec<_> = (0..2_000).map(|n| format!("/many/{n:04}")).collect();
     for name in &names {
         store.set(name, "value").unwrap();
     }
-    let mut limits = Limits::default();
-    limits.buffer_bytes = 100_000;
-    let (_running, address) = crate::harness::start(Server::new(store.clone()).limits(limits));
     let (client, read) = (Client::grpc(address), json!({"request_range": range("/", "0")}));
     assert_eq!(client.all_keys(), names);
 

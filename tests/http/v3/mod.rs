@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
-use spinney::Store;
-use spinney::http::Running;
+use spinney::http::{Limits, Running, Server};
+use spinney::{Builder, Store};
+
+use crate::harness;
 
 mod auth;
 #[allow(dead_code, reason = "some calls are for tests that need other features")]
@@ -31,8 +33,21 @@ mod schema;
 
 /// Starts a server for a new store in memory, with v3 enabled.
 fn serve() -> (Store, Running, SocketAddr) {
-    let store = Store::in_memory();
+    serve_store(Store::builder())
+}
+
+/// Does the same as [`serve`], for a store with these settings.
+fn serve_store(builder: Builder) -> (Store, Running, SocketAddr) {
+    let store = builder.open().unwrap();
     store.enable_v3().unwrap();
-    let (running, address) = crate::harness::serve(&store);
+    let (running, address) = harness::serve(&store);
+    (store, running, address)
+}
+
+/// Does the same as [`serve`], with other limits of the server.
+fn serve_with(configure: impl FnOnce(&mut Limits)) -> (Store, Running, SocketAddr) {
+    let (store, mut limits) = (crate::support::v3::open(Store::builder()), Limits::default());
+    configure(&mut limits);
+    let (running, address) = harness::start(Server::new(store.clone()).limits(limits));
     (store, running, address)
 }

@@ -1,30 +1,13 @@
 //! The service Watch, and the history that it shares with reads at earlier revisions.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use spinney::http::{Limits, Running, Server};
-use spinney::{Builder, Store};
+use spinney::Store;
 
 use super::client::{Client, Stream, b64, number, text};
-use super::serve;
-
-fn serve_with(builder: Builder) -> (Store, Running, SocketAddr) {
-    let store = builder.open().unwrap();
-    store.enable_v3().unwrap();
-    let (running, address) = crate::harness::serve(&store);
-    (store, running, address)
-}
-
-/// Puts a key, and returns the revision.
-fn put(client: &Client, key: &str, value: &str) -> i64 {
-    revision(&client.call("kv/put", json!({"key": b64(key), "value": b64(value)})).unwrap())
-}
-
-fn revision(response: &Value) -> i64 {
-    number(&response["header"]["revision"])
-}
+use super::requests::{manage, revision};
+use super::{serve, serve_store, serve_with};
 
 fn next(stream: &mut Stream) -> Value {
     stream.next().unwrap().expect("the stream goes on")
@@ -94,8 +77,8 @@ fn a_watch_goes_on_after_the_client_closes_its_side() {
     for client in Client::both(address) {
         let mut stream = watch(&client, json!({"key": b64("/a"), "prev_kv": true}));
         stream.close();
-        put(&client, "/other", "0");
-        let at = put(&client, "/a", "1");
+        client.put_key("/other", "0");
+        let at = client.put_key("/a", "1");
         let response = next(&mut stream);
         assert_eq!((show(&response), revision(&response)), (vec![format!("{at} /a=1")], at));
         assert_ne!(response["header"]["cluster_id"], Value::Null);
@@ -127,7 +110,7 @@ fn watches_have_ids_and_refusals_as_in_etcd() {
             let answer = next(&mut stream);
             assert_eq!((number(&answer["watch_id"]), &answer["canceled"]), (id, &json!(true)));
         }
-        let at = put(&client, "a", "1");
+        let at = client.put_key("a", "1");
         assert_eq!(events(&mut stream), [format!("{at} a=1")]);
     }
 }
@@ -148,7 +131,7 @@ fn a_transaction_of_the_library_has_one_event_for_each_key() {
 fn events_have_the_order_of_the_operations_and_moves_have_none() {
     let (_store, _running, address) = serve();
     let client = Client::grpc(address);
-    put(&client, "/a", "0");
+    client.put_key("/a", "0");
     let mut stream = watch(&client, json!({"prev_kv": true}));
     let puts = ["/a/b", "/c", "/a"].map(|key| json!({"request_put": {"key": b64(key), "value": b64("1")}}));
     client.call("kv/txn", json!({"success": puts})).unwrap();
@@ -182,7 +165,7 @@ fn the_keys_of_a_removed_directory_outlast_a_restart() {
         }
         store.close();
 
-        let (_store, _running, address) = serve_with(Store::builder().dir(directory.path()));
+        let (_store, _running, address) = serve_store(Store::builder().dir(directory.path()));
         let client = Client::grpc(address);
         let mut stream = watch(&client, json!({"start_revision": 1, "prev_kv": true, "filters": ["NOPUT"]}));
         assert_eq!(events(&mut stream), ["3 -/d/a-b (3)", "3 -/d/a/x (1)", "3 -/d/a0 (2)"]);
@@ -202,7 +185,7 @@ fn the_newest_revision_stays_whatever_its_size() {
     // The revision spans several parts of the snapshot.
     let value = "v".repeat(70_000);
     for is_first_start in [true, false] {
-        let (store, _running, address) = serve_with(builder());
+        let (store, _running, address) = serve_store(builder());
         if is_first_start {
             store.set("/old", "0").unwrap();
             store.txn().set("/a", &*value).set("/b", &*value).commit().unwrap();
@@ -221,7 +204,7 @@ fn a_compaction_ends_only_later_watches_below_it() {
     let (_store, _running, address) = serve();
     let client = Client::grpc(address);
     let mut earlier = watch(&client, json!({"prev_kv": true}));
-    assert_eq!(["1", "2", "3"].map(|value| put(&client, "a", value)), [2, 3, 4]);
+    assert_eq!(["1", "2", "3"].map(|value| client.put_key("a", value)), [2, 3, 4]);
     client.call("kv/compaction", json!({"revision": 3})).unwrap();
     assert_eq!(events(&mut earlier), ["2 a=1", "3 a=2 (1)", "4 a=3 (2)"]);
     assert_eq!([2, -1].map(|start| floor(&client, start)), [3, 3]);
@@ -234,7 +217,7 @@ fn a_compaction_ends_only_later_watches_below_it() {
 
 #[test]
 fn an_idle_watch_outlives_the_history() {
-    let (store, _running, address) = serve_with(Store::builder().history(3));
+    let (store, _running, address) = serve_store(Store::builder().history(3));
     let client = Client::grpc(address);
     let mut stream = watch(&client, json!({"key": b64("/quiet")}));
     assert!(events(&mut stream).is_empty());
@@ -280,7 +263,7 @@ fn a_large_revision_is_whole_unless_the_client_takes_fragments() {
 
 #[test]
 fn a_client_that_stops_reading_delays_no_writer_and_learns_what_it_has_missed() {
-    let (store, _running, address) = serve_with(Store::builder().history(4));
+    let (store, _running, address) = serve_store(Store::builder().history(4));
     let mut stream = watch(&Client::grpc(address), json!({}));
     // This is more than the buffers of HTTP/2 hold.
     let value = "v".repeat(100_000);
@@ -299,10 +282,7 @@ fn a_client_that_stops_reading_delays_no_writer_and_learns_what_it_has_missed() 
 
 #[test]
 fn each_watch_counts_towards_the_limit_of_the_server() {
-    let (store, mut limits) = (Store::in_memory(), Limits::default());
-    store.enable_v3().unwrap();
-    limits.waits = 4;
-    let (_running, address) = crate::harness::start(Server::new(store.clone()).limits(limits));
+    let (_store, _running, address) = serve_with(|limits| limits.waits = 4);
     let mut stream = watch(&Client::grpc(address), json!({}));
     // A long key counts twice, and the last quarter is for other streams.
     assert!(create(&mut stream, json!({"key": b64("k".repeat(8 << 10))}))["canceled"].is_null());
@@ -331,23 +311,19 @@ fn a_restored_store_has_no_earlier_revisions() {
     let (mut backup, directory) = (Vec::new(), tempfile::tempdir().unwrap());
     store.backup(&mut backup).unwrap();
     Store::restore(&*backup, directory.path().join("restored")).unwrap();
-    let (_store, _running, address) = serve_with(Store::builder().dir(directory.path().join("restored")));
+    let (_store, _running, address) = serve_store(Store::builder().dir(directory.path().join("restored")));
     let client = Client::grpc(address);
     // A client of the old store may have seen revisions that the backup lacks.
     let floor = floor(&client, 1_000);
     let mut stream = watch(&client, json!({"start_revision": floor}));
-    put(&client, "/a", "2");
+    client.put_key("/a", "2");
     assert_eq!(events(&mut stream), [format!("{} /a=2", floor + 1)]);
 }
 
 #[test]
 fn each_new_watch_needs_the_right_to_read_its_range() {
     let (_store, _running, address) = serve();
-    let manage = |resource: &str, body: Value| {
-        let (root, target) = (format!("Basic {}", b64("root:root")), format!("/v2/auth/{resource}"));
-        let (status, answer) = crate::harness::call_as(address, &root, "PUT", &target, Some(body));
-        assert!(status < 300, "{resource}: {answer}");
-    };
+    let manage = |resource, body| manage(address, resource, body);
     let rights = json!({"kv": {"read": ["/app/*"], "write": []}});
     manage("roles/app", json!({"role": "app", "permissions": rights}));
     manage("users/root", json!({"user": "root", "password": "root"}));

@@ -5,22 +5,16 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use spinney::Store;
-use spinney::http::{Cors, Limits, Running, Server};
+use spinney::http::{Cors, Limits, Server};
 
 use super::client::{Client, Error, b64, number, text};
 use super::messages::*;
-use super::{json, protobuf, serve};
+use super::requests::manage;
+use super::{json, protobuf, serve, serve_with};
 use crate::harness;
+use crate::support::grpc::framed;
 use crate::support::http_client;
 use crate::support::wait_until;
-
-pub(super) fn serve_with(configure: impl FnOnce(&mut Limits)) -> (Store, Running, SocketAddr) {
-    let (store, mut limits) = (Store::in_memory(), Limits::default());
-    store.enable_v3().unwrap();
-    configure(&mut limits);
-    let (running, address) = harness::start(Server::new(store.clone()).limits(limits));
-    (store, running, address)
-}
 
 fn post(address: SocketAddr, target: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
     let mut client = http_client::Client::new(address).unwrap();
@@ -143,9 +137,7 @@ fn size_depth_and_items_of_a_request_are_limited() {
         let (mut as_json, mut as_protobuf) = (Vec::new(), Vec::new());
         json::encode(&request, &mut as_json);
         protobuf::encode(&request, &mut as_protobuf);
-        let mut framed = vec![0];
-        bytes::BufMut::put_u32(&mut framed, as_protobuf.len().try_into().unwrap());
-        for (client, bytes) in Client::both(address).iter().zip([[framed, as_protobuf].concat(), as_json]) {
+        for (client, bytes) in Client::both(address).iter().zip([framed(&as_protobuf), as_json.into()]) {
             let error = call_with(client, "kv/txn", &bytes).unwrap_err();
             assert!(error.code == 3 && error.message.contains(reason), "{error:?}");
         }
@@ -306,11 +298,8 @@ fn large_events_take_turns_at_the_buffers() {
 #[test]
 fn a_client_without_rights_cannot_keep_a_silent_stream() {
     let (store, _patient, address) = serve();
-    for (resource, body) in
-        [("users/root", json!({"user": "root", "password": "root"})), ("enable", json!({}))]
-    {
-        assert!(harness::call_as(address, "", "PUT", &format!("/v2/auth/{resource}"), Some(body)).0 < 300);
-    }
+    manage(address, "users/root", json!({"user": "root", "password": "root"}));
+    manage(address, "enable", json!({}));
     let mut limits = Limits::default();
     limits.body_timeout /= 100;
     let (_running, address) = harness::start(Server::new(store).limits(limits));
