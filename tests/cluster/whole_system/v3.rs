@@ -66,9 +66,9 @@ impl World<'_> {
             let server = Server::new(self.run.store(member)).listen(TcpListener::bind("127.0.0.1:0")?);
             _former = servers.insert(member, (restarts, server.start().unwrap()));
         }
-        let address = servers[&member].1.addresses()[0];
+        // Without the lock, the server could be replaced, and one of another test could get its port.
+        let mut client = Client::new(servers[&member].1.addresses()[0])?;
         drop(servers);
-        let mut client = Client::new(address)?;
         client.stream().set_read_timeout(Some(PATIENCE))?;
         client.send("POST", &format!("/v3/{route}"), &[], Some(request.to_string().as_bytes()))?;
         Ok(client)

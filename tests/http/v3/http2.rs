@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
 use spinney::Store;
-use spinney::http::Server;
+use spinney::http::{Limits, Server};
 
 use super::serve_with;
 use crate::harness;
@@ -23,6 +23,8 @@ const GO_AWAY: u8 = 7;
 /// Flag of the last frame of a stream, and of the answer to a ping.
 const END: u8 = 1;
 const END_HEADERS: u8 = 4;
+
+const NO_ERROR: [u8; 4] = [0; 4];
 
 /// A client that never enlarges its window of 64 KiB.
 struct Connection(TcpStream);
@@ -86,7 +88,8 @@ impl Connection {
         let mut body = Vec::new();
         loop {
             let frame = self.receive().unwrap();
-            assert!(frame.kind != RESET && frame.kind != GO_AWAY);
+            // The announcement of a regular end of the connection can overtake the last frames of a response.
+            assert!(frame.kind != RESET && (frame.kind != GO_AWAY || frame.payload[4..8] == NO_ERROR));
             if frame.kind == DATA {
                 body.extend(frame.payload);
             }
@@ -99,8 +102,10 @@ impl Connection {
 
 #[test]
 fn the_v2_api_is_served_with_its_checks() {
-    let store = Store::in_memory();
-    let (running, address) = harness::start(Server::new(store.clone()).host_whitelist(["listed"]));
+    let (store, mut limits) = (Store::in_memory(), Limits::default());
+    limits.stop_timeout = FOREVER;
+    let (running, address) =
+        harness::start(Server::new(store.clone()).limits(limits).host_whitelist(["listed"]));
     let mut connection = Connection::open(address);
     connection.request(1, "PUT", "listed", "/v2/keys/a?value=1");
     assert!(connection.body().contains(r#""value":"1""#));

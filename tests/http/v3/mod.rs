@@ -6,6 +6,7 @@ use spinney::http::{Limits, Running, Server};
 use spinney::{Builder, Store};
 
 use crate::harness;
+use crate::support::patiently;
 
 mod auth;
 #[allow(dead_code, reason = "some calls are for tests that need other features")]
@@ -38,7 +39,7 @@ fn serve() -> (Store, Running, SocketAddr) {
 
 /// Does the same as [`serve`], for a store with these settings.
 fn serve_store(builder: Builder) -> (Store, Running, SocketAddr) {
-    let store = builder.open().unwrap();
+    let store = patiently(|| builder.clone().open()).unwrap();
     store.enable_v3().unwrap();
     let (running, address) = harness::serve(&store);
     (store, running, address)
