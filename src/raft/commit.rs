@@ -114,7 +114,8 @@ impl Raft {
     }
 
     /// Whether `member` was removed by a committed and applied membership.
-    pub(super) fn is_removed(&self, member: MemberId) -> bool {
+    #[must_use]
+    pub fn is_removed(&self, member: MemberId) -> bool {
         let (index, membership) = self.memberships.as_of(self.applied.index);
         joined_at(member) <= index && !membership.contains(member) && *membership != Membership::default()
     }

@@ -98,8 +98,14 @@ impl Voters {
         }
     }
 
-    /// Notes the report of a connected peer.
+    /// Notes the report of a connected peer. Its counts are taken over at once: it may close before the next tick.
     pub fn receive(&mut self, peer: MemberId, report: Report) {
+        for (&member, &ticks) in report.absent.iter().filter(|(member, _)| **member != peer) {
+            let absence = self.absences.entry(member).or_default();
+            if !absence.was_seen {
+                absence.ticks = absence.ticks.max(ticks);
+            }
+        }
         self.peers.entry(peer).and_modify(|known| *known = Some(report));
     }
 
@@ -146,17 +152,15 @@ impl Voters {
 
     fn count_absences(&mut self, raft: &Raft, elapsed: u64) {
         let members = &raft.membership().contacts;
-        self.absences.retain(|member, _| members.contains_key(member));
+        // A member that catches up has counts for members that its log has yet to add.
+        self.absences.retain(|member, _| *member != raft.id() && !raft.is_removed(*member));
         for &member in members.keys().filter(|member| **member != raft.id()) {
             // A process that is frozen keeps its connections for a while. Only the leader notices that.
             let is_present = self.peers.contains_key(&member)
                 && (raft.role() != Role::Leader || raft.is_answered_by(member));
             let absence = self.absences.entry(member).or_default();
             absence.was_seen |= is_present;
-            let reports = self.peers.values().flatten().filter(|_| !absence.was_seen);
-            let reported = reports.filter_map(|report| report.absent.get(&member).copied()).max();
-            let counted = absence.ticks.saturating_add(elapsed);
-            absence.ticks = if is_present { 0 } else { counted.max(reported.unwrap_or(0)) };
+            absence.ticks = if is_present { 0 } else { absence.ticks.saturating_add(elapsed) };
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod processes;
+mod reports;
 
 use std::time::Duration;
 
