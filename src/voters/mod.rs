@@ -13,17 +13,21 @@
 //! - Absence counts only while this member knows a leader. A cluster that was down, or a member that was cut off,
 //!   forgets no member for that.
 //! - A member is a standby only after it has reported that it wants a vote.
+//! - Members know which others were removed on request, and tell them. Only the forgotten ones join anew while they run.
 
 mod choice;
+mod removals;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::ids::MemberId;
-use crate::raft::{LogSpace, Raft, Request, Role};
+use crate::model::ids::{LogIndex, MemberId};
+use crate::raft::{Change, LogSpace, Raft, Request, Role};
 pub use choice::ABSENT_STANDBYS_MAX;
 use choice::{Choice, Member};
+pub use removals::REMOVALS_MAX;
+use removals::Removals;
 
 /// Settings of automatic voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,8 @@ pub struct Report {
     pub intent: Intent,
     /// Ticks for which other members have been absent.
     pub absent: BTreeMap<MemberId, u64>,
+    /// Members that were removed on request, with the log index of each removal.
+    pub removed: BTreeMap<MemberId, LogIndex>,
 }
 
 /// Knowledge of one member about the presence and the intents of the others.
@@ -67,6 +73,7 @@ pub struct Voters {
     /// Connected peers, with their reports once these have arrived.
     peers: BTreeMap<MemberId, Option<Report>>,
     absences: BTreeMap<MemberId, Absence>,
+    removals: Removals,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,7 +89,13 @@ impl Voters {
     /// Creates the state of a member without connections.
     #[must_use]
     pub fn new(config: VotersConfig, intent: Intent) -> Self {
-        Self { config, intent, peers: BTreeMap::new(), absences: BTreeMap::new() }
+        Self {
+            config,
+            intent,
+            peers: BTreeMap::new(),
+            absences: BTreeMap::new(),
+            removals: Removals::default(),
+        }
     }
 
     /// Notes a new connection. The owner sends the peer a [`report`](Self::report).
@@ -106,7 +119,20 @@ impl Voters {
                 absence.ticks = absence.ticks.max(ticks);
             }
         }
+        self.removals.add(report.removed.clone());
         self.peers.entry(peer).and_modify(|known| *known = Some(report));
+    }
+
+    /// Notes the membership after a step of `raft`. Returns whether the owner has to send all peers a
+    /// [`report`](Self::report), before the messages of that step.
+    pub fn note_membership(&mut self, raft: &Raft) -> bool {
+        self.removals.note_membership(raft)
+    }
+
+    /// Returns the log index at which `member` was removed, if that is known to have been requested.
+    #[must_use]
+    pub fn requested_removal(&self, member: MemberId) -> Option<LogIndex> {
+        self.removals.requested.get(&member).copied()
     }
 
     /// Returns the intent of this member.
@@ -125,12 +151,15 @@ impl Voters {
     pub fn report(&self) -> Report {
         let absent = self.absences.iter().map(|(member, absence)| (*member, absence.ticks));
         let absent = absent.filter(|(_, ticks)| *ticks > 0).collect();
-        Report { count: Some(self.config.count), intent: self.intent, absent }
+        let removed = self.removals.requested.clone();
+        Report { count: Some(self.config.count), intent: self.intent, absent, removed }
     }
 
     /// Handles a tick, which has taken the time of `elapsed` ticks. Returns the next request if this member leads, and the
     /// membership should change.
     pub fn tick(&mut self, raft: &Raft, elapsed: u64) -> Option<Request> {
+        self.removals.forgetting = None;
+        self.removals.drop_overwritten(raft);
         raft.leader()?;
         self.count_absences(raft, elapsed.max(1));
         if raft.role() != Role::Leader || is_changing(raft) {
@@ -147,7 +176,13 @@ impl Voters {
         let members: Vec<_> = raft.membership().contacts.keys().map(|id| self.member(raft, *id)).collect();
         let choice =
             Choice { config: self.config, counts: fewest..=most, leader: raft.id(), members: &members };
-        choice.request(raft.membership_index())
+        let request = choice.request(raft.membership_index())?;
+        if let Request::Change { changes, .. } = &request
+            && let [Change::Remove(member)] = changes[..]
+        {
+            self.removals.forgetting = Some(member);
+        }
+        Some(request)
     }
 
     fn count_absences(&mut self, raft: &Raft, elapsed: u64) {

@@ -302,7 +302,7 @@ impl Driver {
                 self.next_latch.renew();
             }
             for input in self.local.requests.begin(kind, now) {
-                self.local.replica.step(reading, input, &mut self.local.outputs);
+                self.local.step_at(reading, input);
             }
         }
     }

@@ -18,9 +18,9 @@ use crate::error::Error;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::MemberId;
 use crate::net::{Endpoint, SessionId};
-use crate::raft::Envelope;
+use crate::raft::{Envelope, Message};
 use crate::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
-use crate::replica::{Input, Output, Replica};
+use crate::replica::{ClockReading, Input, Output, Replica};
 
 /// Token of requests whose result is not needed.
 pub(super) const NO_TOKEN: u64 = 0;
@@ -80,8 +80,12 @@ impl Local {
     }
 
     pub(super) fn step(&mut self, input: Input) {
-        let now = self.clock.read();
+        self.step_at(self.clock.read(), input);
+    }
+
+    pub(super) fn step_at(&mut self, now: ClockReading, input: Input) {
         self.replica.step(now, input, &mut self.outputs);
+        self.votes.note_membership(&self.endpoint, self.replica.raft());
     }
 
     pub(super) fn is_v3_enabled(&self) -> bool {
@@ -111,6 +115,9 @@ impl Local {
         // Members that were replaced stay in the membership for long, and must not slow down each heartbeat round.
         if self.votes.is_automatic() && !self.sessions.contains_key(&envelope.to) {
             return;
+        }
+        if matches!(envelope.message, Message::Removed { .. }) {
+            self.votes.explain_removal(&self.endpoint, envelope.to);
         }
         let clock = self.clock;
         let version = self.versions.get(&envelope.to).copied().unwrap_or_default();

@@ -51,13 +51,15 @@ pub(super) fn decode_report(bytes: &[u8]) -> Option<Report> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::ids::LogIndex;
     use crate::voters::Intent;
 
     #[test]
     fn golden_bytes_of_a_report() {
-        let report =
-            Report { count: Some(3), intent: Intent::Leave, absent: [(MemberId::new(7), 200)].into() };
-        let bytes = [0, 1, 3, 2, 1, 7, 200];
+        let (absent, removed) =
+            ([(MemberId::new(7), 200)].into(), [(MemberId::new(5), LogIndex::new(9))].into());
+        let report = Report { count: Some(3), intent: Intent::Leave, absent, removed };
+        let bytes = [0, 1, 3, 2, 1, 7, 200, 1, 5, 9];
         assert_eq!((encode_report(&report), decode_report(&bytes)), (bytes.to_vec(), Some(report)));
     }
 }

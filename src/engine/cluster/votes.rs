@@ -1,7 +1,7 @@
 //! Automatic voters in the engine: gives [`Voters`] its ticks and connections, and exchanges its reports.
 //!
-//! A member with the setting `voters` reports on each new connection, and when its intent changes. A member without the
-//! setting only replies, so that both can name the disagreement.
+//! A member with the setting `voters` reports on each new connection, when its intent changes, and before it tells of a
+//! removal. A member without the setting only replies, so that both can name the disagreement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::config::{ClusterConfig, TICK};
 use super::message_codec::{VERSION_WITH_VOTERS_REPORT, send_report};
 use crate::engine::clock::Clock;
-use crate::model::ids::MemberId;
+use crate::model::ids::{LogIndex, MemberId};
 use crate::net::Endpoint;
 use crate::raft::{Raft, Request};
 use crate::voters::{Intent, Report, Voters};
@@ -120,8 +120,29 @@ impl Votes {
         let intent = if raft.is_stopped() { self.intent().max(Intent::Abstain) } else { self.intent() };
         let Some(voters) = self.voters.as_mut().filter(|voters| voters.intent() != intent) else { return };
         voters.set_intent(intent);
-        let report = voters.report();
-        self.listeners.iter().for_each(|peer| send_report(endpoint, *peer, &report));
+        self.report(endpoint, &self.listeners);
+    }
+
+    /// Call this after each step that can change the membership, and before its messages are sent.
+    pub(super) fn note_membership(&mut self, endpoint: &Endpoint, raft: &Raft) {
+        if self.voters.as_mut().is_some_and(|voters| voters.note_membership(raft)) {
+            self.report(endpoint, &self.listeners);
+        }
+    }
+
+    /// Sends a report to a peer that is about to be told of its removal, so that it knows the reason.
+    pub(super) fn explain_removal(&self, endpoint: &Endpoint, peer: MemberId) {
+        self.report(endpoint, self.listeners.get(&peer));
+    }
+
+    /// See [`Voters::requested_removal`].
+    pub(super) fn requested_removal(&self, member: MemberId) -> Option<LogIndex> {
+        self.voters.as_ref()?.requested_removal(member)
+    }
+
+    fn report<'a>(&self, endpoint: &Endpoint, peers: impl IntoIterator<Item = &'a MemberId>) {
+        let Some(report) = self.voters.as_ref().map(Voters::report) else { return };
+        peers.into_iter().for_each(|peer| send_report(endpoint, *peer, &report));
     }
 
     /// Handles a tick. Returns a request for this member's core, if it leads.

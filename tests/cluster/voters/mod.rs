@@ -50,6 +50,24 @@ fn write(store: &Store, key: &str) {
     wait_until("a write", || store.set(key, "1").is_ok());
 }
 
+/// Removes a member, also if an attempt has an unknown outcome.
+fn remove(store: &Store, member: MemberId) {
+    let cluster = store.cluster().unwrap();
+    wait_until("the removal", || {
+        matches!(cluster.remove(member), Ok(()) | Err(Error::Denied { reason: LeaderError::NoSuchMember }))
+    });
+}
+
+fn leave(store: &Store) {
+    wait_until("the member has left", || store.cluster().unwrap().leave().is_ok());
+}
+
+#[track_caller]
+fn assert_stays_out(store: &Store, removed: MemberId) {
+    wait_until("it has noticed", || store.cluster().unwrap().is_removed() || id(store) != removed);
+    assert_eq!(id(store), removed, "it has joined anew");
+}
+
 #[test]
 fn further_members_stand_by_and_a_learner_never_votes() {
     let cluster = start(1, 3);
@@ -159,16 +177,27 @@ fn a_voter_that_has_closed_is_replaced_as_soon_as_there_is_a_standby() {
 fn a_running_member_that_an_operator_removes_stays_out() {
     let cluster = start(3, 3);
     let standby = cluster.store(cluster.add().unwrap());
-    let is_removed = || standby.cluster().unwrap().is_removed();
-    // A member that stalls at that moment misses its removal, and joins anew as a forgotten one does.
-    let stays_out = (0..5).any(|_| {
-        write(&standby, "/in_sync");
-        let removed = id(&standby);
-        cluster.store(0).cluster().unwrap().remove(removed).unwrap();
-        wait_until("it has noticed", || is_removed() || id(&standby) != removed);
-        is_removed()
-    });
-    assert!(stays_out);
+    let removed = id(&standby);
+    remove(&cluster.store(0), removed);
+    assert_stays_out(&standby, removed);
+}
+
+#[test]
+fn a_member_that_an_operator_removes_while_it_is_cut_off_stays_out_until_it_is_opened_again() {
+    let cluster = start(1, 1);
+    let away = cluster.add().unwrap();
+    let removed = id(&cluster.store(away));
+    cluster.isolate(&[away]);
+    // An open connection would deliver the entry later.
+    remove(&cluster.restart(0, false).unwrap(), removed);
+    // The member that tells it has not seen the removal happen.
+    let successor = cluster.store(cluster.add().unwrap());
+    leave(&cluster.store(0));
+    cluster.stop(0);
+    cluster.heal();
+    assert_stays_out(&cluster.store(away), removed);
+    cluster.restart(away, false).unwrap();
+    wait_for_roles(&successor, &["n3"], &["n2"]);
 }
 
 #[test]

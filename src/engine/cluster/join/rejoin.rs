@@ -5,8 +5,8 @@
 //!       a leader answers ──► it stands by, or still votes
 //!       "you were removed" ── Join ──► new id ──► `Replica::rejoin`
 //! ```
-//! A member that sees its own removal in the log was there when it happened. So an operator or the member itself has
-//! asked for it, and the member stays out until it is opened again.
+//! A member that an operator removes while it runs stays out until it is opened again, as does one that leaves or is
+//! replaced. It sees that removal in its log, or in the report of the peer that tells it.
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
 
@@ -31,6 +31,8 @@ pub(in crate::engine::cluster) struct Rejoin {
     search: Option<Receiver<Finding>>,
     /// Log index of the membership with which this member has started.
     first_membership: LogIndex,
+    /// Number of leaders that this process had seen by then.
+    earlier_leaders: u64,
     state: State,
 }
 
@@ -64,6 +66,7 @@ impl Rejoin {
             ticks_left: pause_ticks,
             search: None,
             first_membership: local.replica.raft().membership_index(),
+            earlier_leaders: 0,
             state: State::Member,
         }
     }
@@ -76,9 +79,13 @@ impl Rejoin {
     /// Handles the news that this member was removed. Returns whether it joins anew.
     pub(in crate::engine::cluster) fn handle_removal(&mut self, local: &Local) -> bool {
         let raft = local.replica.raft();
-        let was_present =
-            !raft.membership().contains(raft.id()) && raft.membership_index() > self.first_membership;
-        if was_present || local.votes.intent() == Intent::Leave {
+        // The leader sends no entries to a member that it forgets.
+        let in_log = (!raft.membership().contains(raft.id())).then(|| raft.membership_index());
+        // A member that has had no leader was opened after its removal, or has never connected.
+        let has_had_leader = local.status.get().leader_changes > self.earlier_leaders;
+        let reported = local.votes.requested_removal(raft.id()).filter(|_| has_had_leader);
+        let is_requested = in_log.or(reported).is_some_and(|index| index > self.first_membership);
+        if is_requested || local.votes.intent() == Intent::Leave {
             return false;
         }
         (self.state, self.ticks_left) = (State::Forgotten, 0);
@@ -99,6 +106,7 @@ impl Rejoin {
         match self.state {
             State::Welcome(member) if local.replica.can_rejoin() => {
                 (self.state, self.first_membership) = (State::Member, local.replica.applied().index);
+                self.earlier_leaders = local.status.get().leader_changes;
                 return Some(member);
             }
             State::Welcome(_) => {}
