@@ -259,20 +259,18 @@ fn a_forgotten_member_finds_a_cluster_of_strangers_by_its_name() {
 #[test]
 #[ignore = "long"]
 fn absence_outlasts_the_members_that_have_seen_it_begin() {
-    let replacements = || {
-        let cluster = start_cluster(1, |builder| builder.voters(1).forget_after(3 * FORGET_AFTER));
-        let mut current = 0;
-        // Each member lives for less than the time to forget.
-        wait_until("the first member is forgotten", || {
-            let old = std::mem::replace(&mut current, cluster.add().unwrap());
-            cluster.stop(old);
-            std::thread::sleep(Duration::from_secs(1));
-            !names(&cluster.store(current), false).contains(&"n1".to_owned())
-        });
-        current
-    };
-    // On a busy machine, a member can stop before its successor has taken over the count, which then begins again.
-    assert!((0..4).any(|_| replacements() <= 16), "it was forgotten for lack of space");
+    let cluster = start_cluster(1, |builder| builder.voters(1).forget_after(FORGET_AFTER));
+    cluster.kill(cluster.add().unwrap());
+    let mut current = 0;
+    // Each member lives for less than the time to forget. It leaves, so that n2 is not forgotten for lack of space.
+    let is_forgotten = (0..100).any(|_| {
+        let old = std::mem::replace(&mut current, cluster.add().unwrap());
+        leave(&cluster.store(old));
+        cluster.stop(old);
+        std::thread::sleep(FORGET_AFTER / 6);
+        !names(&cluster.store(current), false).contains(&"n2".to_owned())
+    });
+    assert!(is_forgotten);
 }
 
 #[test]
