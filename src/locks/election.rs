@@ -23,7 +23,7 @@ use crate::watch::Watch;
 /// assert_eq!(leaders.recv(), Some(None));
 ///
 /// let lock = election.campaign("10.0.0.1:80").wait()?;
-/// assert_eq!(election.leader().unwrap().value, "10.0.0.1:80");
+/// assert_eq!(election.try_leader()?.unwrap().value, "10.0.0.1:80");
 /// assert_eq!(leaders.recv().flatten().unwrap().token, lock.token());
 ///
 /// lock.release().wait()?;
@@ -73,14 +73,26 @@ impl Election {
     ///
     /// # Panics
     ///
-    /// If the store is a mirror without the key of the election: `None` would claim that there is no leader.
-    /// [`Election::leaders`] returns this as an error.
+    /// If the store is a mirror without the key of the election: `None` would claim that there is no leader. Code that
+    /// may run on a mirror calls [`Election::try_leader`].
     #[must_use]
+    #[track_caller]
     pub fn leader(&self) -> Option<Leader> {
-        if let Err(error) = self.store.engine().check_mirrored(&super::parse(&self.key).ok()?) {
-            panic!("{error}");
+        match self.try_leader() {
+            Ok(leader) => leader,
+            Err(Error::InvalidKey { .. }) => None,
+            Err(error) => panic!("{error}; `Election::try_leader` returns this as an error"),
         }
-        leader(&self.store, &self.key)
+    }
+
+    /// The current leader, as this member or mirror has it. `None` if there is none.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidKey`], and [`Error::NotMirrored`] if the store is a mirror without the key.
+    pub fn try_leader(&self) -> Result<Option<Leader>, Error> {
+        self.store.engine().check_mirrored(&super::parse(&self.key)?)?;
+        Ok(leader(&self.store, &self.key))
     }
 
     /// Returns the current leader, and then the newest one after each change.

@@ -29,8 +29,13 @@ fn a_lock_outside_the_prefixes_is_never_taken_for_free() {
         assert_not_mirrored(mirror.semaphore(key, 2).acquire().wait(), key);
         assert_not_mirrored(mirror.election(key).campaign("me").wait(), key);
         assert_not_mirrored(mirror.election(key).leaders(), key);
-        assert!(catch_unwind(AssertUnwindSafe(|| mirror.election(key).leader())).is_err());
+        assert_not_mirrored(mirror.election(key).try_leader(), key);
+        let panic = catch_unwind(AssertUnwindSafe(|| mirror.election(key).leader())).unwrap_err();
+        assert!(panic.downcast_ref::<String>().unwrap().contains("`Election::try_leader`"));
     }
+    assert_eq!(mirror.election("/jobs/weekly").try_leader().unwrap(), None);
+    let invalid = mirror.election("/jobs/weekly/\0");
+    assert!(matches!(invalid.try_leader(), Err(Error::InvalidKey { .. })) && invalid.leader().is_none());
     assert_not_mirrored(mirror.register("/web/1", "", TIMEOUT).wait(), "/web/1");
     let lease = mirror.lease(TIMEOUT).wait().unwrap();
     assert_not_mirrored(lease.put("/web/1", "").wait(), "/web/1");
