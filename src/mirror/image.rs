@@ -4,17 +4,19 @@
 //!   History … History │ Nodes … Nodes │ End         changes and nodes are encoded as in a snapshot
 //! ```
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{FRAME_BYTES_MAX, Position, Prefixes};
+use super::{FRAME_BYTES_MAX, Position, Prefixes, change_bytes};
 use crate::model::codec::{self, Slice};
 use crate::model::event::Change;
 use crate::model::ids::{Index, Timestamp};
 use crate::node::Node;
 use crate::tree::{ImageError, Loader, NodeImages, decode_changes, encode_change};
+use crate::watch::HistoryLimits;
 
 /// Size at which a part with changes is complete.
 const PART_BYTES: usize = 64 << 10;
@@ -62,10 +64,8 @@ impl Image {
         time: Timestamp,
     ) -> Self {
         history.retain(|change| change.index() <= position.index && prefixes.matches(change));
-        let bytes = |change: &Change| change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes);
-        if let Some(last) =
-            history.iter().rposition(|change| bytes(change) > FRAME_BYTES_MAX - 2 * PART_BYTES)
-        {
+        let is_too_large = |change: &Arc<Change>| change_bytes(change) > FRAME_BYTES_MAX - 2 * PART_BYTES;
+        if let Some(last) = history.iter().rposition(is_too_large) {
             history_from = history[last].index().next();
             history.drain(..=last);
         }
@@ -95,10 +95,21 @@ impl Image {
 #[derive(Default)]
 pub struct ImageLoader {
     nodes: Loader,
-    history: Vec<Arc<Change>>,
+    history: VecDeque<Arc<Change>>,
+    /// Size of the keys and values in `history`.
+    history_bytes: usize,
+    /// Index after the last change that was dropped.
+    kept_from: Index,
+    limits: Option<HistoryLimits>,
 }
 
 impl ImageLoader {
+    /// Creates a loader that drops the oldest changes of the history beyond `limits`. The default keeps all.
+    #[must_use]
+    pub fn within(limits: HistoryLimits) -> Self {
+        Self { limits: Some(limits), ..Self::default() }
+    }
+
     /// Adds the next part. After the last one, returns the image, and is ready for another.
     ///
     /// # Errors
@@ -106,12 +117,12 @@ impl ImageLoader {
     /// If the part is invalid, or does not fit the earlier ones.
     pub fn add(&mut self, part: ImagePart) -> Result<Option<Image>, ImageError> {
         match part {
-            ImagePart::History(bytes) => {
-                decode_changes(&bytes, &mut self.history).map_err(ImageError::Decode)?
-            }
+            ImagePart::History(bytes) => self.add_history(&bytes)?,
             ImagePart::Nodes(chunk) => load_chunk(&mut self.nodes, &chunk)?,
             ImagePart::End { history_from, position, time } => {
-                let Self { nodes, history } = std::mem::take(self);
+                let next = Self { limits: self.limits, ..Self::default() };
+                let Self { nodes, history, kept_from, .. } = std::mem::replace(self, next);
+                let (history, history_from) = (Vec::from(history), history_from.max(kept_from));
                 // No tree can have counted that far, and the index would soon overflow.
                 if position.index.get() > u64::MAX / 2 || history_from > position.index.next() {
                     return Err(ImageError::Indexes);
@@ -127,6 +138,29 @@ impl ImageLoader {
             }
         }
         Ok(None)
+    }
+
+    fn add_history(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
+        let size = |change: &Change| -> usize {
+            change
+                .prev_node
+                .iter()
+                .chain([&change.node])
+                .map(|node| node.key().len() + node.value().len())
+                .sum()
+        };
+        let mut changes = Vec::new();
+        decode_changes(bytes, &mut changes).map_err(ImageError::Decode)?;
+        self.history_bytes += changes.iter().map(|change| size(change)).sum::<usize>();
+        self.history.extend(changes);
+        while let Some(limits) = self.limits
+            && (self.history.len() > limits.changes || self.history_bytes > limits.bytes)
+            && let Some(oldest) = self.history.pop_front()
+        {
+            self.history_bytes -= size(&oldest);
+            self.kept_from = Index::new(oldest.index().get().saturating_add(1));
+        }
+        Ok(())
     }
 }
 

@@ -184,7 +184,8 @@ impl Connector {
         self
     }
 
-    /// Maximum size of the history: see [`Builder::history_bytes`](super::Builder::history_bytes).
+    /// Maximum size of the history: see [`Builder::history_bytes`](super::Builder::history_bytes). Of a member's longer
+    /// history, the mirror keeps the newest changes.
     pub fn history_bytes(mut self, bytes: usize) -> Self {
         self.config.history.bytes = bytes;
         self

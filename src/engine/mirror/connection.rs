@@ -167,8 +167,8 @@ impl Connection {
         }))
     }
 
-    /// Waits for more bytes, and returns their number.
-    pub(super) fn receive(&mut self) -> Result<usize, Setback> {
+    /// Waits for more bytes.
+    pub(super) fn receive(&mut self) -> Result<(), Setback> {
         if self.decoded > 0 {
             self.buffer.drain(..std::mem::take(&mut self.decoded));
             self.buffer.shrink_to(8 * READ_BYTES);
@@ -179,7 +179,7 @@ impl Connection {
                 Ok(0) => return Err(Setback::Passing("it has closed the connection".to_owned())),
                 Ok(count) => {
                     self.buffer.extend_from_slice(&bytes[..count]);
-                    return Ok(count);
+                    return Ok(());
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
@@ -191,7 +191,7 @@ impl Connection {
         let left = Some(Clock::until(deadline)).filter(|left| !left.is_zero());
         let left = left.ok_or_else(|| io::Error::from(ErrorKind::TimedOut))?;
         with_raw!(&self.socket, raw => raw.set_read_timeout(Some(left)))?;
-        self.receive().map(drop)
+        self.receive()
     }
 }
 

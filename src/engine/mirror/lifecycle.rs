@@ -10,7 +10,7 @@ use crossbeam_channel::bounded;
 use parking_lot::{Condvar, Mutex};
 
 use super::cache::SettingsStates;
-use super::{Cache, Inner, LONG_WAIT, MirrorConfig, MirrorEngine, Session};
+use super::{Cache, Inner, LONG_WAIT, MirrorConfig, MirrorEngine, Session, content_bytes_max};
 use crate::engine::admission::Ticket;
 use crate::engine::clock::TIMEOUT_MAX;
 use crate::engine::result::pending;
@@ -41,9 +41,8 @@ impl MirrorEngine {
     }
 
     fn new(store: StoreConfig, config: MirrorConfig) -> Self {
-        let bytes_max = store.tree_bytes.saturating_add(store.history.bytes);
         let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
-            Cache::load(path, &config.cache_header(), bytes_max)
+            Cache::load(path, &config.cache_header(), content_bytes_max(&store))
                 .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
         });
         let clock = Clock::start(Timestamp::default());

@@ -35,12 +35,12 @@ pub(crate) use connection::Credentials;
 pub use members::Setback;
 pub use session::{Attempt, Session};
 
-use super::LogStats;
 use super::admission::Ticket;
 use super::clock::TIMEOUT_MAX;
 use super::result::pending::{Answer, Queued, WriteResult};
 use super::result::responder::{Responder, ResultIfDropped};
 use super::shared::{Deadline, Shared};
+use super::{LogStats, StoreConfig};
 use crate::error::Error;
 use crate::mirror::{Ask, Followed, Prefixes, Reply};
 use crate::model::event::Change;
@@ -120,6 +120,11 @@ impl MirrorConfig {
         let user = self.credentials.user.as_ref().map(|(user, _)| user.clone());
         CacheHeader { user, prefixes: (*self.prefixes).clone(), settings: Vec::new() }
     }
+}
+
+/// Returns the maximum size of the content that a mirror takes at once, from a member or its cache.
+fn content_bytes_max(store: &StoreConfig) -> usize {
+    store.tree_bytes.saturating_add(store.history.bytes)
 }
 
 impl MirrorEngine {

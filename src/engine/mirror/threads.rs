@@ -9,8 +9,10 @@ use parking_lot::MutexGuard;
 
 use super::connection::Connection;
 use super::members::Setback;
-use super::{Attempt, Inner, MirrorEngine};
-use crate::mirror::{Changes, FRAME_BYTES_MAX, Image, ImageLoader, ToMirror, Welcome};
+use super::{Attempt, Inner, MirrorEngine, content_bytes_max};
+use crate::mirror::{
+    Changes, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror, Welcome, change_bytes,
+};
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::tree::Tree;
@@ -20,10 +22,10 @@ use crate::watch::History;
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// Content that has come since the last position.
-#[derive(Default)]
 struct Incoming {
     changes: Vec<Arc<Change>>,
     image: ImageLoader,
+    /// Size of the changes, or of the nodes of the image. Its history has limits of its own.
     bytes: usize,
 }
 
@@ -82,21 +84,14 @@ impl MirrorEngine {
 
     /// Reads and applies frames until the session has left the member, or the connection fails.
     fn follow(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Setback> {
-        let config = &self.shared.config;
-        let (mut incoming, limit) =
-            (Incoming::default(), config.tree_bytes.saturating_add(config.history.bytes));
+        let image = ImageLoader::within(self.shared.config.history);
+        let mut incoming = Incoming { changes: Vec::new(), image, bytes: 0 };
         loop {
             self.inner.lock().session.listen(None);
             while let Some(frame) = connection.next_frame(FRAME_BYTES_MAX)? {
                 match frame {
                     ToMirror::Changes(changes) => self.take_changes(changes, &mut incoming)?,
-                    ToMirror::Image(part) => {
-                        let invalid = |error| Setback::Invalid(format!("its image is invalid: {error}"));
-                        incoming.changes.clear();
-                        if let Some(image) = incoming.image.add(part).map_err(invalid)? {
-                            self.take_image(image)?;
-                        }
-                    }
+                    ToMirror::Image(part) => self.take_image_part(part, &mut incoming)?,
                     ToMirror::Answer(answer) => {
                         self.step(|inner, now| inner.session.answered(now, answer))?
                     }
@@ -116,24 +111,25 @@ impl MirrorEngine {
                 }
             }
             self.step(|inner, now| inner.session.listen(Some(now)));
-            incoming.bytes += connection.receive()?;
-            if incoming.bytes > limit {
-                let why = "its content does not fit (setting `tree_bytes`): raise it, or mirror less";
-                return Err(Setback::Unfit(why.to_owned()));
-            }
+            connection.receive()?;
         }
     }
 
     fn take_changes(self: &Arc<Self>, mut frame: Changes, incoming: &mut Incoming) -> Result<(), Setback> {
-        let is_part = frame.position.is_none() && !frame.changes.is_empty();
-        incoming.changes.append(&mut frame.changes);
         // Connections share the frame of a large change, so its state of the member may be old.
-        if is_part {
+        if frame.position.is_none() && !frame.changes.is_empty() {
+            if incoming.bytes > content_bytes_max(&self.shared.config) {
+                // The next connection asks for an image, which may be far smaller.
+                return Err(Setback::Invalid("its changes do not fit (setting `history_bytes`)".to_owned()));
+            }
+            incoming.bytes += frame.changes.iter().map(|change| change_bytes(change)).sum::<usize>();
+            incoming.changes.append(&mut frame.changes);
             return Ok(());
         }
         if let Some(position) = frame.position {
             let _content = self.content.lock();
-            let changes = std::mem::take(&mut incoming.changes);
+            let mut changes = std::mem::take(&mut incoming.changes);
+            changes.append(&mut frame.changes);
             incoming.bytes = 0;
             self.inner.lock().session.check_position(position, false)?;
             let are_mirrored = changes.iter().all(|change| self.config.prefixes.matches(change));
@@ -153,7 +149,20 @@ impl MirrorEngine {
         Ok(())
     }
 
-    fn take_image(self: &Arc<Self>, image: Image) -> Result<(), Setback> {
+    fn take_image_part(self: &Arc<Self>, part: ImagePart, incoming: &mut Incoming) -> Result<(), Setback> {
+        if !std::mem::take(&mut incoming.changes).is_empty() {
+            incoming.bytes = 0;
+        }
+        if let ImagePart::Nodes(chunk) = &part {
+            incoming.bytes += chunk.len();
+        }
+        if incoming.bytes > content_bytes_max(&self.shared.config) {
+            let why = "its content does not fit (setting `tree_bytes`): raise it, or mirror less";
+            return Err(Setback::Unfit(why.to_owned()));
+        }
+        let invalid = |error| Setback::Invalid(format!("its image is invalid: {error}"));
+        let Some(image) = incoming.image.add(part).map_err(invalid)? else { return Ok(()) };
+        incoming.bytes = 0;
         let _content = self.content.lock();
         let own = self.step(|inner, _| {
             inner.session.check_position(image.position, true).map(|()| inner.session.position())

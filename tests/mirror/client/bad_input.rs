@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use base64::Engine as _;
-use spinney::{Connector, Error, Store};
+use spinney::{Connector, Error, Event, Index, Store};
 
 use super::{Member, PATIENCE, url, wait_for_problem, wait_for_text};
 use crate::support::http_client::Client;
@@ -164,4 +164,33 @@ fn the_limits_of_mirror_and_member_apply() {
     member.store.set("/a", vec![0; 100_000]).unwrap();
     let error = member.connector().tree_bytes(1_000).history_bytes(0).connect().unwrap_err();
     assert_says(&error, &["`tree_bytes`", "mirror less"]);
+}
+
+#[test]
+fn a_mirror_keeps_as_much_of_the_history_as_its_limits_allow() {
+    let member = Member::start();
+    let set = |_| member.store.set("/a", vec![0; 10_000]).unwrap().index();
+    let indexes: Vec<_> = (0..50).map(set).collect();
+    // Each change has the previous value, too.
+    for (history_bytes, kept) in [(0, 0), (50_000, 2), (210_000, 10)] {
+        let mirror = member.connector().tree_bytes(20_000).history_bytes(history_bytes).connect().unwrap();
+        assert_eq!(mirror.get("/a").unwrap().modified(), indexes[49]);
+        let is_kept = |index: &&Index| {
+            let event = mirror.watch("/a").since(**index).start().map(|watch| watch.recv_timeout(PATIENCE));
+            matches!(event, Ok(Ok(Event::Change(change))) if change.index() == **index)
+        };
+        assert!(indexes.iter().filter(is_kept).eq(&indexes[50 - kept..]), "{history_bytes}");
+    }
+}
+
+#[test]
+fn a_mirror_takes_an_image_if_the_changes_that_it_has_missed_exceed_its_limits() {
+    let member = Member::start();
+    member.store.set("/a", "first").unwrap();
+    let mirror = member.connector().tree_bytes(20_000).history_bytes(0).connect().unwrap();
+    member.link.cut();
+    (0..50).for_each(|_| drop(member.store.set("/a", vec![0; 10_000]).unwrap()));
+    member.store.set("/a", "last").unwrap();
+    member.link.mend();
+    wait_for_text(&mirror, "/a", "last");
 }

@@ -9,11 +9,10 @@ mod tests;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::mirror::{FRAME_BYTES_MAX, Position, Prefixes, Stamp};
+use crate::mirror::{FRAME_BYTES_MAX, Position, Prefixes, Stamp, change_bytes};
 use crate::model::event::{Change, Event};
 use crate::model::ids::Index;
 use crate::model::key::Key;
-use crate::node::Node;
 use crate::store::Store;
 use crate::watch::{Watch, WatchRequest};
 
@@ -104,11 +103,6 @@ impl<'a> Feed<'a> {
             Event::Change(_) | Event::Resync(_) => self.has_gap = true,
         }
     }
-}
-
-/// Returns the size of a change in memory. It is more than that of a frame with this change.
-pub(super) fn change_bytes(change: &Change) -> usize {
-    change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes)
 }
 
 /// Removes the changes up to `index` from `received`. Returns them in order, and each once.

@@ -11,7 +11,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::deadlines::{Deadlines, Reading};
-use super::feed::{Feed, Taken, change_bytes};
+use super::feed::{Feed, Taken};
 use super::greeting::{self, Start};
 use super::login::Login;
 use super::reports::Reports;
@@ -24,7 +24,7 @@ use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::transport::upgrade::{Stop, UpgradedStream};
 use crate::mirror::{
     Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, HELLO_BYTES_MAX, Hello, Image, Position, Reply,
-    Request, ToMember, ToMirror,
+    Request, ToMember, ToMirror, change_bytes,
 };
 use crate::model::event::Change;
 use crate::model::ids::Index;
