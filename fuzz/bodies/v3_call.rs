@@ -33,18 +33,22 @@ pub(crate) fn run(bytes: &[u8]) {
             let (path, kind) = if is_json { (json, "application/json") } else { (grpc, "application/grpc") };
             let pieces = Pieces(input.chunks(piece_bytes).rev().map(Bytes::copy_from_slice).collect());
             let request = Request::post(path).header("content-type", kind).body(Body::new(pieces)).unwrap();
-            let body = router.call(request).await.unwrap().into_body().collect().await.unwrap();
-            (body.trailers().cloned(), body.to_bytes())
+            let (head, body) = router.call(request).await.unwrap().into_parts();
+            let body = body.collect().await.unwrap();
+            let (trailers, body) = (body.trailers().cloned(), body.to_bytes());
+            assert_eq!(head.status.is_success(), !(is_json && body.starts_with(b"{\"error")));
+            (trailers, body)
         };
         let (split, whole) =
             (call(METHODS[0], usize::from(first) + 1).await, call(METHODS[0], usize::MAX).await);
         // An error overtakes the renewals that are not answered yet.
         let error = |(trailers, body): &(Option<HeaderMap>, Bytes)| match trailers {
             Some(trailers) => trailers.get("grpc-message").map(|message| message.as_bytes().to_vec()),
-            None => body
-                .split(|byte| *byte == b'\n')
-                .find(|line| line.starts_with(b"{\"error"))
-                .map(<[u8]>::to_vec),
+            None => body.split(|byte| *byte == b'\n').find_map(|line| {
+                // Before the first message, an error has the form of a call without streams.
+                let error = &serde_json::from_slice::<serde_json::Value>(line).ok()?["error"];
+                error["message"].as_str().or(error.as_str()).map(Vec::from)
+            }),
         };
         assert_eq!(error(&split), error(&whole));
         assert!(error(&whole).is_some() || split == whole);

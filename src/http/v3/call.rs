@@ -61,6 +61,12 @@ impl Call {
             .any(|name| self.parts.headers.get(name).is_some_and(|value| value == "true"))
     }
 
+    /// Completes when a client of HTTP/1 has closed its sending side. HTTP/2 drops the call of a client that leaves.
+    fn half_closed(&self) -> impl Future<Output = ()> + use<> {
+        let client = self.parts.extensions.get::<Client>().filter(|_| self.parts.version < Version::HTTP_2);
+        if_any(client.cloned().map(|client| async move { client.connection.half_closed().await }))
+    }
+
     /// Returns a future that completes when a call that waits has to end. It holds a permit of `Limits::waits`.
     fn interruption(&self) -> Result<impl Future<Output = Status> + use<>, Status> {
         let permit: WatchPermit = self.context.watch_permit().or(Err(Status::TOO_MANY_REQUESTS))?;
@@ -131,18 +137,12 @@ impl Exchange {
         F: Future<Output = Result<R, Status>> + Send,
     {
         Self { waits: true, ..self }.unary(async |call, request| {
-            let interruption = call.interruption()?;
-            // HTTP/2 drops the call of a client that leaves.
-            let client =
-                call.parts.extensions.get::<Client>().filter(|_| call.parts.version < Version::HTTP_2);
-            let connection = client.map(|client| Arc::clone(&client.connection));
+            let (interruption, half_closed) = (call.interruption()?, call.half_closed());
             tokio::select! {
                 biased;
                 result = handler(call, request) => result,
                 status = interruption => Err(status),
-                () = if_any(connection.as_ref().map(|connection| connection.half_closed())) => {
-                    Err(Status::new(Code::Unavailable, "the client has closed the connection"))
-                }
+                () = half_closed => Err(Status::new(Code::Unavailable, "the client has closed the connection")),
             }
         })
     }
@@ -161,15 +161,15 @@ impl Exchange {
             let grace = call.context.limits().body_timeout / 3;
             let (interruption, timeout) = (call.interruption()?, wire::timeout(&call.parts.headers));
             let (requests, memory) = (Requests::new(encoding, body), call.context.memory().clone());
-            let mut response =
-                encoding.response(wire::stream_body(encoding, memory, async move |responses| {
-                    tokio::select! {
-                        biased;
-                        status = interruption => Err(status),
-                        result = within(timeout, handler(call, requests, responses)) => result,
-                        Some(status) = async { refusal.as_ref()?; sleep(grace).await; refusal } => Err(status),
-                    }
-                }));
+            let body = wire::stream_body(encoding, memory, call.half_closed(), async move |responses| {
+                tokio::select! {
+                    biased;
+                    status = interruption => Err(status),
+                    result = within(timeout, handler(call, requests, responses)) => result,
+                    Some(status) = async { refusal.as_ref()?; sleep(grace).await; refusal } => Err(status),
+                }
+            });
+            let mut response = encoding.response(body.await?);
             response.extensions_mut().insert(Waits);
             Ok(response)
         })

@@ -1,6 +1,7 @@
 //! Encodings, their errors and limits, and who may call at all.
 
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -88,6 +89,11 @@ fn json_has_the_paths_and_errors_of_etcd() {
     assert_eq!(post(address, "/v3/kv/range", &[], ""), (400, error.to_owned()));
     let (status, body) = post(address, "/v3/kv/put", &[], r#"{"key":"not base64!"}"#);
     assert!(status == 400 && body.contains(r#"the field \"key\" has an invalid value"#), "{body}");
+    for method in ["revoke", "timetolive", "leases"] {
+        let [short, long] = ["/v3", "/v3/kv"]
+            .map(|prefix| post(address, &format!("{prefix}/lease/{method}"), &[], r#"{"ID":1}"#));
+        assert!(short == long && short.1.starts_with('{'), "{short:?} {long:?}");
+    }
     assert_eq!(post(address, "/v3/kv/nothing", &[], "{}").0, 404);
     let read = http_client::Client::new(address).unwrap().call("GET", "/v3/kv/range", None).unwrap();
     assert_eq!(read.head.status, 405);
@@ -321,4 +327,48 @@ fn a_client_without_rights_cannot_keep_a_silent_stream() {
             "{error:?}"
         );
     }
+}
+
+#[test]
+fn a_stream_of_json_that_fails_before_its_first_message_has_the_status_of_its_error() {
+    let (_store, _running, address) = serve();
+    for target in ["/v3/watch", "/v3/lease/keepalive", "/v3/election/observe"] {
+        let (status, body) = post(address, target, &[], r#"{"x":"#);
+        let error: Value = serde_json::from_str(&body).unwrap();
+        assert!(
+            status == 400 && error["code"] == 3 && error["error"].is_string(),
+            "{target}: {status} {body}"
+        );
+    }
+    let late = r#"{"error":"context deadline exceeded","message":"context deadline exceeded","code":4}"#;
+    let without_leader = post(address, "/v3/election/observe", &[("Grpc-Timeout", "50m")], "{}");
+    assert_eq!(without_leader, (504, late.to_owned()));
+    assert_eq!(post(address, "/v3/lease/keepalive", &[], ""), (200, String::new()));
+
+    let (status, body) = post(address, "/v3/watch", &[], r#"{"create_request":{"key":"YQ=="}} x"#);
+    let lines: Vec<Value> = body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let [first, last] = &lines[..] else { panic!("{body}") };
+    assert!(status == 200 && first["result"]["created"] == true, "{status} {body}");
+    assert!(last["error"]["grpc_code"] == 3 && last["error"]["http_code"] == 400, "{body}");
+}
+
+#[test]
+fn a_stream_of_json_without_a_message_lasts_as_long_as_its_client_reads() {
+    let (_store, _running, address) = serve_with(|limits| limits.waits = 1);
+    let observe = || {
+        let mut client = http_client::Client::new(address).unwrap();
+        client.send("POST", "/v3/election/observe", &[], Some(br#"{"name":"YQ=="}"#)).unwrap();
+        client.stream().shutdown(Shutdown::Write).unwrap();
+        (client.head().unwrap().status == 200).then_some(client)
+    };
+    let first = observe().unwrap();
+    // With a reset, one probe finds that the client is gone.
+    socket2::SockRef::from(first.stream()).set_linger(Some(Duration::ZERO)).unwrap();
+    drop(first);
+    let mut second = None;
+    wait_until("the permit is free", || observe().map(|client| second = Some(client)).is_some());
+    Client::grpc(address).put_key("a/1", "leader");
+    let mut chunks = std::iter::from_fn(|| second.as_mut().unwrap().chunk().unwrap());
+    let line: Value = serde_json::from_slice(&chunks.find(|chunk| chunk != b" ").unwrap()).unwrap();
+    assert_eq!(text(&line["result"]["kv"]["value"]), "leader");
 }

@@ -123,15 +123,29 @@ pub(crate) fn response_body(encoding: Encoding, message: &dyn Message, capacity:
     Body::new(ResponseBody { encoding, handler: None, unsent, trailers })
 }
 
-/// Returns the body of a call whose responses `handler` sends.
-pub(crate) fn stream_body<M, F: Future<Output = Result<(), Status>> + Send + 'static>(
+/// Returns the body of a call whose responses `handler` sends. With JSON, it waits for the first one, so that an earlier
+/// error has its own HTTP status, as in etcd. `half_closed` ends that wait: only a body finds out if the client is gone.
+pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send + 'static>(
     encoding: Encoding,
     memory: MemoryBudget,
+    half_closed: impl Future<Output = ()>,
     handler: impl FnOnce(Responses<M>) -> F,
-) -> Body {
-    let unsent = Arc::default();
+) -> Result<Body, Status> {
+    let unsent = Arc::<Mutex<Unsent>>::default();
     let responses = Responses { encoding, unsent: Arc::clone(&unsent), memory, message: PhantomData };
-    Body::new(ResponseBody { encoding, handler: Some(Box::pin(handler(responses))), unsent, trailers: None })
+    let mut handler: Handler = Box::pin(handler(responses));
+    let can_begin = || encoding == Encoding::Grpc || !unsent.lock().bytes.is_empty();
+    tokio::select! {
+        biased;
+        result = &mut handler => match result {
+            Err(status) if !can_begin() => return Err(status),
+            result => handler = Box::pin(async { result }),
+        },
+        // No waker is needed: only the handler sends, and it has just been polled.
+        () = poll_fn(|_| if can_begin() { Poll::Ready(()) } else { Poll::Pending }) => {}
+        () = half_closed => {}
+    }
+    Ok(Body::new(ResponseBody { encoding, handler: Some(handler), unsent, trailers: None }))
 }
 
 type Handler = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
