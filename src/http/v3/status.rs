@@ -8,6 +8,7 @@ use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::http::api::members::Membership;
 use crate::model::ids::MemberId;
+use crate::problem::ProblemKind::{DiskFull, OnlyDeletes, TreeFull};
 use crate::store::Store;
 
 /// Version of etcd that `Status` reports. Go's clients can refuse an older one.
@@ -17,7 +18,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
     let (context, store) = (&call.context, call.store());
     let (leader, applied) = (Membership::of(context).leader, store.position().0.get());
     let no_leader = leader.is_none().then(|| Status::NO_LEADER.message.into_owned());
-    let no_space = no_space(store).map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id));
+    let no_space = no_space(&call).await.map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id));
     // etcdctl divides by the size.
     let db_size = i64::try_from(context.status().await.tree_bytes).unwrap_or(i64::MAX).max(1);
     Ok(StatusResponse {
@@ -39,7 +40,7 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
         let message = "an alarm begins and ends with its cause: see `spinney cluster-health`";
         return Err(Status::new(Code::Unimplemented, message));
     }
-    let alarms = no_space(call.store()).filter(|_| request.alarm != AlarmType::Corrupt).into_iter().collect();
+    let alarms = no_space(&call).await.filter(|_| request.alarm != AlarmType::Corrupt).into_iter().collect();
     Ok(AlarmResponse { header: current_header(&call.context), alarms })
 }
 
@@ -65,11 +66,12 @@ pub(super) async fn members(call: Call, request: MemberListRequest) -> Result<Me
     Ok(MemberListResponse { header: header(&call.context, 0), members: members.collect() })
 }
 
-/// Returns the alarm of this member while its log is full.
-fn no_space(store: &Store) -> Option<AlarmMember> {
-    store
-        .why_full()
-        .map(|_| AlarmMember { member_id: store.identity().member.get(), alarm: AlarmType::NoSpace })
+/// Returns the alarm of this member while its log or its tree is full, or its leader refuses data.
+async fn no_space(call: &Call) -> Option<AlarmMember> {
+    let (_, problems) = call.context.read_state(|store| store.engine().log_status()).await;
+    let refuses = problems.iter().any(|problem| matches!(problem.kind, DiskFull | OnlyDeletes | TreeFull));
+    let alarm = AlarmMember { member_id: call.context.member_id().get(), alarm: AlarmType::NoSpace };
+    (refuses || call.store().why_full().is_some()).then_some(alarm)
 }
 
 #[cfg(feature = "cluster")]
