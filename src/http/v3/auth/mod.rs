@@ -13,7 +13,7 @@ use super::header::current_header;
 use super::wire::Status;
 use super::wire::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
 use crate::http::api::auth::KeyRights;
-use crate::http::api::auth::token::{self, Login};
+use crate::http::api::auth::token::{self, BadCredentials, Login};
 use crate::http::api::context::ApiContext;
 use crate::model::edit::Author;
 use crate::tree::v3::KeyRange;
@@ -44,6 +44,10 @@ pub(super) struct Caller(Login);
 
 impl Caller {
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, Status> {
+        let login = Login::of(context, parts).await;
+        let Err(BadCredentials::Token) = login else { return Ok(Self(login?)) };
+        // Another member may have issued the token, for a user or a password that this one has yet to apply.
+        context.store().latest_v3_view().await?;
         Ok(Self(Login::of(context, parts).await?))
     }
 

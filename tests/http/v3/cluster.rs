@@ -1,0 +1,161 @@
+//! Members of a cluster: what they report, tokens of other members, and clients that require a leader.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use spinney::http::Running;
+use spinney::testing::Cluster;
+
+use super::client::{Client, Error, Stream, b64, number};
+use super::requests::{etcd_error, items, key, merged};
+use crate::harness::{self, call_as};
+use crate::support::{transfer_to, wait_until, with_sizes_of_run};
+
+/// Starts three members with v3, and a server for each.
+fn start() -> (Cluster, [Running; 3], [SocketAddr; 3]) {
+    let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();
+    for member in 0..3 {
+        wait_until("v3 is enabled", || cluster.store(member).enable_v3().is_ok());
+    }
+    let servers = [0, 1, 2].map(|member| harness::serve(&cluster.store(member)).0);
+    let addresses = servers.each_ref().map(|server| server.addresses()[0]);
+    (cluster, servers, addresses)
+}
+
+/// Repeats `attempt` while it is `Unavailable`: on a busy machine, there can be an election at any time.
+fn retry<T>(mut attempt: impl FnMut() -> Result<T, Error>) -> T {
+    let mut result = None;
+    wait_until("a leader answers", || !matches!(result.insert(attempt()), Err(Error { code: 14, .. })));
+    result.unwrap().unwrap()
+}
+
+#[test]
+fn each_member_reports_the_leader_its_term_and_all_members() {
+    let (cluster, _servers, addresses) = start();
+    let handles = [0, 1, 2].map(|member| cluster.store(member).cluster().unwrap());
+    let ids = handles.each_ref().map(|member| json!(member.member_id().get().to_string()));
+    let clients = addresses.map(Client::grpc);
+    // At least one of these begins a term.
+    [0, 1].into_iter().for_each(|member| transfer_to(&cluster.store(member)));
+    let mut cluster_ids = Vec::new();
+    for (client, id) in clients.iter().zip(&ids) {
+        let mut status = Value::Null;
+        wait_until("the member knows the leader and its term", || {
+            status = client.call("maintenance/status", json!({})).unwrap();
+            cluster.leader().is_some_and(|leader| {
+                let term = json!(handles[leader].term().get().to_string());
+                status["leader"] == ids[leader]
+                    && status["raftTerm"] == term
+                    && status["header"]["raft_term"] == term
+            })
+        });
+        assert_eq!(status["header"]["member_id"], *id);
+        cluster_ids.push(status["header"]["cluster_id"].take());
+    }
+    assert!(cluster_ids.iter().all(|id| id.is_string() && *id == cluster_ids[0]), "{cluster_ids:?}");
+
+    wait_until("the list has the URL of each member", || {
+        let list = retry(|| clients[2].call("cluster/member/list", json!({"linearizable": true})));
+        ids.iter().zip(addresses).all(|(id, address)| {
+            let urls = json!([format!("http://{address}")]);
+            items(&list["members"]).iter().any(|member| member["ID"] == *id && member["clientURLs"] == urls)
+        })
+    });
+}
+
+#[test]
+fn a_token_is_valid_on_each_member_even_if_that_is_behind() {
+    let (cluster, _servers, addresses) = start();
+    let manage = |resource: &str, body: Value| {
+        let (root, target) = (format!("Basic {}", b64("root:root")), format!("/v2/auth/{resource}"));
+        // A repetition of a change that has been applied is a conflict.
+        wait_until(resource, || call_as(addresses[0], &root, "PUT", &target, Some(body.clone())).0 < 500);
+    };
+    manage("users/root", json!({"user": "root", "password": "root"}));
+    manage("enable", json!({}));
+    let clients = addresses.map(Client::grpc);
+    assert_eq!(retry(|| clients[2].call("auth/status", json!({})))["enabled"], true);
+
+    cluster.isolate(&[2]);
+    retry(|| clients[0].call("auth/status", json!({})));
+    manage("users/amy", json!({"user": "amy", "password": "amy", "roles": ["root"]}));
+    let login = retry(|| clients[0].call("auth/authenticate", json!({"name": "amy", "password": "amy"})));
+    let amy = clients.each_ref().map(|client| client.with("token", login["token"].as_str().unwrap()));
+    // This member has not heard of the user, so it cannot tell yet whether the token is invalid.
+    let error = amy[2].with("grpc-timeout", "200m").call("kv/range", key("a")).unwrap_err();
+    assert!([4, 14].contains(&error.code), "{error:?}");
+    cluster.heal();
+    for client in amy.iter().rev() {
+        retry(|| client.call("kv/put", key("a")));
+    }
+    let forged = clients[2].with("token", "forged");
+    wait_until("the refusal", || forged.call("kv/put", key("a")) == etcd_error(16, "invalid auth token"));
+}
+
+/// Begins a stream, and reads its first response.
+fn open(client: &Client, method: &str, request: Value) -> Stream {
+    retry(|| {
+        let mut stream = client.stream(method);
+        stream.send(request.clone());
+        stream.next().map(|_| stream)
+    })
+}
+
+/// Begins a call for the lock `job`, and waits until its key is in the queue.
+fn contend(client: &Client) -> Stream {
+    retry(|| {
+        let lease = number(&client.call("lease/grant", json!({"TTL": 3_600}))?["ID"]);
+        let mut call = client.stream("lock/lock");
+        call.send(json!({"name": b64("job"), "lease": lease}));
+        call.close();
+        let has_joined =
+            || !retry(|| client.call("kv/range", key(format!("job/{lease:x}"))))["kvs"].is_null();
+        wait_until("the key is in the queue", || call.has_answered() || has_joined());
+        if call.has_answered() { Err(call.next().unwrap_err()) } else { Ok(call) }
+    })
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_without_a_leader_ends_only_the_calls_that_require_one() {
+    let (cluster, _servers, addresses) = start();
+    let [grpc, json] = Client::both(addresses[0]);
+    retry(|| grpc.call("kv/put", key("job/holder")));
+    let watch = json!({"create_request": key("a")});
+    let patient = [&grpc, &json].map(|client| open(client, "watch", watch.clone()));
+    let requiring = [grpc.with("hasleader", "true"), json.with("grpc-metadata-hasleader", "true")];
+    let (mut streams, mut locks) = (Vec::new(), Vec::new());
+    for client in &requiring {
+        streams.push(open(client, "watch", watch.clone()));
+        streams.push(open(client, "lease/keepalive", json!({"ID": 9})));
+        streams.push(open(client, "election/observe", json!({"name": b64("job")})));
+        locks.push(contend(client));
+    }
+
+    cluster.isolate(&[0]);
+    let no_leader = etcd_error(14, "no leader");
+    for mut stream in streams {
+        assert_eq!(stream.next().err(), no_leader.clone().err());
+    }
+    for mut lock in locks {
+        // A read of the queue may have been in progress, and have timed out.
+        assert_eq!(lock.next().unwrap_err().code, 14);
+    }
+    wait_until("the member misses its leader", || {
+        grpc.call("maintenance/status", json!({})).unwrap()["errors"] == json!(["etcdserver: no leader"])
+    });
+    let local = merged(key("a"), json!({"serializable": true}));
+    grpc.call("kv/range", local.clone()).unwrap();
+    for client in &requiring {
+        assert_eq!(
+            [client.call("kv/range", local.clone()), client.call("watch", watch.clone())],
+            [no_leader.clone(), no_leader.clone()]
+        );
+    }
+
+    cluster.heal();
+    retry(|| requiring[0].call("kv/put", key("a")));
+    for mut stream in patient {
+        assert_eq!(stream.next().unwrap().unwrap()["events"][0]["kv"]["key"], b64("a"));
+    }
+}
