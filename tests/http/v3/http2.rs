@@ -35,6 +35,15 @@ struct Frame {
     payload: Vec<u8>,
 }
 
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let mut frame = Vec::new();
+    frame.put_uint(payload.len() as u64, 3);
+    frame.extend([kind, flags]);
+    frame.put_u32(stream);
+    frame.extend(payload);
+    frame
+}
+
 impl Connection {
     fn open(address: SocketAddr) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
@@ -48,12 +57,8 @@ impl Connection {
     }
 
     fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        let mut frame = Vec::new();
-        frame.put_uint(payload.len() as u64, 3);
-        frame.extend([kind, flags]);
-        frame.put_u32(stream);
         // A test notices a closed connection when it reads.
-        let _ = self.0.write_all(&[&frame, payload].concat());
+        let _ = self.0.write_all(&frame(kind, flags, stream, payload));
     }
 
     fn request(&mut self, stream: u32, method: &str, host: &str, path: &str) {
@@ -210,4 +215,25 @@ fn reset_streams_release_their_watches() {
     wait_until("the other watches", || store.status().watches.watchers == 50);
     drop(connection);
     wait_until("no watch", || store.status().watches.watchers == 0);
+}
+
+#[test]
+fn streams_and_unseen_resets_of_a_connection_are_limited() {
+    const MAX_CONCURRENT_STREAMS_4096: &[u8] = b"\x00\x03\x00\x00\x10\x00";
+    let (_running, address) = harness::serve(&Store::in_memory());
+    let settings = Connection::open(address).until(SETTINGS).unwrap().payload;
+    assert!(settings.chunks(6).any(|setting| setting == MAX_CONCURRENT_STREAMS_4096), "{settings:?}");
+
+    let outlasts = |resets: u32| {
+        let request = |stream| frame(HEADERS, END | END_HEADERS, stream, b"\x82\x86\x04\x08/version");
+        let streams = (0..resets).map(|n| 2 * n + 1);
+        let frames = streams.flat_map(|stream| [request(stream), frame(RESET, 0, stream, &[0, 0, 0, 8])]);
+        let mut connection = Connection::open(address);
+        let _ = connection.0.write_all(&frames.collect::<Vec<_>>().concat());
+        connection.send(PING, 0, 0, &[0; 8]);
+        connection.until(PING).is_some()
+    };
+    assert!(outlasts(1_024));
+    // The server may see some of the streams before their resets arrive.
+    wait_until("the connection ends", || !outlasts(2_000));
 }

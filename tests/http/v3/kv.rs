@@ -173,6 +173,32 @@ fn of_several_errors_a_request_gets_the_one_that_etcd_reports() {
 }
 
 #[test]
+fn a_guard_or_a_node_in_the_way_is_a_failed_precondition() {
+    by_both(|store, client| {
+        let check =
+            |app: Option<&spinney::Node>| app.map_or(Ok(()), |_| Err("/app is ≥ 100 % full".to_owned()));
+        let _guard = store.guard("/app", check).wait().unwrap();
+        store.set("/dir/_%value/file", "1").unwrap();
+        for (name, reason) in [("/app/port", "/app is ≥ 100 % full"), ("/dir", "/dir/_%value is in the way")]
+        {
+            let error = client.call("kv/put", key(name)).unwrap_err();
+            assert!(error.code == 9 && error.message.contains(reason), "{error:?}");
+        }
+        assert!(client.all_keys().is_empty());
+    });
+}
+
+#[test]
+fn the_keys_of_apisix_can_be_written() {
+    by_both(|_, client| {
+        let keys = ["consumers/", "consumers/amy", "consumers/amy/credentials/1", "routes/", "routes/1"];
+        let keys = keys.map(|key| format!("/apisix/{key}"));
+        keys.iter().for_each(|key| _ = client.put_key(key, "init_dir"));
+        assert_eq!(client.all_keys(), keys);
+    });
+}
+
+#[test]
 fn one_range_may_exceed_the_buffers_but_a_transaction_cannot_multiply_it() {
     let (store, _running, address) = super::serve_with(|limits| limits.buffer_bytes = 100_000);
     let names: Vec<_> = (0..2_000).map(|n| format!("/many/{n:04}")).collect();

@@ -11,13 +11,18 @@ use crate::support::patiently;
 mod auth;
 #[allow(dead_code, reason = "some calls are for tests that need other features")]
 mod client;
+#[cfg(feature = "testing")]
+mod cluster;
 mod election;
 mod http2;
 mod kv;
 mod lease;
 mod lock;
 mod requests;
+mod space;
 mod status;
+#[cfg(feature = "tls")]
+mod tls;
 mod watch;
 mod wire;
 

@@ -152,6 +152,16 @@ fn a_renewal_has_no_event_and_an_expiry_is_a_deletion() {
 }
 
 #[test]
+fn renewals_of_a_lease_take_no_space_in_the_history() {
+    let (_store, _running, address) = serve_store(Store::builder().history(3));
+    let client = Client::grpc(address);
+    ["1", "2"].into_iter().for_each(|value| _ = client.put_key("a", value));
+    client.grant(1);
+    (0..10).for_each(|_| drop(client.call("lease/keepalive", json!({"ID": 1})).unwrap()));
+    assert_eq!(events(&mut watch(&client, json!({"start_revision": 2}))), ["2 a=1", "3 a=2"]);
+}
+
+#[test]
 fn the_keys_of_a_removed_directory_outlast_a_restart() {
     for has_snapshot in [false, true] {
         let directory = tempfile::tempdir().unwrap();
