@@ -5,7 +5,8 @@ set -eu
 seconds=${1:-120}
 [ $# -eq 0 ] || shift
 [ $# -gt 0 ] || set -- key command tree_model image log_recovery snapshot frame handshake message joining http_request \
-    mirror env_file properties_file yaml_file json_file settings_json duration pem proxy_events v3_call v3_key v3_message
+    mirror env_file properties_file yaml_file json_file settings_json duration pem proxy_events v3_call v3_key v3_message \
+    http2_authority
 for target; do
     found=$(mktemp -d) fewest=$(mktemp -d)
     mkdir -p "corpus/$target"

@@ -20,6 +20,9 @@ mod frame;
 #[cfg(feature = "cluster")]
 #[path = "../fuzz/bodies/handshake.rs"]
 mod handshake;
+#[cfg(feature = "v3")]
+#[path = "../fuzz/bodies/http2_authority.rs"]
+mod http2_authority;
 #[cfg(feature = "http")]
 #[path = "../fuzz/bodies/http_request.rs"]
 mod http_request;
@@ -172,6 +175,12 @@ fn proxy_events() {
 #[test]
 fn mirror() {
     replay("mirror", mirror::run);
+}
+
+#[cfg(feature = "v3")]
+#[test]
+fn http2_authority() {
+    replay("http2_authority", http2_authority::run);
 }
 
 #[cfg(feature = "v3")]
