@@ -72,10 +72,10 @@ impl<'de> Deserialize<'de> for Childless {
     }
 }
 
-impl From<&Error> for Failure {
-    fn from(error: &Error) -> Self {
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
         let unavailable = match error {
-            Error::Unavailable { may_have_applied, .. } => Some(*may_have_applied),
+            Error::Unavailable { may_have_applied, .. } => Some(may_have_applied),
             _ => None,
         };
         let reason = match error.root_cause() {
@@ -105,12 +105,6 @@ impl From<&Error> for Failure {
             other => Reason::Other(other.code(), explain(other)),
         };
         Self { unavailable, reason }
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::from(&error)
     }
 }
 

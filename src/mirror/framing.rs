@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
-use crate::model::codec::{self, DecodeError};
+use crate::model::codec;
 
 /// Maximum length of a frame.
 pub const FRAME_BYTES_MAX: usize = 60 << 20;
@@ -20,23 +20,13 @@ const _: () = assert!(FRAME_BYTES_MAX < codec::ENCODED_BYTES_MAX);
 
 /// Reason why a frame cannot be sent or received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FrameError {
-    /// The frame exceeds a limit.
-    TooLong {
-        /// Length of the frame.
-        bytes: usize,
-        /// Maximum length.
-        limit: usize,
-    },
-    /// The bytes are no frame.
-    Invalid(DecodeError),
-}
+pub struct FrameError(String);
 
 /// Appends `frame` to `bytes`.
 ///
 /// # Errors
 ///
-/// [`FrameError::TooLong`] beyond [`FRAME_BYTES_MAX`]. Nothing is appended then.
+/// If it is longer than [`FRAME_BYTES_MAX`]. Nothing is appended then.
 pub fn encode(frame: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), FrameError> {
     let start = bytes.len();
     bytes.extend([0; LENGTH_BYTES]);
@@ -44,7 +34,7 @@ pub fn encode(frame: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), FrameEr
     let length = bytes.len() - start - LENGTH_BYTES;
     if length > FRAME_BYTES_MAX {
         bytes.truncate(start);
-        return Err(FrameError::TooLong { bytes: length, limit: FRAME_BYTES_MAX });
+        return Err(too_long(length, FRAME_BYTES_MAX));
     }
     bytes[start..start + LENGTH_BYTES].copy_from_slice(&(length as u32).to_le_bytes());
     Ok(())
@@ -60,20 +50,21 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<Option<
     let Some((length, rest)) = bytes.split_first_chunk() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
     if length > limit {
-        return Err(FrameError::TooLong { bytes: length, limit });
+        return Err(too_long(length, limit));
     }
     let Some(body) = rest.get(..length) else { return Ok(None) };
-    Ok(Some((codec::decode(body).map_err(FrameError::Invalid)?, LENGTH_BYTES + length)))
+    let frame =
+        codec::decode(body).map_err(|error| FrameError(format!("a frame cannot be decoded: {error}")))?;
+    Ok(Some((frame, LENGTH_BYTES + length)))
+}
+
+fn too_long(bytes: usize, limit: usize) -> FrameError {
+    FrameError(format!("a frame of {bytes} bytes exceeds the limit of {limit} between mirror and member"))
 }
 
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong { bytes, limit } => {
-                write!(f, "a frame of {bytes} bytes exceeds the limit of {limit} between mirror and member")
-            }
-            Self::Invalid(error) => write!(f, "a frame cannot be decoded: {error}"),
-        }
+        f.write_str(&self.0)
     }
 }
 
@@ -81,6 +72,6 @@ impl std::error::Error for FrameError {}
 
 impl From<FrameError> for Error {
     fn from(error: FrameError) -> Self {
-        Self::Remote { code: None, message: error.to_string() }
+        Self::Remote { code: None, message: error.0 }
     }
 }

@@ -1,6 +1,5 @@
 //! [`Connector`]: the options of a mirror.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +54,7 @@ use crate::tls::mirror::ClientTls;
 /// # }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 #[must_use = "call `connect` to open the mirror"]
 pub struct Connector {
     /// The error is the reason why a URL is invalid. It has no password.
@@ -240,7 +239,7 @@ impl Connector {
     pub fn connect(self) -> Result<Store, Error> {
         let config = self.check()?;
         let mirror = MirrorEngine::connect(self.config, config)?;
-        let (election_timeout, warning) = (mirror.election_timeout(), mirror.warning());
+        let (election_timeout, warning) = (mirror.election_timeout(), mirror.cache_warning.clone());
         let engine = Engine::from(mirror).with_warning(warning);
         Ok(match election_timeout {
             Some(timeout) => Store::with_election_timeout(engine, timeout),
@@ -301,15 +300,5 @@ impl MirrorStatus {
     pub(super) fn of(mirror: &MirrorEngine) -> Self {
         let (member, age) = mirror.member_and_age();
         Self { member, prefixes: mirror.config.prefixes.keys().to_vec(), age }
-    }
-}
-
-impl fmt::Debug for Connector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connector")
-            .field("urls", &self.addresses)
-            .field("prefixes", &self.prefixes)
-            .field("credentials", &self.credentials)
-            .finish_non_exhaustive()
     }
 }

@@ -158,7 +158,7 @@ impl Files {
 
 /// Encrypted connection to a member. Clones share it: one thread may read while others write.
 ///
-/// A read may time out and be repeated. After a failed write, the connection is of no use.
+/// A read may time out or be interrupted, and be repeated. After a failed write, the connection is of no use.
 #[derive(Clone)]
 pub(crate) struct TlsStream(Arc<Shared>);
 
@@ -208,12 +208,7 @@ impl Shared {
 
 impl Read for TlsStream {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        loop {
-            match self.0.session.read(&self.0.socket, bytes) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => return result.map_err(|error| self.0.files.explain(error)),
-            }
-        }
+        self.0.session.read(&self.0.socket, bytes).map_err(|error| self.0.files.explain(error))
     }
 }
 

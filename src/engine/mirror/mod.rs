@@ -82,7 +82,7 @@ pub(crate) struct MirrorEngine {
     /// The cache, as it was at the start.
     cached: Option<Cache>,
     /// Reason why the file was of no use then.
-    cache_warning: Option<String>,
+    pub(crate) cache_warning: Option<String>,
     /// The process that has the threads. In a fork, `inner` may stay locked.
     process: Process,
     #[cfg(feature = "tracing")]
@@ -149,8 +149,7 @@ impl MirrorEngine {
         let result = action(inner, now);
         let is_earlier =
             inner.session.tick(now).is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
-        if is_earlier || inner.session.has_outbox() || inner.session.is_silent() || inner.session.has_ended()
-        {
+        if is_earlier || inner.session.needs_writer() {
             self.wake_writer.notify_one();
         }
         self.changed.notify_all();
@@ -308,10 +307,6 @@ impl MirrorEngine {
     fn trace_problems(&self) {
         #[cfg(feature = "tracing")]
         self.reported.lock().update(self.log_status().1);
-    }
-
-    pub(crate) fn warning(&self) -> Option<String> {
-        self.cache_warning.clone()
     }
 
     pub(super) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {

@@ -456,9 +456,9 @@ impl<T> Session<T> {
         std::mem::take(&mut self.requests.done)
     }
 
-    /// Whether there are bytes for the current connection.
-    pub fn has_outbox(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| !link.outbox.is_empty())
+    /// Whether the writer has work: bytes to send, a connection to close, or its own end.
+    pub(super) fn needs_writer(&self) -> bool {
+        self.has_ended() || self.link.as_ref().is_some_and(|link| link.is_silent || !link.outbox.is_empty())
     }
 
     /// Whether the member has missed its heartbeats. The connection is to be closed then.

@@ -124,8 +124,9 @@ fn frames_and_the_cache_keep_their_bytes() {
         lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(reply) }));
     }
     for error in errors(&key, node) {
-        assert_eq!(format!("{:?}", Error::from(Failure::from(&error))), format!("{error:?}"));
-        lines += &frame(ToMirror::Answer(Answer { number: 3, result: Err(error.into()) }));
+        let (shown, failure) = (format!("{error:?}"), Failure::from(error));
+        assert_eq!(format!("{:?}", Error::from(failure.clone())), shown);
+        lines += &frame(ToMirror::Answer(Answer { number: 3, result: Err(failure) }));
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
 

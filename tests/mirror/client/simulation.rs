@@ -225,9 +225,8 @@ impl World {
         connection.to_mirror.extend(answers);
         // A member that closes gives up on writes that are still on their way to the leader.
         if connection.is_leaving && (connection.running.is_empty() || self.fault(3)) {
-            let unknown = Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
-            let answer =
-                |request: &Request| Answer { number: request.number, result: Err((&unknown).into()) };
+            let unknown = || Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
+            let answer = |request: &Request| Answer { number: request.number, result: Err(unknown().into()) };
             connection.to_mirror.extend(connection.running.iter().map(answer).map(ToMirror::Answer));
             connection.frozen_until = self.now + self.random.below(3_000);
             connection.to_mirror.push_back(ToMirror::Goodbye(None));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::login::Login;
+use super::requests::confirm;
 use super::rights;
 use crate::error::Error;
 use crate::http::api::context::ApiContext;
@@ -62,10 +63,7 @@ pub(super) async fn greet(
     }
     let store = context.store();
     let deadline = Instant::now() + Duration::from_millis(hello.timeout_ms).min(WAIT_MAX);
-    let is_confirmed = match store.linearizable_read() {
-        Some(read) => matches!(timeout_at(deadline, read).await, Ok(Ok(()))),
-        None => true,
-    };
+    let is_confirmed = matches!(timeout_at(deadline, confirm(store)).await, Ok(Ok(())));
     if login.is_stale(store.index()) {
         login.renew(context).await?;
     }

@@ -28,7 +28,6 @@ mod session;
 mod socket;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::http::header::UPGRADE;
 use axum::http::request::Parts;
@@ -51,34 +50,24 @@ const PROTOCOL: HeaderValue = HeaderValue::from_static(mirror::UPGRADE);
 
 /// State that the connections of all mirrors of a server share.
 pub(super) struct Mirrors {
-    connected: AtomicUsize,
+    /// Each session holds a clone.
+    sessions: Arc<()>,
     image_permits: Semaphore,
     frames: SharedFrames,
 }
 
 impl Mirrors {
     pub(super) fn new() -> Self {
-        let image_permits = Semaphore::new(IMAGES_MAX);
-        Self { connected: AtomicUsize::new(0), image_permits, frames: SharedFrames::default() }
+        Self {
+            sessions: Arc::new(()),
+            image_permits: Semaphore::new(IMAGES_MAX),
+            frames: SharedFrames::default(),
+        }
     }
 
     /// Number of mirrors that this server has accepted and still serves.
     pub(super) fn connected(&self) -> usize {
-        self.connected.load(Ordering::Relaxed)
-    }
-
-    fn count(&self) -> Counted<'_> {
-        self.connected.fetch_add(1, Ordering::Relaxed);
-        Counted(&self.connected)
-    }
-}
-
-/// Mirror that counts as connected until this is dropped.
-struct Counted<'a>(&'a AtomicUsize);
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        Arc::strong_count(&self.sessions) - 1
     }
 }
 

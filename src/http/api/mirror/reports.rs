@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::mirror::{Hello, Prefixes, Report};
+use crate::mirror::{Hello, Prefixes, Report, SettingsProblem};
 use crate::model::key::Key;
 use crate::settings::MirrorReporter;
 use crate::store::Store;
@@ -34,11 +34,9 @@ impl<'a> Reports<'a> {
         match &mut report.state {
             Some(state) if is_allowed && self.directories.len() < DIRECTORIES_MAX => {
                 self.directories.insert(directory.clone());
-                if let Some(problem) =
-                    state.problem.as_mut().filter(|problem| problem.reason.len() > TEXT_BYTES_MAX)
-                {
-                    let end = (0..=TEXT_BYTES_MAX).rfind(|end| problem.reason.is_char_boundary(*end));
-                    problem.reason = problem.reason[..end.unwrap_or_default()].to_owned();
+                if let Some(SettingsProblem { reason, .. }) = &mut state.problem {
+                    let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
+                    *reason = reason[..end.unwrap_or_default()].to_owned();
                 }
             }
             None if was_known => {}

@@ -242,7 +242,7 @@ fn within<'a>(timing: Timing, read: impl Future<Output = Result<Reply, Error>> +
 }
 
 /// Makes a linearizable read.
-async fn confirm(store: &Store) -> Result<(), Error> {
+pub(super) async fn confirm(store: &Store) -> Result<(), Error> {
     match store.linearizable_read() {
         Some(read) => read.await,
         None => Ok(()),

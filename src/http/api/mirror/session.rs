@@ -23,8 +23,8 @@ use crate::http::api::context::ApiContext;
 use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::transport::upgrade::{Stop, UpgradedStream};
 use crate::mirror::{
-    Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, HELLO_BYTES_MAX, Hello, Image, Position, Reply,
-    Request, ToMember, ToMirror, change_bytes,
+    Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, Position, Reply, Request,
+    ToMember, ToMirror, change_bytes,
 };
 use crate::model::event::Change;
 use crate::model::ids::Index;
@@ -65,10 +65,10 @@ pub(super) async fn serve(context: &ApiContext, mut login: Login, stream: Upgrad
     let greeting = async {
         let hello = receive_hello(context, &mut socket).await?;
         let (welcome, start) = greeting::greet(context, &mut login, &hello).await?;
-        let frame_bytes_max = welcome.frame_bytes_max as usize;
+        socket.frame_bytes_max = welcome.frame_bytes_max as usize;
         socket.send(&ToMirror::Welcome(welcome)).await?;
         socket.flush().await?;
-        Ok((hello, start, frame_bytes_max))
+        Ok((hello, start))
     };
     // The box frees the memory of the greeting, which would be a part of the task for good.
     let greeted = tokio::select! {
@@ -76,10 +76,10 @@ pub(super) async fn serve(context: &ApiContext, mut login: Login, stream: Upgrad
         () = &mut stop => Err(Abort::Broken),
     };
     let end = match greeted {
-        Ok((_, Start::Nothing, _)) => Abort::Refused(None),
-        Ok((hello, start, frame_bytes_max)) => {
-            let _counted = context.mirrors().count();
-            Session::new(context, &hello, &mut socket, login, stop, frame_bytes_max).serve(start).await
+        Ok((_, Start::Nothing)) => Abort::Refused(None),
+        Ok((hello, start)) => {
+            let _counted = Arc::clone(&context.mirrors().sessions);
+            Session::new(context, &hello, &mut socket, login, stop).serve(start).await
         }
         Err(abort) => abort,
     };
@@ -90,7 +90,7 @@ pub(super) async fn serve(context: &ApiContext, mut login: Login, stream: Upgrad
 }
 
 async fn receive_hello(context: &ApiContext, socket: &mut Socket<'_>) -> Result<Hello, Abort> {
-    let frame = poll_fn(|task| socket.poll_frame(task, HELLO_BYTES_MAX));
+    let frame = poll_fn(|task| socket.poll_frame(task));
     match timeout(context.limits().body_timeout, frame).await {
         Ok(Ok((ToMember::Hello(hello), _))) => Ok(hello),
         Ok(Ok(_)) => {
@@ -106,7 +106,6 @@ struct Session<'a, 'b> {
     context: &'a ApiContext,
     hello: &'a Hello,
     socket: &'a mut Socket<'b>,
-    frame_bytes_max: usize,
     login: Login,
     /// `None` before the first content, and after a gap.
     feed: Option<Feed<'a>>,
@@ -129,13 +128,11 @@ impl<'a, 'b> Session<'a, 'b> {
         socket: &'a mut Socket<'b>,
         login: Login,
         stop: Stop,
-        frame_bytes_max: usize,
     ) -> Self {
         Self {
             context,
             hello,
             socket,
-            frame_bytes_max,
             login,
             feed: None,
             requests: Requests::new(context, hello.connection, hello.name.clone()),
@@ -212,7 +209,7 @@ impl<'a, 'b> Session<'a, 'b> {
             if self.leaving.is_some() || self.requests.is_full() {
                 return Ok(false);
             }
-            let Poll::Ready(received) = self.socket.poll_frame(task, self.frame_bytes_max) else {
+            let Poll::Ready(received) = self.socket.poll_frame(task) else {
                 return Ok(false);
             };
             match received {

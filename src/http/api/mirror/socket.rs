@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::http::api::context::ApiContext;
 use crate::http::transport::memory::{Reservation, SMALL_BYTES_MAX};
 use crate::http::transport::upgrade::UpgradedStream;
-use crate::mirror::{self, ToMember, ToMirror};
+use crate::mirror::{self, HELLO_BYTES_MAX, ToMember, ToMirror};
 use crate::model::event::Change;
 
 /// Maximum time for which a connection discards input after its last frame. Unread input would reset the connection,
@@ -26,6 +26,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Socket<'a> {
     context: &'a ApiContext,
     stream: UpgradedStream,
+    /// Maximum length of the next frame from the mirror.
+    pub(super) frame_bytes_max: usize,
     /// Input, of which the first `decoded` bytes are done.
     input: Vec<u8>,
     decoded: usize,
@@ -44,17 +46,25 @@ pub(super) enum InputError {
 
 impl<'a> Socket<'a> {
     pub(super) fn new(context: &'a ApiContext, stream: UpgradedStream) -> Self {
-        Self { context, stream, input: Vec::new(), decoded: 0, large_input: None, output: Vec::new() }
+        let (input, output) = Default::default();
+        Self {
+            context,
+            stream,
+            frame_bytes_max: HELLO_BYTES_MAX,
+            input,
+            decoded: 0,
+            large_input: None,
+            output,
+        }
     }
 
-    /// Polls for the next frame, of at most `limit` bytes. Returns it with its size.
+    /// Polls for the next frame. Returns it with its size.
     pub(super) fn poll_frame(
         &mut self,
         context: &mut Context<'_>,
-        limit: usize,
     ) -> Poll<Result<(ToMember, usize), InputError>> {
         loop {
-            let decoded = mirror::decode(&self.input[self.decoded..], limit);
+            let decoded = mirror::decode(&self.input[self.decoded..], self.frame_bytes_max);
             if let Some((frame, bytes)) = decoded.map_err(|error| InputError::Refused(error.into()))? {
                 self.decoded += bytes;
                 self.large_input = None;
