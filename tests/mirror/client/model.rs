@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use spinney::{Event, Index, Key, Node, Store, Transaction, View};
 
-use super::Member;
+use super::{Member, PATIENCE, url};
+use crate::support::proxy::Proxy;
 use crate::support::{Random, quick_and_long, seeds, side_by_side};
 
 const NAMES: [&str; 3] = ["a", "b", "_c"];
@@ -129,3 +130,15 @@ fn each_view_equals_that_of_the_member(count: u64) {
 }
 
 quick_and_long!(each_view_equals_that_of_the_member, 6, 120);
+
+#[test]
+fn a_transaction_of_several_frames_is_applied_at_once() {
+    let member = Member::start();
+    let link = Proxy::narrow(member.server.addresses()[0], 2_000_000);
+    let mirror = Store::connector([url(link.address())]).request_timeout(PATIENCE).connect().unwrap();
+    let watch = mirror.watch("/a").recursive().start().unwrap();
+    let set = |all, name| Transaction::set(all, format!("/a/{name}"), vec![0; 100_000]);
+    (0..5).fold(member.store.txn(), set).commit().unwrap();
+    watch.recv_timeout(PATIENCE).unwrap();
+    assert_eq!(mirror.list("/a").unwrap().len(), 5);
+}

@@ -5,11 +5,13 @@ use std::time::Duration;
 use socket2::SockRef;
 use spinney::Store;
 use spinney::http::Limits;
-use spinney::internals::mirror::ToMirror;
+use spinney::internals::mirror::{Ask, ToMirror};
+use spinney::testing::Cluster;
 
-use super::Member;
 use super::wire::{Wire, hello, set};
+use super::{Member, key};
 use crate::support::http_client::FOREVER;
+use crate::support::wait_until;
 
 const VALUE_BYTES: usize = 1 << 20;
 
@@ -57,6 +59,20 @@ fn a_stuck_mirror_is_closed_after_the_write_timeout() {
     member.wait_for_mirrors(0);
     assert!(stuck.read_to_goodbye().is_none());
     assert_eq!(member.store.status().watches.watchers, 0);
+}
+
+#[test]
+fn a_member_reads_no_further_request_while_1024_are_in_progress() {
+    let cluster = Cluster::start(2).unwrap();
+    let member = Member::of(cluster.store(0), Limits::default());
+    let mut wire = Wire::mirror(member.address, &["/app"]);
+    cluster.kill(1);
+    wait_until("there is no leader", || member.store.cluster().unwrap().leader().is_none());
+    let deadline = member.store.now().after(Duration::from_millis(500));
+    (0..1_024).for_each(|_| wire.submit_until(Ask::Latest, deadline));
+    wire.submit(Ask::Members(key("/app")));
+    assert!(wire.answer().is_err(), "the last request needs no leader, but has to wait for an earlier one");
+    assert!((0..1_024).any(|_| wire.answer().is_ok()));
 }
 
 #[test]
