@@ -11,8 +11,8 @@ use super::key::Key;
 use super::stamp::Revision;
 use crate::node::Node;
 
-/// Number of old changes that a log loads into the processor's cache at once, before it drops them one by one. The
-/// processor then waits for them together, not for one in each write.
+/// Number of changes or nodes that are loaded into the processor's cache at once, before they are dropped or read one
+/// by one. The processor then waits for them together.
 pub(crate) const PREFETCHED: usize = 32;
 
 /// Type of a change. `Display` gives etcd's name.

@@ -1,11 +1,12 @@
 //! The response to a transaction, in two steps, so that its memory can be reserved between them.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::selection::{Selection, select};
 use crate::http::api::context::ApiContext;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
+use crate::model::event::PREFETCHED;
 use crate::node::Node;
 use crate::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
 
@@ -55,11 +56,7 @@ impl Draft {
     }
 
     pub(super) fn complete(mut self) -> TxnResponse {
-        let mut lists = self.lists.lists.into_iter().map(|(files, shown)| match shown {
-            Shown::Nothing => Vec::new(),
-            Shown::Keys => files.iter().map(without_value).collect(),
-            Shown::All => files.iter().map(key_value).collect(),
-        });
+        let mut lists = self.lists.lists.into_iter().map(|(files, shown)| key_values(&files, shown));
         fill(&mut self.response, &mut lists);
         self.response
     }
@@ -136,7 +133,7 @@ impl Lists {
     fn count(&mut self, files: &[Node], shown: Shown) {
         let bytes = |file: &Node| match shown {
             Shown::Nothing => 0,
-            Shown::Keys => size_of::<KeyValue>() + file.key().len(),
+            Shown::Keys => size_of::<KeyValue>() + copied_bytes(file),
             Shown::All => size_of::<KeyValue>() + file.key().len() + file.value().len(),
         };
         self.bytes = files.iter().map(bytes).fold(self.bytes, usize::saturating_add);
@@ -169,17 +166,39 @@ fn fill(response: &mut TxnResponse, lists: &mut impl Iterator<Item = Vec<KeyValu
 
 /// Returns the message for the file of a key.
 pub(in crate::http::v3) fn key_value(file: &Node) -> KeyValue {
-    let value = match file.value() {
-        value if value.len() <= COPIED_BYTES_MAX => Bytes::copy_from_slice(value),
-        _ => Bytes::from_owner(SharedValue(file.clone())),
-    };
-    KeyValue { value, ..without_value(file) }
+    message(file, Shown::All, &mut BytesMut::with_capacity(copied_bytes(file)))
 }
 
-fn without_value(file: &Node) -> KeyValue {
-    let key = v3::key_of(file.key()).unwrap_or_default().into_owned().into();
+/// Returns the messages of a list. Several of them are loaded together, and share an allocation.
+fn key_values(files: &[Node], shown: Shown) -> Vec<KeyValue> {
+    let files = if shown == Shown::Nothing { &[] } else { files };
+    let mut messages = Vec::with_capacity(files.len());
+    for files in files.chunks(PREFETCHED) {
+        files.iter().for_each(Node::prefetch);
+        let mut buffer = BytesMut::with_capacity(files.iter().map(copied_bytes).sum());
+        messages.extend(files.iter().map(|file| message(file, shown, &mut buffer)));
+    }
+    messages
+}
+
+/// Returns the approximate number of bytes that the message of `file` copies.
+fn copied_bytes(file: &Node) -> usize {
+    file.key().len() + file.value().len().min(COPIED_BYTES_MAX)
+}
+
+fn message(file: &Node, shown: Shown, buffer: &mut BytesMut) -> KeyValue {
+    let mut copy = |bytes: &[u8]| {
+        buffer.extend_from_slice(bytes);
+        buffer.split().freeze()
+    };
+    let key = copy(&v3::key_of(file.key()).unwrap_or_default());
+    let value = match file.value() {
+        _ if shown != Shown::All => Bytes::new(),
+        value if value.len() <= COPIED_BYTES_MAX => copy(value),
+        _ => Bytes::from_owner(SharedValue(file.clone())),
+    };
     let Stamp { create_revision, mod_revision, version, lease } = file.stamp();
-    KeyValue { key, create_revision, mod_revision, version, value: Bytes::new(), lease }
+    KeyValue { key, create_revision, mod_revision, version, value, lease }
 }
 
 /// Owner of the bytes of a value.

@@ -22,12 +22,12 @@ pub(super) fn select<N: Borrow<Node>>(
 ) -> Selection {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let candidates_max = candidates_max(request, limit);
-    let (mut candidates, mut count) = (Vec::new(), 0);
+    let (mut candidates, mut count, is_filtered) = (Vec::new(), 0, is_filtered(request));
     while candidates.len() < candidates_max
         && let Some(file) = files.next()
     {
         count += 1;
-        candidates.extend(passes_filters(file.borrow(), request).then_some(file));
+        candidates.extend((!is_filtered || passes_filters(file.borrow(), request)).then_some(file));
     }
     count += files.count() as i64;
     // The sort is stable, so equal files stay in the order of their keys.
@@ -43,19 +43,19 @@ pub(super) fn select<N: Borrow<Node>>(
 
 /// Returns the number of files that have to be sorted. One more than the limit shows whether there are more.
 fn candidates_max(request: &RangeRequest, limit: usize) -> usize {
-    let filters = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
     match (request.sort_target, request.sort_order) {
         _ if request.count_only => 0,
         (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => limit.saturating_add(1),
         // With a target but without an order or a filter, etcd sorts only the first keys.
-        (_, SortOrder::None) if filters == [0; 4] => limit.saturating_add(1),
+        (_, SortOrder::None) if !is_filtered(request) => limit.saturating_add(1),
         _ => usize::MAX,
     }
+}
+
+fn is_filtered(request: &RangeRequest) -> bool {
+    let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } =
+        *request;
+    [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision] != [0; 4]
 }
 
 fn passes_filters(file: &Node, request: &RangeRequest) -> bool {

@@ -42,7 +42,9 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
     let mut write = |kind: u64, number: u64, bytes: &[u8]| {
         write_number(u64::from(tag) << 3 | kind, out);
         write_number(number, out);
-        out.extend_from_slice(bytes);
+        if !bytes.is_empty() {
+            out.extend_from_slice(bytes);
+        }
     };
     match value {
         Value::Absent => {}
@@ -58,6 +60,10 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
             let start = out.len();
             encode(message, out);
             let end = out.len();
+            if let Ok(length @ ..0x80) = u8::try_from(end - start) {
+                out[start - 1] = length;
+                return;
+            }
             write_number((end - start) as u64, out);
             let more = out.len() - end - 1;
             out[start - 1] = out.remove(end);
