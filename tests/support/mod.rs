@@ -176,7 +176,12 @@ pub(crate) fn now() -> Instant {
 /// Variable that is set in a process which [`is_alone`] has started.
 const ALONE_VARIABLE: &str = "SPINNEY_ALONE";
 
-/// Runs the calling test again in a process of its own, for tests that count threads or files. Returns true in that
+/// Variables for a process whose memory is measured. By default, glibc keeps the freed memory of each thread and of
+/// large buffers, which varies by megabytes from run to run.
+pub(crate) const EXACT_ALLOCATOR: [(&str, &str); 3] =
+    [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072"), ("MALLOC_TRIM_THRESHOLD_", "131072")];
+
+/// Runs the calling test again in a process of its own, for tests that count threads, files or memory. Returns true in that
 /// process.
 pub(crate) fn is_alone() -> bool {
     if std::env::var_os(ALONE_VARIABLE).is_some() {
@@ -186,7 +191,7 @@ pub(crate) fn is_alone() -> bool {
     let name = thread.name().expect("the thread of a test has its name");
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", name, "--nocapture"]).args(is_long_run().then_some("--include-ignored"));
-    let output = child.env(ALONE_VARIABLE, name).run();
+    let output = child.env(ALONE_VARIABLE, name).envs(EXACT_ALLOCATOR).run();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.contains("test result: ok. 1 passed"), "no test is called {name}: {printed}");

@@ -14,7 +14,7 @@ use crate::servers::set_sizes_of_run;
 use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::{Client, Reply};
 use crate::support::links::Links;
-use crate::support::{comes, directory, directory_on_disk, wait_until};
+use crate::support::{EXACT_ALLOCATOR, comes, directory, directory_on_disk, wait_until};
 
 /// Timeout of a request. It is longer than the timeout of the members.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -157,7 +157,7 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(self.log(member)).unwrap();
         let program = self.members[member].program.as_ref();
         let mut command = program.map_or_else(spinney, |program| without_settings(Command::new(program)));
-        set_sizes_of_run(&mut command);
+        set_sizes_of_run(command.envs(EXACT_ALLOCATOR));
         command.args(["serve", "--initial-cluster-state", state, "--data-dir"]).arg(self.data(member));
         command.args(["--initial-cluster", &self.initial_cluster()]).args(&self.flags).args(flags);
         let peer_url = self.peer_url(self.members[member].peers);

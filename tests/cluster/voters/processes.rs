@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::support::addresses::{free_address, own_host};
 use crate::support::run::ended;
-use crate::support::{comes, directory, small};
+use crate::support::{EXACT_ALLOCATOR, comes, directory, small};
 
 /// Variable with the settings of a child process: directory, name, address and those to join at, each on a line.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_REPLICA";
@@ -123,7 +123,8 @@ impl Service {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
             .args(["--exact", "voters::processes::replica", "--ignored", "--nocapture"])
-            .env(CHILD_VARIABLE, settings);
+            .env(CHILD_VARIABLE, settings)
+            .envs(EXACT_ALLOCATOR);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
         let replica = Replica { name: name.to_owned(), address, child };
         self.wait_until(name, |said| said.contains(&format!("acknowledged /writes/{name}/")));
