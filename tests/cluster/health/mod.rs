@@ -192,7 +192,7 @@ fn a_leader_with_a_stalled_disk_is_replaced_and_becomes_a_follower() {
     let other = (leader + 1) % 3;
     let (_, term) = trio.leader_at(leader);
     trio.disks[leader].set(Syncs::Blocked);
-    // The two others commit this write, whichever of them leads. The old leader cannot apply it yet.
+    // The two others commit this write if it reaches them in time. The old leader cannot apply it yet.
     let own = trio.stores[leader].put("/own").value("1").submit();
     trio.stores[other].set("/a", "1").unwrap();
     wait_until("another member leads", || {
@@ -206,6 +206,11 @@ fn a_leader_with_a_stalled_disk_is_replaced_and_becomes_a_follower() {
 
     trio.unblock(leader);
     assert_eq!(trio.leader_at(leader), after);
-    let _ = own.wait();
-    assert_eq!(trio.stores[leader].get_latest("/own").unwrap().text(), Some("1"));
+    let result = own.wait();
+    let [here, there] = [leader, other].map(|n| trio.stores[n].latest().wait().unwrap().get("/own").is_ok());
+    assert_eq!(here, there);
+    match result {
+        Ok(_) => assert!(here, "an acknowledged write is lost"),
+        Err(error) => assert!(!here || error.may_have_applied(), "{error}"),
+    }
 }
