@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{FRAME_BYTES_MAX, Position, Prefixes, change_bytes};
+use super::{FRAME_BYTES_MAX, Position, Prefixes};
 use crate::model::codec::{self, Slice};
 use crate::model::event::Change;
 use crate::model::ids::{Index, Timestamp};
@@ -64,7 +64,7 @@ impl Image {
         time: Timestamp,
     ) -> Self {
         history.retain(|change| change.index() <= position.index && prefixes.matches(change));
-        let is_too_large = |change: &Arc<Change>| change_bytes(change) > FRAME_BYTES_MAX - 2 * PART_BYTES;
+        let is_too_large = |change: &Arc<Change>| change.bytes() > FRAME_BYTES_MAX - 2 * PART_BYTES;
         if let Some(last) = history.iter().rposition(is_too_large) {
             history_from = history[last].index().next();
             history.drain(..=last);
@@ -141,23 +141,15 @@ impl ImageLoader {
     }
 
     fn add_history(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
-        let size = |change: &Change| -> usize {
-            change
-                .prev_node
-                .iter()
-                .chain([&change.node])
-                .map(|node| node.key().len() + node.value().len())
-                .sum()
-        };
         let mut changes = Vec::new();
         decode_changes(bytes, &mut changes).map_err(ImageError::Decode)?;
-        self.history_bytes += changes.iter().map(|change| size(change)).sum::<usize>();
+        self.history_bytes += changes.iter().map(|change| change.content_bytes()).sum::<usize>();
         self.history.extend(changes);
         while let Some(limits) = self.limits
             && (self.history.len() > limits.changes || self.history_bytes > limits.bytes)
             && let Some(oldest) = self.history.pop_front()
         {
-            self.history_bytes -= size(&oldest);
+            self.history_bytes -= oldest.content_bytes();
             self.kept_from = Index::new(oldest.index().get().saturating_add(1));
         }
         Ok(())

@@ -39,9 +39,7 @@ pub use framing::{FRAME_BYTES_MAX, FrameError, HELLO_BYTES_MAX, decode, encode};
 pub use image::{Image, ImageLoader, ImagePart};
 pub use prefixes::{PREFIXES_MAX, Prefixes};
 
-use crate::model::event::Change;
 use crate::model::key::Key;
-use crate::node::Node;
 
 /// Path of the request that opens a connection.
 pub const PATH: &str = "/spinney/v1/mirror";
@@ -68,9 +66,4 @@ impl ConnectionId {
     pub fn fence_key(self) -> Key {
         Key::from_canonical(&format!("/_spinney/fences/{:032x}", self.0))
     }
-}
-
-/// Returns the size of a change in memory. It is more than that of a frame with this change.
-pub(crate) fn change_bytes(change: &Change) -> usize {
-    change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes)
 }

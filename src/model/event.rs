@@ -106,6 +106,19 @@ impl Change {
         }
     }
 
+    /// Approximate memory of both nodes in bytes. A mirror's frame with this change is smaller.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.node.bytes() + self.prev_node.as_ref().map_or(0, Node::bytes)
+    }
+
+    /// Size of the keys and values in bytes, including those that are shared. A history limits their sum.
+    #[inline]
+    pub(crate) fn content_bytes(&self) -> usize {
+        let size = |node: &Node| node.key().len() + node.value().len();
+        size(&self.node) + self.prev_node.as_ref().map_or(0, size)
+    }
+
     /// Index of the change.
     #[must_use]
     pub fn index(&self) -> Index {

@@ -45,7 +45,7 @@ const INITIAL_KEY: &str = "/_spinney";
 #[derive(Clone, Debug)]
 pub(crate) struct History {
     limits: HistoryLimits,
-    /// Size of the changes in bytes, as computed by [`bytes_of`].
+    /// Size of the changes in bytes, as computed by [`Change::content_bytes`].
     bytes: usize,
     /// Index from which on no change is missing. It is at most the index after `last`.
     first: Index,
@@ -91,7 +91,8 @@ impl History {
         let usable = changes.iter().rev().take_while(is_usable).count();
         changes.drain(..changes.len() - usable);
         changes.retain(|change| !change.refresh);
-        let sizes: VecDeque<_> = changes.iter().map(|change| (change.index(), bytes_of(change))).collect();
+        let sizes: VecDeque<_> =
+            changes.iter().map(|change| (change.index(), change.content_bytes())).collect();
         let bytes = sizes.iter().map(|(_, size)| size).sum();
         let first = changes.first().map_or(last.next(), |change| change.index());
         let mut history = Self { bytes, first, changes: changes.into(), sizes, ..Self::new(limits, last) };
@@ -108,7 +109,7 @@ impl History {
         assert_eq!(change.index(), self.last.next(), "changes come in the order of their indexes");
         self.last = change.index();
         if !change.refresh {
-            let size = bytes_of(&change);
+            let size = change.content_bytes();
             self.bytes += size;
             self.sizes.push_back((self.last, size));
             self.changes.push_back(change);
@@ -210,12 +211,6 @@ impl History {
     }
 }
 
-/// Returns the size of a change's keys and values in bytes, including those that are shared.
-fn bytes_of(change: &Change) -> usize {
-    let size = |node: &Node| node.key().len() + node.value().len();
-    size(&change.node) + change.prev_node.as_ref().map_or(0, size)
-}
-
 /// Returns the memory of all nodes below a directory in bytes.
 pub(super) fn size_of(directory: &Node) -> usize {
     directory.descendants_with_hidden().map(Node::bytes).sum()
@@ -309,8 +304,8 @@ mod tests {
 
     #[test]
     fn the_size_of_a_change_includes_keys_and_values() {
-        assert_eq!(bytes_of(&set("/a", 100)), 5);
-        assert_eq!(bytes_of(&remove("/a", 100)), 8, "the previous node counts, too");
+        assert_eq!(set("/a", 100).content_bytes(), 5);
+        assert_eq!(remove("/a", 100).content_bytes(), 8, "the previous node counts, too");
         let mut history = History::new(HistoryLimits { bytes: 10, ..limits(9) }, Index::new(98));
         (99..=100).for_each(|index| history.push(set("/a", index)));
         assert_eq!(indexes(&history, 0), [99, 100], "4 and 5 bytes");
@@ -344,7 +339,7 @@ mod tests {
                 let change = if kind == 0 { refresh(&path, index) } else { set(&path, index) };
                 history.push(Arc::clone(&change));
                 if kind != 0 {
-                    everything.push((index, bytes_of(&change)));
+                    everything.push((index, change.content_bytes()));
                 }
                 last = index;
             }

@@ -10,9 +10,7 @@ use parking_lot::MutexGuard;
 use super::connection::Connection;
 use super::members::Setback;
 use super::{Attempt, Inner, MirrorEngine, content_bytes_max};
-use crate::mirror::{
-    Changes, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror, Welcome, change_bytes,
-};
+use crate::mirror::{Changes, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror, Welcome};
 use crate::model::event::Change;
 use crate::model::ids::Index;
 use crate::tree::Tree;
@@ -122,7 +120,7 @@ impl MirrorEngine {
                 // The next connection asks for an image, which may be far smaller.
                 return Err(Setback::Invalid("its changes do not fit (setting `history_bytes`)".to_owned()));
             }
-            incoming.bytes += frame.changes.iter().map(|change| change_bytes(change)).sum::<usize>();
+            incoming.bytes += frame.changes.iter().map(|change| change.bytes()).sum::<usize>();
             incoming.changes.append(&mut frame.changes);
             return Ok(());
         }

@@ -108,7 +108,7 @@ impl EditLog {
         self.was_signed |= note.is_some() || matches!(author, Some(Author::User(_) | Author::Mirror(_)));
         let mut bytes = note.as_ref().map_or(0, String::len);
         for Effect { change, removed, .. } in once(&mut first).chain(&mut rest) {
-            bytes += change.node.bytes() + change.prev_node.as_ref().map_or(0, Node::bytes);
+            bytes += change.bytes();
             let Some(directory) = removed else { continue };
             let add = |sum: usize, node: &Node| {
                 Some(sum + node.bytes()).filter(|sum| *sum <= self.limits.bytes / 2)

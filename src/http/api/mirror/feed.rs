@@ -9,7 +9,7 @@ mod tests;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::mirror::{FRAME_BYTES_MAX, Position, Prefixes, Stamp, change_bytes};
+use crate::mirror::{FRAME_BYTES_MAX, Position, Prefixes, Stamp};
 use crate::model::event::{Change, Event};
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -99,7 +99,7 @@ impl<'a> Feed<'a> {
         match event {
             // The watch of the root gets the changes of `/_spinney`, too.
             Event::Change(change) if !self.prefixes.matches(&change) => {}
-            Event::Change(change) if change_bytes(&change) <= FRAME_BYTES_MAX => self.received.push(change),
+            Event::Change(change) if change.bytes() <= FRAME_BYTES_MAX => self.received.push(change),
             Event::Change(_) | Event::Resync(_) => self.has_gap = true,
         }
     }

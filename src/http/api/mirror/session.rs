@@ -24,7 +24,7 @@ use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::transport::upgrade::{Stop, UpgradedStream};
 use crate::mirror::{
     Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, Position, Reply, Request,
-    ToMember, ToMirror, change_bytes,
+    ToMember, ToMirror,
 };
 use crate::model::event::Change;
 use crate::model::ids::Index;
@@ -348,7 +348,7 @@ impl<'a, 'b> Session<'a, 'b> {
     async fn send_changes(&mut self, changes: Vec<Arc<Change>>, position: Position) -> io::Result<()> {
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         for change in changes {
-            let bytes = change_bytes(&change);
+            let bytes = change.bytes();
             batch_bytes += bytes;
             if batch_bytes > SMALL_BYTES_MAX && !batch.is_empty() {
                 let frame = self.frame(std::mem::take(&mut batch), None);
