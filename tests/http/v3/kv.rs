@@ -26,6 +26,20 @@ fn clients_and_the_library_have_the_same_keys() {
     });
 }
 
+/// The length of a message takes a second byte from 128 on, and values over 256 bytes are not copied.
+#[test]
+fn a_range_has_each_value_whatever_its_length() {
+    by_both(|store, client| {
+        let values: Vec<_> = (1..300).map(|length| format!("{length:x<length$}")).collect();
+        for value in &values {
+            store.set(format!("/{:03}", value.len()), value.as_str()).unwrap();
+        }
+        let response = client.call("kv/range", range("/", "0")).unwrap();
+        let read: Vec<_> = items(&response["kvs"]).iter().map(|pair| text(&pair["value"])).collect();
+        assert_eq!(read, values);
+    });
+}
+
 #[test]
 fn a_range_counts_then_filters_then_sorts_then_limits() {
     by_both(|_, client| {
