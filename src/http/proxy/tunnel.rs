@@ -3,17 +3,14 @@
 //! The proxy reads no frame, so it serves each version of the protocol. But it cannot tell a write from a read, and so a
 //! read-only proxy has no tunnels.
 
-use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 
 use axum::http::header::{CONNECTION, UPGRADE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
 use crate::http::transport::limits::Limits;
 use crate::http::transport::response::{self, ApiResponse};
@@ -54,70 +51,25 @@ impl Tunnel {
             );
         };
         self.upgrade.accept(protocol, limits, |mirror, stop| async move {
+            let ((from_mirror, to_mirror), (from_member, to_member)) =
+                (split(mirror), split(TokioIo::new(member)));
             tokio::select! {
-                () = copy_both_ways(mirror, TokioIo::new(member)) => {}
+                // If the member reads no more, its last frames may still be on their way. They tell the mirror which
+                // writes were made.
+                Ok(()) = copy(from_mirror, to_member) => {}
+                _ = copy(from_member, to_mirror) => {}
                 () = stop => {}
             }
         })
     }
 }
 
-async fn copy_both_ways(
-    mut mirror: impl AsyncRead + AsyncWrite + Unpin,
-    mut member: impl AsyncRead + AsyncWrite + Unpin,
-) {
-    let (mut requests, mut answers) = (Pipe::new(), Pipe::new());
-    let mut is_member_reading = true;
-    poll_fn(|context| {
-        if is_member_reading {
-            match requests.poll_copy(context, &mut mirror, &mut member) {
-                Poll::Ready(Ok(())) => return Poll::Ready(()),
-                // The member's last frames may still be on their way. They tell the mirror which writes were made.
-                Poll::Ready(Err(_)) => is_member_reading = false,
-                Poll::Pending => {}
-            }
-        }
-        answers.poll_copy(context, &mut member, &mut mirror).map(drop)
-    })
-    .await;
-}
-
-/// One direction of a tunnel. It reads only when it has sent everything, so a slow receiver slows the sender.
-struct Pipe {
-    buffer: Box<[u8]>,
-    /// `written <= filled <= buffer.len()`
-    written: usize,
-    filled: usize,
-}
-
-impl Pipe {
-    fn new() -> Self {
-        Self { buffer: vec![0; BUFFER_BYTES].into(), written: 0, filled: 0 }
+/// Copies until `from` ends or fails. An error is one of `to`, which `tokio::io::copy` would not tell apart.
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        to.write_all(&buffer[..count]).await?;
+        to.flush().await?;
     }
-
-    /// Copies until `from` ends or fails. An error is one of `to`.
-    fn poll_copy(
-        &mut self,
-        context: &mut Context<'_>,
-        from: &mut (impl AsyncRead + Unpin),
-        to: &mut (impl AsyncWrite + Unpin),
-    ) -> Poll<io::Result<()>> {
-        loop {
-            while self.written < self.filled {
-                match ready!(Pin::new(&mut *to).poll_write(context, &self.buffer[self.written..self.filled]))?
-                {
-                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                    count => self.written += count,
-                }
-            }
-            ready!(Pin::new(&mut *to).poll_flush(context))?;
-            let mut buffer = ReadBuf::new(&mut self.buffer);
-            if ready!(Pin::new(&mut *from).poll_read(context, &mut buffer)).is_err()
-                || buffer.filled().is_empty()
-            {
-                return Poll::Ready(Ok(()));
-            }
-            (self.written, self.filled) = (0, buffer.filled().len());
-        }
-    }
+    Ok(())
 }

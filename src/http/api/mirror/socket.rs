@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 
 use crate::error::Error;
@@ -115,16 +115,9 @@ impl<'a> Socket<'a> {
 
     /// Writes the output, and then a frame that is encoded already.
     pub(super) async fn send_encoded(&mut self, frame: &[u8]) -> io::Result<()> {
-        let output = std::mem::take(&mut self.output);
-        for mut rest in [&output[..], frame] {
-            while !rest.is_empty() {
-                match poll_fn(|context| Pin::new(&mut self.stream).poll_write(context, rest)).await? {
-                    0 => return Err(io::ErrorKind::WriteZero.into()),
-                    count => rest = &rest[count..],
-                }
-            }
-        }
-        poll_fn(|context| Pin::new(&mut self.stream).poll_flush(context)).await
+        self.stream.write_all(&std::mem::take(&mut self.output)).await?;
+        self.stream.write_all(frame).await?;
+        self.stream.flush().await
     }
 
     /// Writes the output.
@@ -136,7 +129,7 @@ impl<'a> Socket<'a> {
     pub(super) async fn close_with(&mut self, frame: &ToMirror) -> io::Result<()> {
         self.send(frame).await?;
         self.flush().await?;
-        poll_fn(|context| Pin::new(&mut self.stream).poll_shutdown(context)).await?;
+        self.stream.shutdown().await?;
         let discarding = poll_fn(|context| {
             while ready!(self.poll_read(context)) {
                 self.input.clear();
