@@ -9,6 +9,7 @@ use crate::model::edit::{Author, Edit};
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
+use crate::model::settings_problem::Problem;
 use crate::node::Node;
 use crate::tree::Command;
 
@@ -217,22 +218,11 @@ pub struct Followed {
     /// Index of the active value.
     pub index: Index,
     /// Reason why the newest edit is not active.
-    pub problem: Option<SettingsProblem>,
+    pub problem: Option<Problem>,
     /// Whether the process refuses bad edits.
     pub has_guard: bool,
     /// Encoded reports about the keys of the settings. A frame has them only if they are new on its connection.
     pub keys: Vec<u8>,
-}
-
-/// Reason why an edit of settings is not active.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SettingsProblem {
-    /// Key that does not fit.
-    pub key: Key,
-    /// Index at which the problem was found.
-    pub index: Index,
-    /// Description of the problem.
-    pub reason: String,
 }
 
 /// State of settings on a member, or on all mirrors of a member.

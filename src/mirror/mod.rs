@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use failure::Failure;
 pub use frames::{
     Answer, Ask, Changes, Fence, Followed, Hello, MemberState, Position, Reply, Report, Request, SentEdit,
-    SettingsProblem, Stamp, ToMember, ToMirror, Welcome,
+    Stamp, ToMember, ToMirror, Welcome,
 };
 pub use framing::{FRAME_BYTES_MAX, FrameError, HELLO_BYTES_MAX, decode, encode};
 pub use image::{Image, ImageLoader, ImagePart};

@@ -10,4 +10,5 @@ pub(crate) mod key;
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
 mod rfc3339;
+pub(crate) mod settings_problem;
 pub(crate) mod stamp;

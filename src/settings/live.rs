@@ -12,13 +12,14 @@ use arc_swap::ArcSwap;
 use crossbeam_channel::RecvTimeoutError;
 use parking_lot::Mutex;
 
+use super::Problem;
 #[cfg(feature = "settings-file")]
 use super::file::{self, Reload};
 #[cfg(feature = "settings-file")]
 use super::file_watcher::FileWatcher;
 use super::guard::Guard;
 use super::keys::KeyReport;
-use super::reader::{Origin, Problem, Reader, Snapshot, Version};
+use super::reader::{Origin, Reader, Snapshot, Version};
 use super::record::{self, OwnKey};
 use super::{directory, last_good};
 use crate::engine::Pending;
@@ -301,8 +302,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
             (self.current.load(), progress.any_problem(), self.guard.is_some());
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
-            let (index, problem) = (current.version.0, problem.map(Into::into));
-            let state = Followed { index, problem, has_guard, keys: progress.keys.clone() };
+            let state =
+                Followed { index: current.version.0, problem, has_guard, keys: progress.keys.clone() };
             mirror.report(&self.record_key.key(store), &self.dir, Some(state));
             return None;
         }

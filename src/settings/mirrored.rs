@@ -1,13 +1,13 @@
 //! [`Live::members`](super::Live::members) and [`Live::applied`](super::Live::applied) for a mirror, which has neither
 //! records nor summaries and asks its member.
 
-use super::{Applied, Problem};
-use crate::mirror::{Followed, MemberState, SettingsProblem};
+use super::Applied;
+use crate::mirror::{Followed, MemberState};
 use crate::model::key::Key;
 use crate::store::Store;
 #[cfg(feature = "connect")]
 use {
-    super::Live,
+    super::{Live, Problem},
     crate::engine::MirrorEngine,
     crate::error::Error,
     crate::mirror::{Ask, Reply},
@@ -20,7 +20,7 @@ use {
 #[cfg(feature = "http")]
 pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
-        let state = Followed { index, problem: problem.map(Into::into), has_guard, keys: Vec::new() };
+        let state = Followed { index, problem, has_guard, keys: Vec::new() };
         MemberState { member, mirrors, state, is_reachable }
     };
     super::members(store, dir).into_iter().map(state).collect()
@@ -61,18 +61,6 @@ pub(super) async fn applied<T: Send + Sync + 'static>(
 impl From<MemberState> for Applied {
     fn from(MemberState { member, mirrors, state, is_reachable }: MemberState) -> Self {
         let Followed { index, problem, has_guard, .. } = state;
-        Self { member, mirrors, index, problem: problem.map(Into::into), has_guard, is_reachable }
-    }
-}
-
-impl From<Problem> for SettingsProblem {
-    fn from(Problem { key, index, reason }: Problem) -> Self {
-        Self { key, index, reason }
-    }
-}
-
-impl From<SettingsProblem> for Problem {
-    fn from(SettingsProblem { key, index, reason }: SettingsProblem) -> Self {
-        Self { key, index, reason }
+        Self { member, mirrors, index, problem, has_guard, is_reachable }
     }
 }

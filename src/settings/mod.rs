@@ -108,6 +108,7 @@ mod tests;
 mod update;
 mod write;
 
+pub use crate::model::settings_problem::Problem;
 pub use builder::SettingsBuilder;
 #[cfg(feature = "cli")]
 pub(crate) use de::read;
@@ -122,7 +123,7 @@ pub use members::Applied;
 pub(crate) use members::{applied, members};
 #[cfg(feature = "http")]
 pub(crate) use mirrored::member_states;
-pub use reader::{Origin, Problem};
+pub use reader::Origin;
 #[cfg(feature = "http")]
 pub(crate) use reports::MirrorReporter;
 pub use secret::Secret;

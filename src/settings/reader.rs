@@ -5,8 +5,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
+use super::Problem;
 use super::de::Reading;
 use super::directory;
 use super::environment::Environment;
@@ -22,26 +21,6 @@ use crate::model::ids::Index;
 use crate::model::key::{self, Key};
 use crate::node::Node;
 use crate::store::Store;
-
-/// Reason why the newest edit of settings is not active.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Problem {
-    /// Key that does not fit, or the directory if the check refused it.
-    pub key: Key,
-    /// Index of the store at which the problem was found.
-    pub index: Index,
-    /// Description of the problem.
-    pub reason: String,
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.key, self.reason)
-    }
-}
-
-impl std::error::Error for Problem {}
 
 /// Source of a setting's value. `Display` names it, such as `environment variable APP__PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::keys::KeyReport;
 use super::summary::Summary;
 use super::tally::{self, State, Tally, Write};
-use super::{Problem, members, record};
+use super::{members, record};
 use crate::engine::{Moment, Pending};
 use crate::error::Error;
 use crate::mirror::{Followed, Report};
@@ -58,9 +58,8 @@ impl MirrorReporter {
             self.writer = Some((Arc::clone(&reports.0), reports.0.next_connection()));
         }
         let Some((writer, connection)) = &self.writer else { return };
-        let state = state.map(|Followed { index, problem, has_guard, mut keys }| {
+        let state = state.map(|Followed { index, mut problem, has_guard, mut keys }| {
             keys.truncate(tally::KEYS_BYTES_MAX);
-            let mut problem = problem.map(Problem::from);
             if let Some(problem) =
                 problem.as_mut().filter(|problem| problem.key.len() > PROBLEM_KEY_BYTES_MAX)
             {

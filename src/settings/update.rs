@@ -6,11 +6,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use super::Problem;
 use super::content::Content;
 use super::edit::Edit;
 use super::guard::Guard;
 use super::live::{Live, Shared};
-use super::reader::Problem;
 use super::ser;
 use super::write::{Changes, Depends};
 use crate::engine::{Deadline, Refusal};

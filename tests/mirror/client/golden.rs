@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spinney::internals::codec;
 use spinney::internals::mirror::{
     self, Answer, Ask, Cache, CacheHeader, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed,
-    Hello, Image, MemberState, Position, Prefixes, Reply, Report, Request, SentEdit, SettingsProblem, Stamp,
-    ToMember, ToMirror, Welcome,
+    Hello, Image, MemberState, Position, Prefixes, Reply, Report, Request, SentEdit, Stamp, ToMember,
+    ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, EditLimits, EditLog, Put, PutMode, Signature, Tree, Value};
 use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
@@ -67,7 +68,7 @@ fn frames_and_the_cache_keep_their_bytes() {
     let (cluster, connection) = (ClusterId::new(5), ConnectionId(6));
     let position = Position { cluster, index, newest: Some(Stamp { index, time }) };
     let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
-    let problem = Some(SettingsProblem { key: key.clone(), index, reason: "r".to_owned() });
+    let problem = Some(codec::decode(&codec::encode(&(&key, index, "r"))).unwrap());
     let state = Followed { index, problem, has_guard: true, keys: vec![3] };
     let image = Image::new(&prefixes, tree.root(), changes.clone(), index, position, time);
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::mirror::{Hello, Prefixes, Report, SettingsProblem};
+use crate::mirror::{Hello, Prefixes, Report};
 use crate::model::key::Key;
-use crate::settings::MirrorReporter;
+use crate::settings::{MirrorReporter, Problem};
 use crate::store::Store;
 
 /// Maximum number of directories about which one mirror reports.
@@ -34,7 +34,7 @@ impl<'a> Reports<'a> {
         match &mut report.state {
             Some(state) if is_allowed && self.directories.len() < DIRECTORIES_MAX => {
                 self.directories.insert(directory.clone());
-                if let Some(SettingsProblem { reason, .. }) = &mut state.problem {
+                if let Some(Problem { reason, .. }) = &mut state.problem {
                     let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
                     *reason = reason[..end.unwrap_or_default()].to_owned();
                 }
