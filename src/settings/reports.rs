@@ -12,10 +12,10 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::keys::KeyReport;
 use super::summary::Summary;
 use super::tally::{self, State, Tally, Write};
-use super::{members, record};
+use super::{Problem, members, record};
 use crate::engine::{Moment, Pending};
 use crate::error::Error;
-use crate::mirror::{Followed, Report};
+use crate::mirror::{Followed, Hello, Prefixes, Report};
 use crate::model::codec;
 use crate::model::event::Change;
 use crate::model::key::Key;
@@ -33,49 +33,67 @@ const WRITES_PER_ROUND_MAX: usize = 8;
 /// about further directories are ignored. One that does not exist gets a summary only while half of them are free.
 const DIRECTORIES_MAX: usize = 256;
 
-/// Maximum length of the key in a problem. The directory stands for a longer one.
-const PROBLEM_KEY_BYTES_MAX: usize = 1_024;
+/// Maximum number of directories about which one mirror reports.
+const DIRECTORIES_PER_MIRROR_MAX: usize = 64;
+
+/// Maximum length of such a directory's key, and of the key and the reason of a problem.
+const TEXT_BYTES_MAX: usize = 1 << 10;
 
 /// Receiver of the reports on one connection. Dropping it withdraws them.
-pub(crate) struct MirrorReporter {
-    store: Store,
+pub(crate) struct MirrorReporter<'a> {
+    store: &'a Store,
     name: Arc<str>,
+    prefixes: &'a Prefixes,
     /// The writer and the number of this connection, from the first report on.
     writer: Option<(Arc<Writer>, u64)>,
     directories: BTreeSet<Key>,
 }
 
-impl MirrorReporter {
-    /// `name` is that of the mirror.
-    pub(crate) fn new(store: &Store, name: &str) -> Self {
-        Self { store: store.clone(), name: name.into(), writer: None, directories: BTreeSet::new() }
+impl<'a> MirrorReporter<'a> {
+    pub(crate) fn new(store: &'a Store, Hello { name, prefixes, .. }: &'a Hello) -> Self {
+        Self { store, name: name.as_str().into(), prefixes, writer: None, directories: BTreeSet::new() }
     }
 
-    /// Records a report. This never waits for a write.
+    /// Records a report, and never waits for a write. One beyond the limits, or about a directory that is not mirrored,
+    /// is ignored.
     pub(crate) fn report(&mut self, Report { directory, state }: Report) {
+        let was_known = self.directories.remove(&directory);
+        let is_allowed = self.prefixes.contains(&directory)
+            && directory.len() <= TEXT_BYTES_MAX
+            && self.directories.len() < DIRECTORIES_PER_MIRROR_MAX;
+        match state {
+            Some(_) if is_allowed => _ = self.directories.insert(directory.clone()),
+            None if was_known => {}
+            _ => return,
+        }
         if self.writer.is_none() {
-            let Ok(reports) = self.store.service(|| Reports::new(&self.store)) else { return };
+            let Ok(reports) = self.store.service(|| Reports::new(self.store)) else { return };
             self.writer = Some((Arc::clone(&reports.0), reports.0.next_connection()));
         }
         let Some((writer, connection)) = &self.writer else { return };
-        let state = state.map(|Followed { index, mut problem, has_guard, mut keys }| {
-            keys.truncate(tally::KEYS_BYTES_MAX);
-            if let Some(problem) =
-                problem.as_mut().filter(|problem| problem.key.len() > PROBLEM_KEY_BYTES_MAX)
-            {
-                problem.key = directory.clone();
-            }
-            State { name: Arc::clone(&self.name), index, problem, has_guard, keys: keys.into() }
-        });
-        match state {
-            Some(_) => self.directories.insert(directory.clone()),
-            None => self.directories.remove(&directory),
-        };
+        let state = state.map(|state| self.shortened(state, &directory));
         writer.report(directory, *connection, state);
+    }
+
+    /// Cuts what exceeds the limits. The directory stands for a key that is too long.
+    fn shortened(
+        &self,
+        Followed { index, mut problem, has_guard, keys }: Followed,
+        directory: &Key,
+    ) -> State {
+        if let Some(Problem { key, reason, .. }) = &mut problem {
+            let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
+            *reason = reason[..end.unwrap_or_default()].to_owned();
+            if key.len() > TEXT_BYTES_MAX {
+                *key = directory.clone();
+            }
+        }
+        let keys = keys[..keys.len().min(tally::KEYS_BYTES_MAX)].into();
+        State { name: Arc::clone(&self.name), index, problem, has_guard, keys }
     }
 }
 
-impl Drop for MirrorReporter {
+impl Drop for MirrorReporter<'_> {
     fn drop(&mut self) {
         let Some((writer, connection)) = &self.writer else { return };
         for directory in std::mem::take(&mut self.directories) {

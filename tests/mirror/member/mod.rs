@@ -3,6 +3,7 @@
 mod bounds;
 mod content;
 mod permissions;
+mod reports;
 mod slow;
 mod upgrade;
 mod wire;

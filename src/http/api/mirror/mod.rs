@@ -21,7 +21,6 @@ mod deadlines;
 mod feed;
 mod greeting;
 mod login;
-mod reports;
 mod requests;
 mod rights;
 mod session;

@@ -14,7 +14,6 @@ use super::deadlines::{Deadlines, Reading};
 use super::feed::{Feed, Taken};
 use super::greeting::{self, Start};
 use super::login::Login;
-use super::reports::Reports;
 use super::requests::{Finished, Requests, Timing};
 use super::rights;
 use super::socket::{InputError, Socket};
@@ -28,6 +27,7 @@ use crate::mirror::{
 };
 use crate::model::event::Change;
 use crate::model::ids::Index;
+use crate::settings::MirrorReporter;
 
 /// Minimum time until a mirror is sent to another member; the maximum is twice that. This restores the balance after
 /// restarts.
@@ -110,7 +110,7 @@ struct Session<'a, 'b> {
     /// `None` before the first content, and after a gap.
     feed: Option<Feed<'a>>,
     requests: Requests<'a>,
-    reports: Reports<'a>,
+    reports: MirrorReporter<'a>,
     began: Instant,
     deadlines: Deadlines,
     heartbeat: Pin<Box<Sleep>>,
@@ -136,7 +136,7 @@ impl<'a, 'b> Session<'a, 'b> {
             login,
             feed: None,
             requests: Requests::new(context, hello.connection, hello.name.clone()),
-            reports: Reports::new(context.store(), hello),
+            reports: MirrorReporter::new(context.store(), hello),
             began: Instant::now(),
             deadlines: Deadlines::default(),
             heartbeat: Box::pin(sleep(HEARTBEAT_IDLE)),
@@ -214,7 +214,7 @@ impl<'a, 'b> Session<'a, 'b> {
             };
             match received {
                 Ok((ToMember::Request(request), bytes)) => self.start_request(request, bytes),
-                Ok((ToMember::Report(report), _)) => self.reports.add(report),
+                Ok((ToMember::Report(report), _)) => self.reports.report(report),
                 Ok((ToMember::Hello(_), _)) => {
                     self.leaving =
                         Some(Some(Error::InvalidRequest { reason: "a mirror sends `Hello` only once" }));
