@@ -7,6 +7,7 @@ pub(crate) mod entry;
 pub(crate) mod event;
 pub(crate) mod ids;
 pub(crate) mod key;
+pub(crate) mod random;
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
 mod rfc3339;

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::quorum::{VoteResult, tally};
-use super::random::Random;
 use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, State};
 use crate::model::entry::{EntryId, HardState};
 use crate::model::ids::{BootId, MemberId, Term, Timestamp};
+use crate::model::random::Random;
 
 /// Number of election timeouts after which a member with a full log campaigns. Other voters campaign before
 /// that.

@@ -71,7 +71,6 @@ mod pending_syncs;
 mod progress;
 mod proposals;
 mod quorum;
-mod random;
 mod reads;
 mod receive;
 mod replication;
@@ -84,6 +83,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use crate::model::random::Random;
 use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
 pub use commit::is_initial_member;
@@ -101,7 +101,6 @@ pub use message::{AppendOutcome, Command, Envelope, LeaderError, LeaderResponse,
 use pending_syncs::PendingSyncs;
 use proposals::Proposals;
 pub(crate) use quorum::is_quorum;
-use random::Random;
 use reads::Reads;
 use snapshots::Receiving;
 

@@ -4,11 +4,11 @@
 //! last. A random pause comes before each round, so that the mirrors of a lost member do not arrive together.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::BuildHasher;
 use std::time::Duration;
 
 use super::Address;
 use crate::error::Error;
+use crate::model::random::Random;
 
 /// Limit of the first pause. It doubles with each round that fails.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -42,19 +42,6 @@ pub enum Setback {
     Passing(String),
 }
 
-/// Random numbers from a seed.
-pub(super) struct Random {
-    seed: u64,
-    count: u64,
-}
-
-impl Random {
-    pub(super) fn next(&mut self) -> u64 {
-        self.count += 1;
-        foldhash::quality::FixedState::with_seed(self.seed).hash_one(self.count)
-    }
-}
-
 /// Addresses of members, and the results of the last attempts.
 pub(super) struct Members {
     configured: Vec<Address>,
@@ -79,7 +66,7 @@ impl Members {
             failed_rounds: 0,
             pause: None,
             setbacks: BTreeMap::new(),
-            random: Random { seed, count: 0 },
+            random: Random::new(seed),
         };
         members.shuffle();
         members

@@ -1,15 +1,15 @@
-//! Random numbers from a seed. The core owns its generator, so a run can be repeated.
+//! Random numbers from a seed. Each pure core owns its generator, so a run can be repeated.
 
 /// Generator SplitMix64 (Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
-    pub(super) const fn new(seed: u64) -> Self {
+    pub(crate) const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    pub(super) const fn next(&mut self) -> u64 {
+    pub(crate) const fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -17,7 +17,7 @@ impl Random {
     }
 
     /// Returns a number from `low` to `high`, both included.
-    pub(super) const fn between(&mut self, low: u32, high: u32) -> u32 {
+    pub(crate) const fn between(&mut self, low: u32, high: u32) -> u32 {
         let count = (high - low) as u64 + 1;
         low + (((self.next() >> 32) * count) >> 32) as u32
     }
