@@ -1,11 +1,9 @@
 //! Holders, waiters and registrations below a node, as an operator sees them.
 
-use std::time::Duration;
-
 use serde::Serialize;
 
 use super::queue::{self, Contender};
-use crate::model::ids::{Index, Timestamp};
+use crate::model::ids::{Index, Timestamp, millis};
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::node::leased::is_leased;
@@ -47,7 +45,6 @@ pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<Entry> {
 
 /// Returns the entry of a file, or those of the contenders in a directory.
 pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let entry = |node: &Node| Entry {
         key: node.key().clone(),
         state: State::Registered,

@@ -128,7 +128,7 @@ impl Timestamp {
     /// Returns this time plus `duration`, in whole milliseconds. Saturates at the maximum.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+        Self(self.0.saturating_add(millis(duration)))
     }
 
     /// Returns the time from `earlier` to this one, or zero if `earlier` is later.
@@ -136,6 +136,16 @@ impl Timestamp {
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
+}
+
+/// Returns the whole milliseconds of `duration`. Saturates at the maximum.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the milliseconds of `ttl`, rounded up, so that no node expires early.
+pub(crate) fn ttl_millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 /// Times before 1970 become the start of 1970.

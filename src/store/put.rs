@@ -8,7 +8,7 @@ use super::{Store, parse};
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
 use crate::model::event::Change;
-use crate::model::ids::Index;
+use crate::model::ids::{Index, ttl_millis};
 use crate::model::key::Key;
 use crate::tree::{Command, Condition, CreateInOrder, Operation, Put as PutCommand, PutMode, Value};
 
@@ -151,7 +151,7 @@ impl<'a> Put<'a> {
         }
         let Options { value, ttl, dir, refresh, in_order, exists, condition } = options;
         let value = value.unwrap_or_default();
-        let ttl_ms = ttl.map(millis);
+        let ttl_ms = ttl.map(ttl_millis);
         if in_order {
             limits.key_in_order(&key)?;
             return Ok(Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir }));
@@ -207,11 +207,6 @@ impl Options {
             None
         }
     }
-}
-
-/// Returns the milliseconds of `ttl`, rounded up, so that no node expires early.
-fn millis(ttl: Duration) -> u64 {
-    u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 impl From<Operation> for Command {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::Clock;
-use crate::model::ids::Timestamp;
+use crate::model::ids::{Timestamp, millis};
 
 /// Faults of all members in tests, by the number in [`ClockFaults`]. A member has many copies of its clock.
 static FAULTS: Mutex<BTreeMap<u64, Faults>> = Mutex::new(BTreeMap::new());
@@ -52,7 +52,7 @@ impl ClockFaults {
     pub(crate) fn wall(self, clock: fn() -> Timestamp) -> Timestamp {
         let (ahead, stopped) = self.offsets();
         let time = clock().after(ahead).get();
-        Timestamp::new(time.saturating_sub(u64::try_from(stopped.as_millis()).unwrap_or(u64::MAX)))
+        Timestamp::new(time.saturating_sub(millis(stopped)))
     }
 
     /// Waits while the member is frozen. Returns the time by which the wall clock is ahead, and the time for

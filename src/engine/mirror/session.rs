@@ -24,7 +24,7 @@ use crate::mirror::{
     self, Answer, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed, HEARTBEAT_BUSY,
     HEARTBEAT_IDLE, Hello, Position, Prefixes, Reply, Report, ToMember, Welcome,
 };
-use crate::model::ids::{Index, Timestamp};
+use crate::model::ids::{Index, Timestamp, millis};
 use crate::model::key::Key;
 use crate::tree::OperationRef;
 
@@ -431,7 +431,7 @@ impl<T> Session<T> {
         let random = &mut self.members.random;
         let connection = ConnectionId(u128::from(random.next()) << 64 | u128::from(random.next()));
         let timeout = self.members.timeout();
-        let (name, timeout_ms) = (self.name.clone(), timeout.as_millis() as u64 / 2);
+        let (name, timeout_ms) = (self.name.clone(), millis(timeout / 2));
         let hello = Hello {
             connection,
             name,

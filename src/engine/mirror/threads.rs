@@ -12,7 +12,7 @@ use super::members::Setback;
 use super::{Attempt, Inner, MirrorEngine, content_bytes_max};
 use crate::mirror::{Changes, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror, Welcome};
 use crate::model::event::Change;
-use crate::model::ids::Index;
+use crate::model::ids::{Index, millis};
 use crate::tree::Tree;
 use crate::watch::History;
 
@@ -73,8 +73,8 @@ impl MirrorEngine {
             inner.is_dialing.then_some(()).ok_or_else(|| Setback::from(None))
         })?;
         // A member without a leader must answer before `connect` gives up.
-        let (mut attempt, half) = (attempt.clone(), self.config.request_timeout.as_millis() / 2);
-        attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(half.try_into().unwrap_or(u64::MAX));
+        let mut attempt = attempt.clone();
+        attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
         let result = Connection::open(&attempt, &self.config.credentials);
         self.inner.lock().is_dialing = false;
         result

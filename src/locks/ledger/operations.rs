@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Target;
+use crate::model::ids::ttl_millis;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::IN_ORDER_NAME_BYTES;
@@ -25,7 +26,7 @@ pub(super) fn put_bytes(target: &Target, value: &[u8]) -> usize {
 
 /// Writes a new file. The first operation makes the change that watchers see.
 pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation> {
-    let (value, ttl_ms) = (Value::new(value), millis(ttl));
+    let (value, ttl_ms) = (Value::new(value), Some(ttl_millis(ttl)));
     match target.clone() {
         Target::InOrder(directory) => {
             vec![Operation::CreateInOrder(CreateInOrder { directory, value, ttl_ms, dir: false })]
@@ -48,7 +49,7 @@ pub(super) fn renew(node: &Node, ttl: Duration) -> Operation {
 
 fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
     let (key, value) = (key.clone(), Value::default());
-    Operation::Put(Put { key, mode, value, ttl_ms: millis(ttl), dir: false, refresh: true })
+    Operation::Put(Put { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
 }
 
 /// Requires that `node` has not changed.
@@ -67,9 +68,4 @@ pub(super) fn delete_by_value(key: &Key, value: &[u8]) -> Transaction {
     let condition = Some(Condition { value: Some(Value::new(value)), index: None });
     let delete = Delete { key: key.clone(), dir: false, recursive: false, condition };
     Transaction { checks: Vec::new(), operations: vec![Operation::Delete(delete)] }
-}
-
-/// Rounds up, so that no key expires early.
-fn millis(ttl: Duration) -> Option<u64> {
-    Some(u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::model::ids::Timestamp;
+use crate::model::ids::{Timestamp, millis};
 
 /// Maximum time of a request. It keeps instants from overflowing.
 const TIME_LEFT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -29,8 +29,8 @@ pub(super) struct Deadlines {
 impl Deadlines {
     /// Records a reading. Call this for each log time that the mirror gets.
     pub(super) fn observe(&mut self, reading: Reading) {
-        let running_ms = u64::try_from(reading.running.as_millis()).unwrap_or(u64::MAX);
-        self.began = self.began.max(Timestamp::new(reading.log_time.get().saturating_sub(running_ms)));
+        self.began =
+            self.began.max(Timestamp::new(reading.log_time.get().saturating_sub(millis(reading.running))));
     }
 
     /// Returns the time until `deadline`; zero if it has passed.

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::http::api::context::ApiContext;
 use crate::http::api::members::Membership;
 use crate::mirror::{FRAME_BYTES_MAX, Fence, Hello, NAME_BYTES_MAX, Position, Stamp, Welcome};
-use crate::model::ids::{ClusterId, Index};
+use crate::model::ids::{ClusterId, Index, millis};
 use crate::store::Store;
 use crate::tree::{Command, Put, PutMode, Value};
 
@@ -122,10 +122,6 @@ fn welcome(context: &ApiContext, member: Member, is_fenced: bool) -> Welcome {
         frame_bytes_max: u32::try_from(frame_bytes_max).expect("the length of a frame has 32 bits"),
         election_timeout_ms: millis(store.election_timeout()),
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
