@@ -13,3 +13,9 @@ pub(crate) mod redact;
 mod rfc3339;
 pub(crate) mod settings_problem;
 pub(crate) mod stamp;
+#[cfg(any(feature = "connect", feature = "http"))]
+#[cfg_attr(
+    not(feature = "cli"),
+    allow(dead_code, reason = "the server, the client and mirrors each use a part")
+)]
+pub(crate) mod url;

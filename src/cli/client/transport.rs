@@ -29,9 +29,9 @@ use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
-use crate::compat::url::{UrlParts, join_port};
 use crate::dial::{connect, http_handshake};
 use crate::model::redact::without_password;
+use crate::model::url::{UrlParts, join_port};
 use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.

@@ -10,9 +10,9 @@ use socket2::{Domain, Socket, Type};
 use super::config::Tls;
 use super::log;
 use crate::cli::client::with_brackets;
-use crate::compat::url::{UrlParts, join_port, split_port, unix_path};
 use crate::http;
 use crate::model::redact::without_password;
+use crate::model::url::{UrlParts, join_port, split_port, unix_path};
 
 /// URL of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]

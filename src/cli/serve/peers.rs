@@ -9,9 +9,9 @@ use super::config::Tls;
 use super::listen::HostAndPort;
 use super::{log, own_address};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
-use crate::compat::url::UrlParts;
 use crate::model::ids::MemberId;
 use crate::model::redact::without_password;
+use crate::model::url::UrlParts;
 use crate::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo};
 

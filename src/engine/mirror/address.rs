@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::error::excerpt;
+use crate::model::url::{UrlParts, join_port, split_port, unix_path};
 
 /// Client URL of a member or a proxy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,8 +32,7 @@ impl Address {
     /// Returns the value of the header `Host`.
     pub(super) fn authority(&self) -> String {
         match self {
-            Self::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
-            Self::Tcp { host, port, .. } => format!("{host}:{port}"),
+            Self::Tcp { host, port, .. } => join_port(host, *port),
             Self::Unix(_) => "localhost".to_owned(),
         }
     }
@@ -57,15 +57,13 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(path) = text.strip_prefix("unix://").or_else(|| text.strip_prefix("unix:"))
-            && !path.is_empty()
-        {
+        if let Some(path) = unix_path(text).filter(|path| !path.is_empty()) {
             return Ok(Self::Unix(path.into()));
         }
         if text.contains('@') {
             return Err("has a URL with a user or password: pass them to `Connector::user`".to_owned());
         }
-        parse_tcp(text).ok_or_else(|| {
+        parse_tcp(UrlParts::of(text)).ok_or_else(|| {
             format!(
                 "has {:?}, which is not one `http://HOST:PORT`, `https://HOST:PORT` or `unix:PATH`",
                 excerpt(text)
@@ -74,27 +72,19 @@ impl FromStr for Address {
     }
 }
 
-fn parse_tcp(text: &str) -> Option<Address> {
-    let (has_tls, default_port, rest) = match text.split_once("://") {
-        Some(("http", rest)) => (false, Some(80), rest),
-        Some(("https", rest)) => (true, Some(443), rest),
+fn parse_tcp(url: UrlParts<'_>) -> Option<Address> {
+    let (host, port) = split_port(url.address);
+    let (has_tls, port) = match url.scheme {
+        Some("http") => (false, port.unwrap_or("80")),
+        Some("https") => (true, port.unwrap_or("443")),
         Some(_) => return None,
-        None => (false, None, text),
+        None => (false, port?),
     };
-    let rest = rest.strip_suffix('/').unwrap_or(rest);
-    let (host, port) = match rest.rsplit_once(':') {
-        Some((host, port)) if !rest.ends_with(']') => (host, port.parse().ok()?),
-        _ => (rest, default_port?),
-    };
-    let is_name = |host: &&str| {
-        (1..=253).contains(&host.len())
-            && host.bytes().all(|c| c.is_ascii_alphanumeric() || b"-._".contains(&c))
-    };
-    let host = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']').filter(|ip| ip.parse::<IpAddr>().is_ok())?,
-        None => Some(host).filter(is_name)?,
-    };
-    (port != 0).then(|| Address::Tcp { host: host.to_owned(), port, has_tls })
+    let is_name = (1..=253).contains(&host.len())
+        && host.bytes().all(|c| c.is_ascii_alphanumeric() || b"-._".contains(&c));
+    let is_host = if url.address.starts_with('[') { host.parse::<IpAddr>().is_ok() } else { is_name };
+    let port = port.parse().ok().filter(|port| *port != 0)?;
+    (is_host && !url.has_path()).then(|| Address::Tcp { host: host.to_owned(), port, has_tls })
 }
 
 impl fmt::Display for Address {
@@ -127,9 +117,20 @@ mod tests {
         ] {
             assert_eq!(address(text).to_string(), shown);
         }
-        for text in
-            ["", "a", "unix:", "ftp://a:1", "http://a:0", "http://a:1/v2", "a:1,b:1", "a\r\nb:1", "::1:7"]
-        {
+        for text in [
+            "",
+            "a",
+            "unix:",
+            "ftp://a:1",
+            "http://a:0",
+            "http://a:1/v2",
+            "a:1,b:1",
+            "a\r\nb:1",
+            "::1:7",
+            "[a]:1",
+            "[::1:7",
+            "a:",
+        ] {
             assert!(text.parse::<Address>().is_err(), "{text:?}");
         }
         assert!(!"http://u:secret@a:1".parse::<Address>().unwrap_err().contains("secret"));

@@ -12,8 +12,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::compat::url::{UrlParts, split_port};
 use crate::dial;
+use crate::model::url::{UrlParts, split_port};
 
 /// Maximum wait for a peer. The cluster is shown without its answer afterwards.
 const TIMEOUT: Duration = Duration::from_millis(500);
