@@ -64,6 +64,46 @@ fn each_member_reports_the_leader_its_term_and_all_members() {
 }
 
 #[test]
+fn only_a_learner_is_listed_as_one() {
+    let (cluster, _servers, addresses) = start();
+    let learner = cluster.store(cluster.add_learner().unwrap());
+    let id = json!(learner.cluster().unwrap().member_id().get().to_string());
+    let (_server, address) = harness::serve(&learner);
+    for (client, is_learner) in [(Client::grpc(addresses[0]), false), (Client::json(address), true)] {
+        let list = retry(|| client.call("cluster/member/list", json!({"linearizable": true})));
+        let learners = items(&list["members"]).iter().filter(|member| member["isLearner"] == true);
+        assert_eq!(learners.map(|member| &member["ID"]).collect::<Vec<_>>(), [&id], "{list}");
+        assert_eq!(client.call("maintenance/status", json!({})).unwrap()["isLearner"] == true, is_learner);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_lease_keeps_running_through_an_election() {
+    let (cluster, _servers, addresses) = start();
+    transfer_to(&cluster.store(0));
+    let client = Client::grpc(addresses[1]);
+    let grant = |ttl: u32, name: &str| {
+        let id = retry(|| client.call("lease/grant", json!({"TTL": ttl})))["ID"].take();
+        let put = client.call("kv/put", merged(key(name), json!({"lease": id})));
+        put.is_ok().then_some(id)
+    };
+    let left = |id: &Value| number(&retry(|| client.call("lease/timetolive", json!({"ID": id})))["TTL"]);
+    let exists = |name: &str| !retry(|| client.call("kv/range", key(name)))["kvs"].is_null();
+    let mut long = None;
+    wait_until("the long lease has its key", || long.insert(grant(3_600, "long")).is_some());
+    let long = long.flatten().unwrap();
+    wait_until("it has run for a while", || left(&long) <= 3_596);
+    wait_until("the short lease has its key", || grant(3, "short").is_some());
+
+    cluster.kill(0);
+    // etcd's new leader would begin with the whole TTL.
+    assert!((3_000..=3_597).contains(&left(&long)));
+    wait_until("the new leader ends the short lease", || !exists("short"));
+    assert!(exists("long"));
+}
+
+#[test]
 fn a_token_is_valid_on_each_member_even_if_that_is_behind() {
     let (cluster, _servers, addresses) = start();
     let manage = |resource: &str, body: Value| {

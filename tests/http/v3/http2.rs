@@ -62,6 +62,15 @@ impl Connection {
     }
 
     fn request(&mut self, stream: u32, method: &str, host: &str, path: &str) {
+        self.send_head(stream, END, method, host, path);
+    }
+
+    /// Begins a request whose body never comes.
+    fn begin_request(&mut self, stream: u32) {
+        self.send_head(stream, 0, "POST", "test", "/v3/kv/range");
+    }
+
+    fn send_head(&mut self, stream: u32, flags: u8, method: &str, host: &str, path: &str) {
         let mut block = Vec::new();
         for (name, value) in [(":method", method), (":scheme", "http"), (":authority", host), (":path", path)]
         {
@@ -69,7 +78,7 @@ impl Connection {
                 [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat(),
             );
         }
-        self.send(HEADERS, END | END_HEADERS, stream, &block);
+        self.send(HEADERS, flags | END_HEADERS, stream, &block);
     }
 
     /// Returns the next frame, or `None` if the server has closed the connection.
@@ -236,4 +245,26 @@ fn streams_and_unseen_resets_of_a_connection_are_limited() {
     assert!(outlasts(1_024));
     // The server may see some of the streams before their resets arrive.
     wait_until("the connection ends", || !outlasts(2_000));
+}
+
+#[test]
+fn the_streams_of_all_connections_are_limited() {
+    const REFUSAL: &str = "too many requests are in progress";
+    let (_store, _running, address) = serve_with(|limits| {
+        // The server then has 4,097 streams: those of one connection, and one to wait.
+        (limits.connections, limits.waits, limits.body_timeout) = (64, 1, FOREVER);
+    });
+    let is_refused = |connection: &mut Connection, stream| {
+        connection.request(stream, "GET", "test", "/version");
+        connection.body().contains(REFUSAL)
+    };
+    let (mut first, mut second) = (Connection::open(address), Connection::open(address));
+    (0..4_095).for_each(|n| first.begin_request(2 * n + 1));
+    assert!(!is_refused(&mut first, 8_191));
+    [1, 3].into_iter().for_each(|stream| second.begin_request(stream));
+    let mut streams = (5..).step_by(2);
+    wait_until("a refusal", || is_refused(&mut second, streams.next().unwrap()));
+
+    drop(first);
+    wait_until("the streams are free", || !is_refused(&mut Connection::open(address), 1));
 }
