@@ -69,6 +69,8 @@ impl Image {
             history_from = history[last].index().next();
             history.drain(..=last);
         }
+        // A slow mirror keeps its image for long, and may get few of the changes.
+        history.shrink_to_fit();
         let history_from = history_from.min(position.index.next());
         Self { root: prefixes.select(root), history, history_from, position, time }
     }

@@ -5,7 +5,7 @@
 //!              │ ▲   ▲               │
 //!              ▼ │   └─ `Goodbye`, or the connection breaks and it is a read
 //!              held                  └─ the connection breaks and it is a write: the outcome is unknown
-//!   writes, until an unknown one cannot be applied any more
+//!   writes, until there is a position and no unknown one can be applied any more
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -38,7 +38,7 @@ const HEADER_BYTES_MAX: usize = 32;
 /// Requests without a result, and results for the callers `T`.
 pub(super) struct Requests<T> {
     unsent: VecDeque<Entry<T>>,
-    /// Writes that wait for a fence. They are older than all in `unsent`.
+    /// Writes that wait for a fence or a position. They are older than all in `unsent`.
     held: VecDeque<Entry<T>>,
     /// Requests of the current connection without an answer, by number, with their deadlines in log time.
     sent: BTreeMap<u64, (Entry<T>, Timestamp)>,
@@ -64,7 +64,8 @@ pub(super) struct Channel<'a> {
     pub(super) outbox: &'a mut Vec<u8>,
     pub(super) frame_bytes_max: usize,
     pub(super) log_time: Timestamp,
-    /// Whether a write with an unknown outcome can still be applied.
+    /// Whether writes other than renewals wait: for the first position, or while one with an unknown outcome can still
+    /// be applied.
     pub(super) holds_writes: bool,
 }
 

@@ -1,10 +1,13 @@
 //! [`Session`]: all decisions of a mirror, without threads, clock, sockets and tree.
 //!
 //! ```text
-//!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready: requests are sent
+//!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready: writes are sent
 //!      ▲                   │           │                           │
 //!      └── pause ◄─────────┴───────────┴── refusal, break, silence, Goodbye
 //! ```
+//! Renewals and reads are sent from the first heartbeat on, since the member may let an image wait for longer than a
+//! lease lasts.
+//!
 //! Times of the type `Duration` count from the start of the mirror, by its monotonic clock.
 //!
 //! Invariants:
@@ -72,6 +75,8 @@ struct Link {
     address: Address,
     welcome: Welcome,
     outbox: Vec<u8>,
+    /// Whether the member has sent its log time, which deadlines need.
+    has_time: bool,
     /// Whether a position has come.
     is_ready: bool,
     /// Start of the silence; `None` while the mirror does not listen.
@@ -215,6 +220,7 @@ impl<T> Session<T> {
                     id: hello.connection,
                     address,
                     outbox: Vec::new(),
+                    has_time: false,
                     is_ready: false,
                     quiet_since: Some(now),
                     is_silent: false,
@@ -290,7 +296,7 @@ impl<T> Session<T> {
         if link.has_leader {
             link.probe_at = now + LEADERLESS_MAX;
         }
-        link.has_leader = frame.has_leader;
+        (link.has_time, link.has_leader) = (true, frame.has_leader);
         if frame.position.is_some() {
             self.current_at = frame.has_leader.then_some(now).or(self.current_at);
             let is_first = !std::mem::replace(&mut link.is_ready, true);
@@ -401,12 +407,14 @@ impl<T> Session<T> {
     }
 
     fn send(&mut self, now: Duration) {
-        let log_time = self.log_time(now);
-        let Some(link) = self.link.as_mut().filter(|link| link.is_ready && !link.is_silent) else { return };
+        let (log_time, cluster) = (self.log_time(now), self.position.map(|own| own.cluster));
+        let is_usable =
+            |link: &Link| link.has_time && !link.is_silent && cluster == Some(link.welcome.cluster);
+        let Some(link) = self.link.as_mut().filter(|link| is_usable(link)) else { return };
         self.fence = self.fence.filter(|fence| log_time < fence.until);
         let was_idle = !self.requests.awaits_answer();
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
-        let holds_writes = self.fence.is_some();
+        let holds_writes = self.fence.is_some() || !link.is_ready;
         self.requests
             .send(now, Channel { outbox: &mut link.outbox, frame_bytes_max, log_time, holds_writes });
         if was_idle && self.requests.awaits_answer() {
@@ -466,7 +474,7 @@ impl<T> Session<T> {
         self.link.as_ref().is_some_and(|link| link.is_silent)
     }
 
-    /// Whether requests can be sent.
+    /// Whether the content has reached a position on the current connection.
     pub fn is_ready(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.is_ready)
     }

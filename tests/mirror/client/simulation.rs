@@ -1,7 +1,8 @@
 //! The session of a mirror against a model of a cluster, whose connections break and freeze, and whose members lag,
-//! say goodbye, and cannot always create a fence. A seed replays a run.
+//! say goodbye, let images wait, and cannot always create a fence. A seed replays a run.
 //!
-//! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back.
+//! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back. No
+//! renewal waits for an image.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,10 +22,18 @@ const STEP: u64 = 50;
 const TIMEOUT: u64 = 5_000;
 const FAULTS_END: u64 = 60_000;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Read,
+    Renewal,
+    Write,
+}
+
 /// Request of a caller. Its number is its position among all.
 struct Call {
     deadline: u64,
-    is_write: bool,
+    kind: Kind,
+    is_sent: bool,
     /// Index that the mirror must have reached if the call succeeds.
     needs: Option<u64>,
     result: Option<Result<Reply, Error>>,
@@ -37,6 +46,8 @@ struct Connection {
     unread: VecDeque<Request>,
     running: VecDeque<Request>,
     to_mirror: VecDeque<ToMirror>,
+    /// Time until which heartbeats have no position, unless a write comes.
+    image_at: u64,
     frozen_until: u64,
     is_leaving: bool,
 }
@@ -53,6 +64,8 @@ struct World {
     connections: Vec<Connection>,
     /// Connection of the mirror.
     current: Option<ConnectionId>,
+    /// Whether it has had a heartbeat.
+    has_heard: bool,
     /// Time of the first request after the last frame.
     waiting_since: Option<u64>,
     dialing: Option<(Attempt, u64)>,
@@ -70,6 +83,10 @@ fn position(index: u64) -> Position {
     Position { cluster: ClusterId::new(1), index: Index::new(index), newest: None }
 }
 
+fn number_of(put: &Put) -> usize {
+    usize::from_le_bytes(put.value.0[..].try_into().unwrap())
+}
+
 impl World {
     fn new(seed: u64, change: &Arc<Change>) -> Self {
         let addresses = (1..=3).map(|port| format!("member:{port}").parse().unwrap()).collect();
@@ -82,6 +99,7 @@ impl World {
             fences: BTreeMap::new(),
             connections: Vec::new(),
             current: None,
+            has_heard: false,
             waiting_since: None,
             dialing: None,
             // The mirror's own wall clock is far ahead.
@@ -136,17 +154,22 @@ impl World {
         self.check_results();
     }
 
-    fn submit(&mut self, is_write: bool) {
+    fn submit(&mut self, kind: Kind) {
         let (key, value) = (Key::parse("/a").unwrap(), Value::new(self.calls.len().to_le_bytes()));
         let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
-        let ask = if is_write { Ask::Write(Command::Put(put)) } else { Ask::Latest };
+        let ask = match kind {
+            Kind::Read => Ask::Latest,
+            Kind::Renewal => Ask::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put })),
+            Kind::Write => Ask::Write(Command::Put(put)),
+        };
         let deadline = self.now + TIMEOUT;
         self.session.submit(time(self.now), ask, time(deadline), self.calls.len()).unwrap();
-        self.calls.push(Call { deadline, is_write, needs: (!is_write).then_some(self.index), result: None });
+        let needs = (kind == Kind::Read).then_some(self.index);
+        self.calls.push(Call { deadline, kind, is_sent: false, needs, result: None });
     }
 
     fn leave(&mut self, how: impl FnOnce(&mut Session<usize>, Duration)) {
-        self.waiting_since = None;
+        (self.waiting_since, self.has_heard) = (None, false);
         if self.current.take().is_some() {
             how(&mut self.session, time(self.now));
         }
@@ -184,12 +207,14 @@ impl World {
         if self.session.attempted(time(self.now), attempt, result) {
             let (unread, running, to_mirror) = Default::default();
             let (frozen_until, is_leaving) = (0, false);
+            let image_at = if self.fault(3) { self.now + self.random.below(4_000) } else { 0 };
             self.connections.push(Connection {
                 id,
                 member,
                 unread,
                 running,
                 to_mirror,
+                image_at,
                 frozen_until,
                 is_leaving,
             });
@@ -211,7 +236,12 @@ impl World {
             false => connection.running.append(&mut connection.unread),
         }
         let (mut answers, has_leader) = (Vec::new(), self.state_of(connection.member).1);
+        if connection.running.iter().any(|request| matches!(request.ask, Ask::Write(_))) {
+            connection.image_at = 0;
+        }
+        let has_position = self.now >= connection.image_at;
         while let Some(request) = connection.running.front()
+            && has_position
             && (has_leader || request.deadline <= self.log_time())
             && !self.fault(2)
         {
@@ -219,7 +249,8 @@ impl World {
             answers.push(ToMirror::Answer(Answer { number: request.number, result }));
             connection.running.pop_front();
         }
-        let (position, time) = (Some(position(self.state_of(connection.member).0)), self.log_time());
+        let (position, time) =
+            (has_position.then(|| position(self.state_of(connection.member).0)), self.log_time());
         let heartbeat = Changes { changes: Vec::new(), position, time, has_leader, version: 3 };
         connection.to_mirror.push_back(ToMirror::Changes(heartbeat));
         connection.to_mirror.extend(answers);
@@ -239,11 +270,12 @@ impl World {
             return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
         }
         let Ask::Write(Command::Put(put)) = &request.ask else { return Ok(Reply::Done) };
-        let number = usize::from_le_bytes(put.value.0[..].try_into().unwrap());
+        let number = number_of(put);
         assert!(
-            self.last_applied.replace(number) < Some(number),
-            "write {number} is applied twice or out of order"
+            put.refresh || self.last_applied.replace(number) < Some(number),
+            "write {number} is applied out of order"
         );
+        assert!(self.calls[number].needs.is_none(), "write {number} is applied twice");
         assert!(self.now <= self.calls[number].deadline, "write {number} is applied late");
         self.index += 1;
         self.calls[number].needs = Some(self.index);
@@ -259,10 +291,13 @@ impl World {
             self.session.listen(Some(now));
             match frame {
                 ToMirror::Changes(changes) => {
-                    let (own, position) = (self.session.position(), changes.position.unwrap());
-                    assert!(own.is_none_or(|own| own.index <= position.index), "the mirror goes back");
-                    self.session.check_position(position, own.is_none()).unwrap();
-                    self.session.reached(position);
+                    if let Some(position) = changes.position {
+                        let own = self.session.position();
+                        assert!(own.is_none_or(|own| own.index <= position.index), "the mirror goes back");
+                        self.session.check_position(position, own.is_none()).unwrap();
+                        self.session.reached(position);
+                    }
+                    self.has_heard = true;
                     self.session.heard(now, &changes);
                 }
                 ToMirror::Answer(answer) => self.session.answered(now, answer).unwrap(),
@@ -282,8 +317,12 @@ impl World {
         while let Some((ToMember::Request(request), length)) = mirror::decode(rest, FRAME_BYTES_MAX).unwrap()
         {
             let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
+            if let Ask::Write(Command::Put(put)) = &request.ask {
+                assert!(put.refresh || self.session.is_ready(), "a write is sent before the first position");
+                self.calls[number_of(put)].is_sent = true;
+            }
             connection.unread.push_back(request);
-            self.waiting_since.get_or_insert(self.now);
+            self.waiting_since = self.waiting_since.or(self.session.is_ready().then_some(self.now));
             rest = &rest[length..];
         }
     }
@@ -299,6 +338,9 @@ impl World {
             );
             assert!(call.result.replace(result).is_none());
         }
+        let is_waiting = |call: &Call| call.kind == Kind::Renewal && !call.is_sent && call.result.is_none();
+        let can_send = self.has_heard && self.session.position().is_some();
+        assert!(!(can_send && self.calls.iter().any(is_waiting)), "a renewal waits");
     }
 }
 
@@ -307,16 +349,17 @@ fn run(seed: u64, change: &Arc<Change>) -> [usize; 3] {
     let mut world = World::new(seed, change);
     while world.now < FAULTS_END + 25_000 {
         if world.random.one_in(4) {
-            let is_write = !world.random.one_in(4);
-            world.submit(is_write);
+            let kind = [Kind::Read, Kind::Renewal, Kind::Write, Kind::Write, Kind::Write]
+                [world.random.below(5) as usize];
+            world.submit(kind);
         }
         world.step();
     }
-    world.submit(true);
+    world.submit(Kind::Write);
     (0..=TIMEOUT / STEP).for_each(|_| world.step());
     assert!(matches!(world.calls.last().unwrap().result, Some(Ok(_))), "the mirror has not recovered");
     let mut counts = [0; 3];
-    for call in world.calls.iter().filter(|call| call.is_write) {
+    for call in world.calls.iter().filter(|call| call.kind != Kind::Read) {
         match call.result.as_ref().expect("each call has a result") {
             Ok(_) => counts[0] += 1,
             Err(Error::Unavailable { may_have_applied: true, .. }) => counts[1] += 1,

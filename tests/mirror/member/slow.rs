@@ -1,16 +1,18 @@
 //! Mirrors that read slowly, or not at all.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
 use socket2::SockRef;
 use spinney::Store;
-use spinney::http::Limits;
+use spinney::http::{Limits, Server};
 use spinney::internals::mirror::{Ask, ToMirror};
 use spinney::testing::Cluster;
 
 use super::wire::{Wire, hello, set};
 use super::{Member, key};
 use crate::support::http_client::FOREVER;
+use crate::support::proxy::Proxy;
 use crate::support::wait_until;
 
 const VALUE_BYTES: usize = 1 << 20;
@@ -27,6 +29,17 @@ fn narrow(member: &Member) -> Wire {
 
 fn fill(store: &Store) {
     (0..VALUES).for_each(|number| drop(store.set(format!("/app/{number}"), vec![7; VALUE_BYTES]).unwrap()));
+}
+
+/// Returns eight mirrors that have stopped reading their images.
+fn take_all_turns(member: &Member) -> Vec<Wire> {
+    let stuck = |_| {
+        let mut wire = narrow(member);
+        wire.greet(hello(&["/app"])).unwrap();
+        while !matches!(wire.next().unwrap(), ToMirror::Image(_)) {}
+        wire
+    };
+    (0..8).map(stuck).collect()
 }
 
 #[test]
@@ -80,13 +93,7 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_write_does() {
     let member = Member::of(Store::builder().history(1).open().unwrap(), Limits::default());
     fill(&member.store);
     let mut connected = Wire::mirror(member.address, &["/small"]);
-    let mut stuck = Vec::new();
-    for _ in 0..8 {
-        let mut wire = narrow(&member);
-        wire.greet(hello(&["/app"])).unwrap();
-        while !matches!(wire.next().unwrap(), ToMirror::Image(_)) {}
-        stuck.push(wire);
-    }
+    let mut stuck = take_all_turns(&member);
     let mut ninth = Wire::upgrade(member.address, None).unwrap();
     ninth.greet(hello(&["/small"])).unwrap();
     assert!(matches!(ninth.next(), Some(ToMirror::Changes(heartbeat)) if heartbeat.position.is_none()));
@@ -100,4 +107,30 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_write_does() {
     assert_eq!(writer.images.len(), 1);
     stuck.pop();
     ninth.read_until(index);
+}
+
+#[test]
+fn a_renewal_of_a_mirror_that_has_reconnected_waits_for_no_other_image() {
+    let (store, listener) =
+        (Store::builder().history(1).open().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    // Mirrors do not follow this URL, so they cannot get around the link.
+    let server = Server::new(store.clone()).client_urls(["unix:none"]).listen(listener).start().unwrap();
+    let member = Member { store, address: server.addresses()[0], server };
+    let link = Proxy::start(member.address);
+    let url = format!("http://{}", link.address());
+    let mirror = Store::connector([url]).mirror("/small").request_timeout(FOREVER).connect().unwrap();
+    mirror.put("/small").value(1).ttl(FOREVER).send().unwrap();
+    link.cut();
+    member.wait_for_mirrors(0);
+    fill(&member.store);
+    let _stuck = take_all_turns(&member);
+    // These are ahead in the queue for longer than a request waits.
+    let _waiting = [(); 120].map(|()| {
+        let mut wire = narrow(&member);
+        wire.greet(hello(&["/app"])).unwrap();
+        wire
+    });
+    link.mend();
+    wait_until("the mirror is back", || mirror.status().mirror.unwrap().member.is_some());
+    mirror.put("/small").refresh().ttl(FOREVER).send().unwrap();
 }
