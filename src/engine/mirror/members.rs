@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const URGENT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Timeout of each step of an attempt. It doubles with each round that fails, since members may be overloaded.
-const TIMEOUT_MIN: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 /// Maximum number of addresses that are learned from members.
@@ -85,10 +85,11 @@ impl Members {
         Ok(self.round.front().expect("a round ends with its last address").clone())
     }
 
-    /// Returns a random address other than `current`.
-    pub(super) fn other_than(&mut self, current: &Address) -> Option<Address> {
+    /// Returns the address of the probe with this `number`. The others take turns with `current`, which comes last: it
+    /// may stand for several members, as that of a load balancer does.
+    pub(super) fn for_probe(&self, current: &Address, number: usize) -> Address {
         let others = self.configured.iter().chain(&self.learned).filter(|address| *address != current);
-        others.min_by_key(|_| self.random.next()).cloned()
+        others.clone().nth(number % (others.count() + 1)).unwrap_or(current).clone()
     }
 
     pub(super) fn timeout(&self) -> Duration {
@@ -132,6 +133,7 @@ impl Members {
         let addresses = urls.iter().filter_map(|url| url.parse().ok());
         let is_new = |address: &Address| source.may_refer_to(address) && !self.is_configured(address);
         self.learned = addresses.filter(is_new).take(LEARNED_MAX).collect();
+        self.learned.sort_by_cached_key(|_| self.random.next());
         self.setbacks
             .retain(|address, _| self.configured.contains(address) || self.learned.contains(address));
     }

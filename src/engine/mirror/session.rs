@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Address;
-use super::members::{Members, Setback};
+use super::members::{Members, Setback, TIMEOUT_MIN};
 use super::requests::{Channel, FENCE_MARGIN, Requests};
 use crate::error::Error;
 use crate::mirror::{
@@ -35,8 +35,13 @@ use crate::tree::OperationRef;
 pub(super) const BUSY_SILENCE_MAX: Duration = HEARTBEAT_BUSY.saturating_mul(3);
 const IDLE_SILENCE_MAX: Duration = HEARTBEAT_IDLE.saturating_mul(3);
 
-/// Time without a leader after which a mirror asks another member whether it has one.
+/// Time without a leader after which a mirror moves to a member that has one, and the interval between its probes for
+/// such a member. The first probe is a heartbeat earlier.
 const LEADERLESS_MAX: Duration = Duration::from_secs(2);
+
+/// Time after a probe has found a leader until the frames of the own member count. Earlier ones may be from before the
+/// election.
+const PROBE_GRACE: Duration = Duration::from_millis(100);
 
 /// Maximum length of a problem in a report. A member ends a connection with a frame beyond its limit.
 const REASON_CHARS_MAX: usize = 1_000;
@@ -83,8 +88,17 @@ struct Link {
     quiet_since: Option<Duration>,
     is_silent: bool,
     has_leader: bool,
-    /// Time from which another member is asked, if this one has no leader.
+    search: Search,
+}
+
+/// Search for a member with a leader, while the own one has none.
+#[derive(Default)]
+struct Search {
+    /// Time of the next probe, and its number.
     probe_at: Duration,
+    probes: usize,
+    /// Address at which a probe has found one, and the time from which a frame without a leader causes the move.
+    found: Option<(Address, Duration)>,
 }
 
 /// Reason why a mirror connects no more.
@@ -177,7 +191,7 @@ impl<T> Session<T> {
     /// The time until which to pause.
     pub fn attempt(&mut self, now: Duration) -> Result<Attempt, Duration> {
         let address = self.members.next(now, self.requests.len() > 0 || now < self.leases_until)?;
-        let mut attempt = self.empty_attempt(address);
+        let mut attempt = self.empty_attempt(address, self.members.timeout());
         attempt.hello.prefixes = self.prefixes.clone();
         attempt.hello.position = self.position.filter(|_| !self.needs_image);
         attempt.hello.fence = self.fence;
@@ -186,28 +200,31 @@ impl<T> Session<T> {
 
     /// Returns an attempt that only asks another member whether it has a leader, if this one has long had none.
     pub fn probe(&mut self, now: Duration) -> Option<Attempt> {
-        let link =
-            self.link.as_ref().filter(|link| link.is_ready && !link.has_leader && now >= link.probe_at)?;
-        let address = self.members.other_than(&link.address)?;
-        Some(self.empty_attempt(address))
+        let link = self.link.as_ref().filter(|link| link.is_ready && !link.has_leader)?;
+        let is_due = link.search.found.is_none() && now >= link.search.probe_at;
+        let address = is_due.then(|| self.members.for_probe(&link.address, link.search.probes))?;
+        // No frame is read during a probe, so its timeout never grows.
+        Some(self.empty_attempt(address, TIMEOUT_MIN))
     }
 
-    /// Takes the answer to a probe, if there is one. Returns whether the mirror has left its member.
-    pub fn probed(&mut self, now: Duration, probe: &Attempt, welcome: Option<Welcome>) -> bool {
-        let Some(link) = &mut self.link else { return true };
-        link.probe_at = now + LEADERLESS_MAX;
-        let is_wanted =
-            |cluster| cluster == link.welcome.cluster || self.members.is_configured(&probe.address);
-        let leaves = welcome.is_some_and(|welcome| welcome.has_leader && is_wanted(welcome.cluster));
-        if leaves {
-            self.disconnect(
-                now,
-                Setback::Passing("it has no leader".to_owned()),
-                false,
-                Some(&probe.address),
-            );
-        }
-        leaves
+    /// Takes the answer to a probe, if there is one.
+    pub fn probed(&mut self, now: Duration, Attempt { address, .. }: Attempt, welcome: Option<Welcome>) {
+        let Some(link) = &mut self.link else { return };
+        let is_wanted = |cluster| cluster == link.welcome.cluster || self.members.is_configured(&address);
+        let has_leader = welcome.is_some_and(|welcome| welcome.has_leader && is_wanted(welcome.cluster));
+        let found = has_leader.then_some((address, now + PROBE_GRACE));
+        link.search = Search { probe_at: now + LEADERLESS_MAX, probes: link.search.probes + 1, found };
+    }
+
+    /// Ends the connection if a probe has found a leader, and the member still has none. Returns whether it has. Call
+    /// this after all frames that have arrived, because they may have answers.
+    pub fn moves(&mut self, now: Duration) -> bool {
+        let (_, heard_at) = self.log_time;
+        let found =
+            self.link.as_mut().and_then(|link| link.search.found.take_if(|(_, from)| *from <= heard_at));
+        let Some((address, _)) = found else { return false };
+        self.disconnect(now, Setback::Passing("it has no leader".to_owned()), false, Some(&address));
+        true
     }
 
     /// Takes the result of `attempt`. Returns whether the connection is to be used.
@@ -225,7 +242,7 @@ impl<T> Session<T> {
                     quiet_since: Some(now),
                     is_silent: false,
                     has_leader: welcome.has_leader,
-                    probe_at: now,
+                    search: Search::default(),
                     welcome,
                 });
             }
@@ -293,8 +310,8 @@ impl<T> Session<T> {
     pub fn heard(&mut self, now: Duration, frame: &Changes) {
         let Some(link) = &mut self.link else { return };
         (self.log_time, self.version) = ((frame.time, now), Some(frame.version));
-        if link.has_leader {
-            link.probe_at = now + LEADERLESS_MAX;
+        if link.has_leader || frame.has_leader {
+            link.search = Search { probe_at: now + LEADERLESS_MAX - HEARTBEAT_BUSY, ..Search::default() };
         }
         (link.has_time, link.has_leader) = (true, frame.has_leader);
         if frame.position.is_some() {
@@ -435,10 +452,9 @@ impl<T> Session<T> {
         }
     }
 
-    fn empty_attempt(&mut self, address: Address) -> Attempt {
+    fn empty_attempt(&mut self, address: Address, timeout: Duration) -> Attempt {
         let random = &mut self.members.random;
         let connection = ConnectionId(u128::from(random.next()) << 64 | u128::from(random.next()));
-        let timeout = self.members.timeout();
         let (name, timeout_ms) = (self.name.clone(), millis(timeout / 2));
         let hello = Hello {
             connection,

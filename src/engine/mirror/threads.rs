@@ -102,11 +102,14 @@ impl MirrorEngine {
                     }
                 }
             }
-            if let Some(probe) = self.step(|inner, now| inner.session.probe(now)) {
+            let (has_left, probe) =
+                self.step(|inner, now| (inner.session.moves(now), inner.session.probe(now)));
+            if has_left {
+                return Ok(());
+            }
+            if let Some(probe) = probe {
                 let welcome = self.dial(&probe).ok().map(|(_, welcome)| welcome);
-                if self.step(|inner, now| inner.session.probed(now, &probe, welcome)) {
-                    return Ok(());
-                }
+                self.step(|inner, now| inner.session.probed(now, probe, welcome));
             }
             self.step(|inner, now| inner.session.listen(Some(now)));
             connection.receive()?;

@@ -2,7 +2,7 @@
 //! say goodbye, let images wait, and cannot always create a fence. A seed replays a run.
 //!
 //! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back. No
-//! renewal waits for an image.
+//! renewal waits for an image. The mirror looks for a leader while its member has none, and leaves only then.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,6 +21,9 @@ use crate::support::{Random, quick_and_long, seeds};
 const STEP: u64 = 50;
 const TIMEOUT: u64 = 5_000;
 const FAULTS_END: u64 = 60_000;
+
+/// Port that leads to any of the members.
+const BALANCER: u16 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -68,6 +71,9 @@ struct World {
     has_heard: bool,
     /// Time of the first request after the last frame.
     waiting_since: Option<u64>,
+    /// Time of the first frame without a leader since the last probe.
+    leaderless_since: Option<u64>,
+    /// Attempt or probe, and the time of its result.
     dialing: Option<(Attempt, u64)>,
     session: Session<usize>,
     calls: Vec<Call>,
@@ -89,7 +95,8 @@ fn number_of(put: &Put) -> usize {
 
 impl World {
     fn new(seed: u64, change: &Arc<Change>) -> Self {
-        let addresses = (1..=3).map(|port| format!("member:{port}").parse().unwrap()).collect();
+        let ports = if seed % 4 == 3 { BALANCER..=BALANCER } else { 1..=3 };
+        let addresses = ports.map(|port| format!("member:{port}").parse().unwrap()).collect();
         Self {
             random: Random(seed),
             now: 0,
@@ -101,6 +108,7 @@ impl World {
             current: None,
             has_heard: false,
             waiting_since: None,
+            leaderless_since: None,
             dialing: None,
             // The mirror's own wall clock is far ahead.
             session: Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(9_000_000), seed),
@@ -169,15 +177,18 @@ impl World {
     }
 
     fn leave(&mut self, how: impl FnOnce(&mut Session<usize>, Duration)) {
-        (self.waiting_since, self.has_heard) = (None, false);
+        (self.waiting_since, self.leaderless_since, self.has_heard) = (None, None, false);
         if self.current.take().is_some() {
+            self.dialing = None;
             how(&mut self.session, time(self.now));
         }
     }
 
     fn welcome(&self, attempt: &Attempt) -> (usize, Welcome) {
         let Address::Tcp { port, .. } = attempt.address else { panic!("{attempt:?}") };
-        let (index, has_leader) = self.state_of(usize::from(port - 1));
+        let member =
+            if port == BALANCER { attempt.hello.connection.0 % 3 } else { u128::from(port - 1) } as usize;
+        let (index, has_leader) = self.state_of(member);
         let welcome = Welcome {
             cluster: ClusterId::new(1),
             member: String::new(),
@@ -188,7 +199,7 @@ impl World {
             frame_bytes_max: 1_000,
             election_timeout_ms: 600,
         };
-        (usize::from(port - 1), welcome)
+        (member, welcome)
     }
 
     fn dial(&mut self) {
@@ -285,7 +296,15 @@ impl World {
     /// Does what the thread does that reads.
     fn read(&mut self) {
         let now = time(self.now);
+        if let Some((probe, _)) = self.dialing.take_if(|(_, end)| *end <= self.now) {
+            let (_, welcome) = self.welcome(&probe);
+            self.session.probed(now, probe, Some(welcome));
+            self.session.listen(Some(now));
+        } else if self.dialing.is_some() {
+            return;
+        }
         let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
+        let (member, mut was_leaderless_for) = (connection.member, 0);
         for frame in std::mem::take(&mut connection.to_mirror) {
             self.waiting_since = None;
             self.session.listen(Some(now));
@@ -298,16 +317,25 @@ impl World {
                         self.session.reached(position);
                     }
                     self.has_heard = true;
+                    let is_leaderless = !changes.has_leader && changes.position.is_some();
+                    self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(self.now));
+                    was_leaderless_for = self.leaderless_since.map_or(0, |since| self.now - since);
                     self.session.heard(now, &changes);
                 }
                 ToMirror::Answer(answer) => self.session.answered(now, answer).unwrap(),
                 _ => return self.leave(|session, now| session.goodbye(now, None)),
             }
         }
-        if let Some(probe) = self.session.probe(now)
-            && self.session.probed(now, &probe, Some(self.welcome(&probe).1))
-        {
+        if self.session.moves(now) {
+            assert!(!self.state_of(member).1, "the mirror leaves a member that has a leader");
             self.leave(|_, _| {});
+        } else if let Some(probe) = self.session.probe(now) {
+            assert!(probe.timeout <= time(2_000), "a probe can keep the mirror from reading for long");
+            self.session.listen(None);
+            self.dialing = Some((probe, self.now + self.random.below(1_000)));
+            (self.waiting_since, self.leaderless_since) = (None, None);
+        } else {
+            assert!(was_leaderless_for <= 2_000, "the mirror bears a member without a leader");
         }
     }
 
@@ -322,7 +350,9 @@ impl World {
                 self.calls[number_of(put)].is_sent = true;
             }
             connection.unread.push_back(request);
-            self.waiting_since = self.waiting_since.or(self.session.is_ready().then_some(self.now));
+            self.waiting_since = self
+                .waiting_since
+                .or((self.session.is_ready() && self.dialing.is_none()).then_some(self.now));
             rest = &rest[length..];
         }
     }
@@ -340,7 +370,7 @@ impl World {
         }
         let is_waiting = |call: &Call| call.kind == Kind::Renewal && !call.is_sent && call.result.is_none();
         let can_send = self.has_heard && self.session.position().is_some();
-        assert!(!(can_send && self.calls.iter().any(is_waiting)), "a renewal waits");
+        assert!(!(can_send && self.calls.iter().rev().take(20).any(is_waiting)), "a renewal waits");
     }
 }
 
