@@ -24,8 +24,22 @@ use crate::tls::member_tls::MemberTls;
 /// Maximum interval between requests for the first list of members.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Time that each member gets for a mirror's upgrade at first. If none responds within it, the usual limits apply.
+const BRIEF_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Maximum size of a list of members in bytes.
 const LIST_BYTES_MAX: usize = 1 << 20;
+
+/// Kind of a request, as far as it decides which members get it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It can be repeated at the next member.
+    Read,
+    Write,
+    /// A mirror's upgrade. The mirror may just have left a member that is frozen or has no leader, so it must not
+    /// always get the same one, nor wait long for any.
+    Upgrade,
+}
 
 /// The known members of the cluster.
 pub(super) struct Members {
@@ -136,11 +150,17 @@ impl Members {
     /// the number of members that were available.
     pub(super) async fn send(
         &self,
-        is_read: bool,
+        kind: Kind,
         request: impl Fn() -> Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, usize> {
         let mut members = self.all();
         members.retain(|member| !member.is_suspended());
+        if kind == Kind::Upgrade
+            && members.len() > 1
+            && let Some(response) = self.ask_briefly(&members, &request).await
+        {
+            return Ok(response);
+        }
         for member in &members {
             match self.ask(member, request()).await {
                 Ok(response) => return Ok(response),
@@ -149,13 +169,31 @@ impl Members {
                 Err(failure) if failure.is_timeout && self.is_responsive(member).await => break,
                 Err(failure) => {
                     self.suspend(member, &failure.message);
-                    if failure.may_be_executed && !is_read {
+                    if failure.may_be_executed && kind == Kind::Write {
                         break;
                     }
                 }
             }
         }
         Err(members.len())
+    }
+
+    /// Sends a request to `members` in random order, the unlisted ones last, until one responds quickly.
+    async fn ask_briefly(
+        &self,
+        members: &[Arc<Upstream>],
+        request: impl Fn() -> Request<Full<Bytes>>,
+    ) -> Option<Response<Incoming>> {
+        let (mut members, random, unlisted) =
+            (members.to_vec(), RandomState::new(), self.unlisted.lock().clone());
+        let is_unlisted = |member: &Arc<Upstream>| unlisted.iter().any(|other| Arc::ptr_eq(other, member));
+        members.sort_by_cached_key(|member| (is_unlisted(member), random.hash_one(member.url())));
+        for member in &members {
+            if let Ok(Ok(response)) = tokio::time::timeout(BRIEF_TIMEOUT, self.ask(member, request())).await {
+                return Some(response);
+            }
+        }
+        None
     }
 
     /// Whether `member` responds at once to a request that needs no work.
@@ -178,7 +216,7 @@ impl Members {
             request.headers_mut().extend(headers.iter().cloned());
             request
         };
-        self.send(true, request).await
+        self.send(Kind::Read, request).await
     }
 
     /// Updates the list at intervals. Runs until it is cancelled. Does nothing if the interval is zero.

@@ -54,8 +54,8 @@ use crate::tls::member_tls::MemberTls;
 use certificates::Certificates;
 use client_name::name_client;
 use headers::remove_hop_by_hop;
-use members::Members;
 pub(crate) use members::parse_url;
+use members::{Kind, Members};
 pub(crate) use shared_watch::decoder::EventDecoder;
 use shared_watch::{SharedWatches, WatchRequest};
 use tunnel::Tunnel;
@@ -249,13 +249,17 @@ impl Proxy {
             };
             response::message(status, format!("httpproxy: failed to read request body: {error}"))
         })?;
-        let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let kind = match parts.method {
+            Method::GET if tunnel.is_some() => Kind::Upgrade,
+            Method::GET | Method::HEAD | Method::OPTIONS => Kind::Read,
+            _ => Kind::Write,
+        };
         let request = || {
             let mut request = upstream_request(parts, body.clone());
             tunnel.iter().for_each(|tunnel| tunnel.offer(request.headers_mut()));
             request
         };
-        let response = self.members.send(is_read, request).await.map_err(|tried| match tried {
+        let response = self.members.send(kind, request).await.map_err(|tried| match tried {
             0 => {
                 let message = "httpproxy: zero endpoints currently available";
                 response::message(StatusCode::SERVICE_UNAVAILABLE, message)

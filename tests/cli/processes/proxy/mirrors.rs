@@ -1,12 +1,13 @@
 //! Mirrors behind a proxy.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
+use spinney::internals::mirror::{PATH, UPGRADE};
 use spinney::{Connector, Error, Store};
 
 use super::{Proxy, address_of, url};
 use crate::servers::Server;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::{Client, FOREVER};
 use crate::support::wait_until;
 
 /// Keeps the proxy from the list of members, whose URLs lead nowhere.
@@ -38,6 +39,30 @@ fn a_mirror_reads_and_writes_through_two_proxies_and_outlives_one() {
 
     drop((reader, writer));
     wait_until("the tunnels end", || server.request("GET", "/metrics", "").contains("\nspinney_mirrors 0\n"));
+}
+
+#[test]
+fn the_connections_of_mirrors_reach_each_member() {
+    let servers = ["a", "b"].map(|name| Server::spinney(&[&HIDDEN[..], &["--name", name]].concat()));
+    let proxy = Proxy::start(&servers.each_ref().map(address_of), &FIXED);
+    let member = || connector(proxy.address).connect().unwrap().status().mirror.unwrap().member.unwrap();
+    ["a", "b"]
+        .into_iter()
+        .for_each(|name| wait_until(format_args!("a mirror reaches {name}"), || member() == name));
+}
+
+#[test]
+fn a_mirror_does_not_wait_for_a_frozen_member() {
+    let (frozen, server) = (TcpListener::bind("127.0.0.1:0").unwrap(), Server::spinney(&HIDDEN));
+    let proxy = Proxy::start(&[address_of(&server), frozen.local_addr().unwrap()], &FIXED);
+    frozen.set_nonblocking(true).unwrap();
+    wait_until("an upgrade has met the frozen member", || {
+        let mut client = Client::new(proxy.address).unwrap();
+        client.send("GET", PATH, &[("Connection", "upgrade"), ("Upgrade", UPGRADE)], None).unwrap();
+        assert_eq!(client.head().unwrap().status, 101);
+        frozen.accept().is_ok()
+    });
+    assert!(!proxy.said().contains("does not answer"), "the proxy has waited for its usual limit");
 }
 
 #[test]
