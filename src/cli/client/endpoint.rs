@@ -75,7 +75,9 @@ impl Endpoint {
             ));
         }
         let port = split_port(parts.address).1.unwrap_or_default();
-        if !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        if !port.bytes().all(|byte| byte.is_ascii_digit())
+            || (!port.is_empty() && port.parse::<u16>().is_err())
+        {
             return Err(format!("parse \"{text}\": invalid port \":{port}\" after host"));
         }
         let (address, path) = (parts.address.to_owned(), parts.path.to_owned());
@@ -257,6 +259,7 @@ mod tests {
     fn invalid_urls_are_reported_as_by_etcdctl() {
         assert_eq!(Endpoint::parse("://a").unwrap_err(), "parse \"://a\": missing protocol scheme");
         assert!(Endpoint::parse("http://a:b").is_err());
+        assert!(Endpoint::parse("http://a:65536").unwrap_err().contains("invalid port \":65536\""));
         for url in ["http://u:hunter2@a:b", "http://u:hunter2/x@a:1", "http://u:hunter2@a\r"] {
             let error = Endpoint::parse(url).unwrap_err();
             assert!(error.contains("***") && !error.contains("hunter2"), "{error}");
