@@ -383,6 +383,13 @@ impl Engine {
         dispatch!(self, _engine => Ok(()), mirror => mirror.config.prefixes.check(path))
     }
 
+    /// Returns the part of `transaction` that this store can preview. The member of a mirror runs the rest.
+    #[cfg_attr(not(feature = "connect"), allow(unused_mut, reason = "only a mirror lacks keys"))]
+    pub(crate) fn mirrored_part(&self, mut transaction: Transaction) -> Transaction {
+        dispatch!(self, _engine => {}, mirror => mirror.config.prefixes.retain_in(&mut transaction));
+        transaction
+    }
+
     /// Locks the tree for reading.
     pub(crate) fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.shared.state.tree()

@@ -289,7 +289,7 @@ fn write(
     let Signed { transaction, advance_to, signature } = command.into();
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
-        let view = match check(engine, transaction.clone(), &directories) {
+        let view = match check(engine, engine.mirrored_part(transaction.clone()), &directories) {
             Ok(view) => view,
             // This member may lack writes that the caller has seen.
             Err(_) if !is_latest => {

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::model::event::Change;
 use crate::model::key::{self, Key};
 use crate::node::Node;
-use crate::tree;
+use crate::tree::{self, Operation, Transaction};
 
 /// Maximum number of prefixes of a mirror. Each costs a watch on its member.
 pub const PREFIXES_MAX: usize = 64;
@@ -51,8 +51,24 @@ impl Prefixes {
     #[must_use]
     pub fn matches(&self, change: &Change) -> bool {
         let removes_directory = change.action.is_removal() && change.node.is_dir();
-        let is_above = || self.0.iter().any(|prefix| prefix.is_below(change.key()));
-        !change.refresh && (self.contains(change.key()) || (removes_directory && is_above()))
+        !change.refresh && (self.contains(change.key()) || (removes_directory && self.is_above(change.key())))
+    }
+
+    /// Removes the conditions and operations that neither read nor change a mirrored key. A deletion or a TTL above a
+    /// prefix stays.
+    pub fn retain_in(&self, transaction: &mut Transaction) {
+        transaction.checks.retain(|check| self.contains(&check.key));
+        transaction.operations.retain(|operation| match operation {
+            Operation::Put(put) => {
+                self.contains(&put.key) || (put.ttl_ms.is_some() && self.is_above(&put.key))
+            }
+            Operation::Delete(delete) => self.contains(&delete.key) || self.is_above(&delete.key),
+            Operation::CreateInOrder(create) => self.contains(&create.directory),
+        });
+    }
+
+    fn is_above(&self, key: &Key) -> bool {
+        self.0.iter().any(|prefix| prefix.is_below(key))
     }
 
     /// Returns a root with the mirrored nodes below `root`. The directories above them have no other content.

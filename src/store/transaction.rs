@@ -267,20 +267,13 @@ impl<'a> Transaction<'a> {
     /// Returns the current view, and the root that the operations so far would leave there. Conditions are ignored.
     pub(crate) fn preview_operations(&self) -> Result<(View, Node), Error> {
         let engine = self.store.engine();
-        // A mirror cannot run an operation on another key, unless it deletes a directory above its prefixes.
-        let is_local = |operation: &&Operation| match operation {
-            Operation::Put(put) => engine.check_mirrored(&put.key).is_ok(),
-            Operation::CreateInOrder(create) => engine.check_mirrored(&create.directory).is_ok(),
-            Operation::Delete(delete) => {
-                engine.check_mirrored(&delete.key).is_ok() || engine.tree().get(&delete.key).is_ok()
-            }
-        };
         let operations = match &self.command {
-            Ok(command) => command.operations.iter().filter(is_local).cloned().collect(),
+            Ok(command) => command.operations.clone(),
             // `fail` keeps the first error.
             Err(_) => Vec::new(),
         };
-        let preview = engine.preview(TransactionCommand { checks: Vec::new(), operations })?;
+        let preview =
+            engine.preview(engine.mirrored_part(TransactionCommand { checks: Vec::new(), operations }))?;
         Ok((View::new(preview.before, preview.index, self.store.now()), preview.after))
     }
 

@@ -122,6 +122,27 @@ fn a_guard_checks_the_writes_of_its_mirror() {
     member.store.set("/app/a", 1).unwrap();
     assert!(matches!(mirror.set("/app/b", 1), Err(Error::Refused { .. })));
     mirror.set("/app/a", 2).unwrap();
+
+    // The member checks and writes the keys that the mirror lacks.
+    member.store.set("/other", 1).unwrap();
+    let commit = |other, key| mirror.txn().check("/other").is(other).set("/other", 2).set(key, 3).commit();
+    assert!(matches!(commit(1, "/app/b"), Err(Error::Refused { .. })));
+    commit(1, "/app/a").unwrap();
+    assert!(matches!(commit(1, "/app/a"), Err(Error::CompareFailed { .. })));
+}
+
+#[test]
+fn no_write_above_the_prefixes_gets_around_a_guard() {
+    let member = Member::start();
+    let mirror = member.mirror("/top/app");
+    let _guard = mirror.guard("/top/app", |_| Ok(())).wait().unwrap();
+    let in_top = || mirror.txn().set("/top/app/a", 1);
+    for error in [
+        in_top().remove("/top", |delete| delete.recursive()).commit().unwrap_err(),
+        in_top().put("/top", |put| put.dir().if_exists().ttl(PATIENCE)).commit().unwrap_err(),
+    ] {
+        assert!(matches!(&error, Error::NotMirrored { key } if key == "/top"), "{error}");
+    }
 }
 
 #[test]
