@@ -273,11 +273,14 @@ impl Store {
         })
     }
 
-    /// Lets the guards of a mirror refuse a revert. The member finds all other errors.
+    /// Lets the guards of a mirror refuse a revert. It also fails if they cannot get the earlier content.
     #[cfg(feature = "connect")]
     async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
         let view = self.latest().await?;
-        let Ok(wanted) = self.node_at(dir, index).await else { return Ok(()) };
+        let wanted = match self.node_at(dir, index).await {
+            Err(Error::NotMirrored { .. }) => return Ok(()),
+            wanted => wanted?,
+        };
         // Guarded directories have no TTLs.
         let (transaction, now) = (self.txn(), self.now());
         let revert = Revert { transaction, now, is_strict: true, restores_ttls: true, has_changes: false };
