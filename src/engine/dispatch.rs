@@ -377,6 +377,11 @@ impl Engine {
         dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())
     }
 
+    /// Whether this is an open mirror that has started with old content, and has heard no leader since.
+    pub(crate) fn has_only_old_content(&self) -> bool {
+        dispatch!(self, _engine => false, mirror => self.process.is_current() && mirror.awaits_first_leader())
+    }
+
     /// Checks that the tree has all there is at the canonical `path`. Only that of a mirror may not.
     #[cfg_attr(not(feature = "connect"), allow(unused_variables, reason = "only a mirror lacks keys"))]
     pub(crate) fn check_mirrored(&self, path: &str) -> Result<(), Error> {

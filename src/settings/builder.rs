@@ -160,7 +160,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Reads the settings, and follows them from then on.
     ///
     /// In a cluster, the values are those of a linearizable read. If no leader answers within
-    /// [`Builder::request_timeout`](crate::Builder::request_timeout), they are those that this member has.
+    /// [`Builder::request_timeout`](crate::Builder::request_timeout), they are those that this member has. A mirror
+    /// whose `connect` has waited for one in vain does not wait again.
     ///
     /// If the store contains a bad value, the values from before are used: this member's last active ones,
     /// or else the newest of another member. A mirror uses the newest good ones in its history or its cache.
@@ -177,9 +178,12 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         Waiter::new(async move {
             let dir = dir?;
             store.engine().check_mirrored(&dir)?;
-            let latest = match store.engine().start_linearizable_read::<()>() {
-                Some(read) => read.await,
-                None => Ok(()),
+            let latest = if store.engine().has_only_old_content() {
+                Err(Error::NoLeader)
+            } else if let Some(read) = store.engine().start_linearizable_read::<()>() {
+                read.await
+            } else {
+                Ok(())
             };
             if let Err(error @ (Error::Closed | Error::Stopped { .. } | Error::Forked)) = latest {
                 return Err(error);

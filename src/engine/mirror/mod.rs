@@ -289,6 +289,11 @@ impl MirrorEngine {
         (inner.session.welcome().map(|welcome| welcome.member.clone()), inner.session.age(self.running()))
     }
 
+    pub(super) fn awaits_first_leader(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.session.has_ended() && inner.session.age(self.running()).is_none()
+    }
+
     /// A mirror has no log, only problems.
     pub(super) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
         let inner = self.inner.lock();

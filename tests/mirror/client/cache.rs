@@ -1,8 +1,11 @@
 //! The cache file.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use spinney::internals::mirror::Cache;
@@ -48,6 +51,27 @@ fn a_mirror_starts_from_its_cache_only_while_no_member_answers() {
     drop(mirror);
     member.store.set("/app/port", 82).unwrap();
     assert_eq!(text(&with_cache(&member, &path).connect().unwrap(), "/app/port").unwrap(), "82");
+}
+
+#[test]
+fn settings_from_the_cache_wait_for_no_member() {
+    let (member, directory) = (Member::start(), directory());
+    let path = directory.path().join("cache");
+    with_cache(&member, &path).connect().unwrap().set("/app/port", 80).unwrap();
+    // No member can serve this address, so `connect` does not wait either.
+    let unfit = TcpListener::bind("127.0.0.1:0").unwrap();
+    member.link.retarget(unfit.local_addr().unwrap());
+    let connector = with_cache(&member, &path);
+    let connecting = std::thread::spawn(move || connector.connect().unwrap());
+    let (mut stream, _) = unfit.accept().unwrap();
+    stream.write_all(b"no HTTP").unwrap();
+    let mirror = connecting.join().unwrap();
+
+    let mut start = std::pin::pin!(mirror.settings::<u16>("/app/port").start());
+    let Poll::Ready(port) = start.as_mut().poll(&mut Context::from_waker(Waker::noop())) else {
+        panic!("it waits")
+    };
+    assert_eq!(*port.unwrap().load(), 80);
 }
 
 #[test]
