@@ -305,7 +305,7 @@ impl MirrorEngine {
             ),
         });
         let cache = inner.cache_failure.as_ref().map(|text| Problem::new(ProblemKind::CacheFailed, text));
-        (None, old.into_iter().chain(cache).collect())
+        (None, [old, cache, self.shared.tree_problem()].into_iter().flatten().collect())
     }
 
     /// Tells `tracing` of problems that have begun or ended.

@@ -146,6 +146,17 @@ fn no_write_above_the_prefixes_gets_around_a_guard() {
 }
 
 #[test]
+fn a_mirror_reports_that_the_writes_of_others_have_filled_its_tree() {
+    let member = Member::start();
+    let mirror = member.connector().tree_bytes(100_000).connect().unwrap();
+    member.store.set("/large", vec![0; 200_000]).unwrap();
+    super::wait_for_problem(&mirror, "the tree is full");
+    assert!(matches!(mirror.set("/a", 1), Err(Error::NoSpace { .. })));
+    mirror.remove("/large").send().unwrap();
+    assert!(mirror.status().problems.is_empty());
+}
+
+#[test]
 fn a_mirror_refuses_what_only_a_member_can_do() {
     let member = Member::start();
     let mirror = member.mirror("/");
