@@ -162,6 +162,11 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
             Err(Error::Denied { reason: crate::raft::LeaderError::Pointless }) => {
                 log(&format!("warning: member {} stays in the cluster: it is the last voter", config.name));
             }
+            Err(error) if error.may_have_applied() => log(&format!(
+                "warning: member {0} may still be in the cluster: {1}; if `spinney member list` has it, run `spinney member remove {0}`",
+                config.name,
+                explain(&error)
+            )),
             Err(error) => {
                 log(&format!("warning: member {} stays in the cluster: {}", config.name, explain(&error)))
             }
@@ -416,7 +421,9 @@ fn open_error(path: &Path, error: &Error) -> String {
         Error::Net(NetError::Insecure { .. }) => {
             "; for certificates, use --peer-trusted-ca-file; if only members can reach the port, use --allow-insecure-peers"
         }
-        Error::NotJoined { why } if !has_refusal(why) => "; check the members in --initial-cluster",
+        Error::NotJoined { why } if !has_refusal(why) => {
+            "; check the members in --initial-cluster, and that it has their URLs for peers"
+        }
         Error::Forgotten { .. } => ", with --initial-cluster-state existing",
         Error::Log(WalError::InUse { .. }) => "; is a server running on it?",
         Error::Log(error) if error.is_damage() => {

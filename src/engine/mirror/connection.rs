@@ -136,9 +136,9 @@ impl Connection {
         loop {
             connection.receive_until(deadline).map_err(|setback| match setback {
                 // The port for peers closes the connection without a word, but so does a member that stops.
-                Setback::Passing(why) => {
-                    Setback::Passing(format!("{why}, without a response: is this the port for clients?"))
-                }
+                Setback::Passing(why) => Setback::Passing(format!(
+                    "{why}, without a response: is it running, and is this the port for clients?"
+                )),
                 setback => setback,
             })?;
             let received = &connection.buffer;
@@ -218,9 +218,12 @@ fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Setback
         (400, _) if !address.has_tls() => {
             unfit("it answers with status 400: if it expects TLS, use `https://`")
         }
-        (501, _) => {
-            unfit("it cannot upgrade the connection: connect to a member, or to a proxy that passes upgrades")
-        }
+        (501, _) => unfit(
+            "it cannot upgrade the connection: connect to a member, or to a proxy that passes upgrades and has no `--readonly`",
+        ),
+        (502 | 503, _) => Setback::Passing(format!(
+            "it answers with status {status}: it is overloaded, or a proxy that reaches no member"
+        )),
         (408 | 429 | 500.., _) => Setback::Passing(format!("it answers with status {status}")),
         _ => Setback::Unfit(format!("it answers with status {status}: check that the URL is a member's")),
     }

@@ -161,9 +161,11 @@ impl Members {
                 }
             });
         }
+        if texts.is_empty() {
+            texts.extend(self.round.front().map(|address| format!("{address}: it has not answered yet")));
+        }
         texts.truncate(NAMED_MAX);
-        let why = if texts.is_empty() { "no member has answered yet".to_owned() } else { texts.join("; ") };
-        Error::NotConnected { why }
+        Error::NotConnected { why: texts.join("; ") }
     }
 
     fn begin_round(&mut self, now: Duration) {

@@ -112,9 +112,9 @@ pub(super) fn check_key(rights: &KeyRights, key: &Key, access: Access) -> Result
         true => {
             let above = key.trim_end_matches('/');
             format!(
-                "the user may not {verb} {key} with all keys below it: grant {above}/* to one of its roles"
+                "the user may not {verb} {key} with all keys below it: grant {above}/* to one of its roles, with --{verb}"
             )
         }
-        false => format!("the user may not {verb} {key}: grant it to one of its roles"),
+        false => format!("the user may not {verb} {key}: grant it to one of its roles, with --{verb}"),
     })
 }
