@@ -9,7 +9,7 @@
 //!   mirror ─►  Hello                                    once, first
 //!   member ─►  Welcome, or Goodbye with the refusal     once, first
 //!   member ─►  Image … Image(End), or Changes           the mirror is up to date after the first position
-//!   mirror ─►  Request, Report                          from then on; renewals and reads after the first heartbeat
+//!   mirror ─►  Request, Report                          from then on; requests also after a heartbeat
 //!   member ─►  Changes, Image, Answer, Goodbye
 //! ```
 //! Fields are encoded by `codec`. Any change of them needs a new version in [`UPGRADE`].

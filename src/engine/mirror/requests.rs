@@ -5,7 +5,7 @@
 //!              │ ▲   ▲               │
 //!              ▼ │   └─ `Goodbye`, or the connection breaks and it is a read
 //!              held                  └─ the connection breaks and it is a write: the outcome is unknown
-//!   writes, until there is a position and no unknown one can be applied any more
+//!   writes, until an unknown one cannot be applied any more
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -38,7 +38,7 @@ const HEADER_BYTES_MAX: usize = 32;
 /// Requests without a result, and results for the callers `T`.
 pub(super) struct Requests<T> {
     unsent: VecDeque<Entry<T>>,
-    /// Writes that wait for a fence or a position. They are older than all in `unsent`.
+    /// Writes that wait for a fence. They are older than all in `unsent`.
     held: VecDeque<Entry<T>>,
     /// Requests of the current connection without an answer, by number, with their deadlines in log time.
     sent: BTreeMap<u64, (Entry<T>, Timestamp)>,
@@ -64,8 +64,7 @@ pub(super) struct Channel<'a> {
     pub(super) outbox: &'a mut Vec<u8>,
     pub(super) frame_bytes_max: usize,
     pub(super) log_time: Timestamp,
-    /// Whether writes other than renewals wait: for the first position, or while one with an unknown outcome can still
-    /// be applied.
+    /// Whether a write with an unknown outcome can still be applied.
     pub(super) holds_writes: bool,
 }
 
@@ -78,6 +77,21 @@ impl<T> Entry<T> {
     fn needs_fence(&self) -> bool {
         let Ask::Write(command) = &self.ask else { return self.is_write() };
         !command.operations().all(OperationRef::is_renewal)
+    }
+
+    /// Whether this is a write of a key that the `earlier` request may change.
+    fn follows(&self, earlier: &Self) -> bool {
+        let Ask::Write(command) = &self.ask else { return false };
+        let mut keys = command.operations().map(OperationRef::key);
+        keys.any(|key| match &earlier.ask {
+            Ask::Write(earlier) => earlier.operations().any(|operation| match operation {
+                OperationRef::Put(put) => put.key == *key,
+                OperationRef::Delete(delete) => delete.key == *key || key.is_below(&delete.key),
+                OperationRef::CreateInOrder(_) => false,
+            }),
+            Ask::Revert(dir, ..) => dir == key || key.is_below(dir),
+            _ => false,
+        })
     }
 }
 
@@ -135,7 +149,9 @@ impl<T> Requests<T> {
                 self.done.extend(entry.caller.map(|caller| (caller, Err(error))));
             } else if entry.deadline <= now {
                 self.fail(entry.caller, false, Error::TimedOut);
-            } else if channel.holds_writes && entry.needs_fence() {
+            } else if channel.holds_writes
+                && (entry.needs_fence() || self.held.iter().any(|held| entry.follows(held)))
+            {
                 self.held.push_back(entry);
             } else {
                 let (number, deadline) = (self.next_number, channel.log_time.after(entry.deadline - now));

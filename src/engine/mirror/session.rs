@@ -1,12 +1,12 @@
 //! [`Session`]: all decisions of a mirror, without threads, clock, sockets and tree.
 //!
 //! ```text
-//!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready: writes are sent
+//!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready
 //!      ▲                   │           │                           │
 //!      └── pause ◄─────────┴───────────┴── refusal, break, silence, Goodbye
 //! ```
-//! Renewals and reads are sent from the first heartbeat on, since the member may let an image wait for longer than a
-//! lease lasts.
+//! A mirror that has content sends its requests from the first heartbeat on: without one, the member may let its image
+//! wait for longer than a lease lasts.
 //!
 //! Times of the type `Duration` count from the start of the mirror, by its monotonic clock.
 //!
@@ -314,10 +314,10 @@ impl<T> Session<T> {
             link.search = Search { probe_at: now + LEADERLESS_MAX - HEARTBEAT_BUSY, ..Search::default() };
         }
         (link.has_time, link.has_leader) = (true, frame.has_leader);
+        self.fence = self.fence.filter(|_| !link.welcome.is_fenced);
         if frame.position.is_some() {
             self.current_at = frame.has_leader.then_some(now).or(self.current_at);
             let is_first = !std::mem::replace(&mut link.is_ready, true);
-            self.fence = self.fence.filter(|_| !link.welcome.is_fenced);
             if is_first {
                 self.followed().into_keys().for_each(|directory| self.send_report(directory, true));
             }
@@ -431,7 +431,7 @@ impl<T> Session<T> {
         self.fence = self.fence.filter(|fence| log_time < fence.until);
         let was_idle = !self.requests.awaits_answer();
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
-        let holds_writes = self.fence.is_some() || !link.is_ready;
+        let holds_writes = self.fence.is_some();
         self.requests
             .send(now, Channel { outbox: &mut link.outbox, frame_bytes_max, log_time, holds_writes });
         if was_idle && self.requests.awaits_answer() {

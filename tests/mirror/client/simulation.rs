@@ -2,7 +2,7 @@
 //! say goodbye, let images wait, and cannot always create a fence. A seed replays a run.
 //!
 //! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back. No
-//! renewal waits for an image. The mirror looks for a leader while its member has none, and leaves only then.
+//! renewal waits for an image, or for the write of another key. The mirror looks for a leader while its member has none, and leaves only then.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,7 +28,10 @@ const BALANCER: u16 = 4;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Read,
+    /// Renewal of a key that no other call writes.
     Renewal,
+    /// Renewal of the key of the writes.
+    Refresh,
     Write,
 }
 
@@ -49,7 +52,7 @@ struct Connection {
     unread: VecDeque<Request>,
     running: VecDeque<Request>,
     to_mirror: VecDeque<ToMirror>,
-    /// Time until which heartbeats have no position, unless a write comes.
+    /// Time until which heartbeats have no position, unless a request comes.
     image_at: u64,
     frozen_until: u64,
     is_leaving: bool,
@@ -77,7 +80,6 @@ struct World {
     dialing: Option<(Attempt, u64)>,
     session: Session<usize>,
     calls: Vec<Call>,
-    last_applied: Option<usize>,
     change: Arc<Change>,
 }
 
@@ -113,7 +115,6 @@ impl World {
             // The mirror's own wall clock is far ahead.
             session: Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(9_000_000), seed),
             calls: Vec::new(),
-            last_applied: None,
             change: Arc::clone(change),
         }
     }
@@ -163,11 +164,14 @@ impl World {
     }
 
     fn submit(&mut self, kind: Kind) {
-        let (key, value) = (Key::parse("/a").unwrap(), Value::new(self.calls.len().to_le_bytes()));
+        let key = Key::parse(if kind == Kind::Renewal { "/lease" } else { "/a" }).unwrap();
+        let value = Value::new(self.calls.len().to_le_bytes());
         let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
         let ask = match kind {
             Kind::Read => Ask::Latest,
-            Kind::Renewal => Ask::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put })),
+            Kind::Renewal | Kind::Refresh => {
+                Ask::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put }))
+            }
             Kind::Write => Ask::Write(Command::Put(put)),
         };
         let deadline = self.now + TIMEOUT;
@@ -247,7 +251,7 @@ impl World {
             false => connection.running.append(&mut connection.unread),
         }
         let (mut answers, has_leader) = (Vec::new(), self.state_of(connection.member).1);
-        if connection.running.iter().any(|request| matches!(request.ask, Ask::Write(_))) {
+        if !connection.running.is_empty() {
             connection.image_at = 0;
         }
         let has_position = self.now >= connection.image_at;
@@ -282,9 +286,10 @@ impl World {
         }
         let Ask::Write(Command::Put(put)) = &request.ask else { return Ok(Reply::Done) };
         let number = number_of(put);
+        let is_overtaken = |call: &Call| call.kind == Kind::Write && call.needs.is_some();
         assert!(
-            put.refresh || self.last_applied.replace(number) < Some(number),
-            "write {number} is applied out of order"
+            put.refresh || !self.calls[number..].iter().any(is_overtaken),
+            "write {number} is applied after a later one"
         );
         assert!(self.calls[number].needs.is_none(), "write {number} is applied twice");
         assert!(self.now <= self.calls[number].deadline, "write {number} is applied late");
@@ -346,8 +351,18 @@ impl World {
         {
             let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
             if let Ask::Write(Command::Put(put)) = &request.ask {
-                assert!(put.refresh || self.session.is_ready(), "a write is sent before the first position");
-                self.calls[number_of(put)].is_sent = true;
+                let (earlier, own) = self.calls.split_at_mut(number_of(put));
+                let is_unsent = |call: &Call| {
+                    call.kind == Kind::Write
+                        && !call.is_sent
+                        && call.result.is_none()
+                        && self.now < call.deadline
+                };
+                assert!(
+                    own[0].kind == Kind::Renewal || !earlier.iter().rev().take(20).any(is_unsent),
+                    "a write is overtaken"
+                );
+                own[0].is_sent = true;
             }
             connection.unread.push_back(request);
             self.waiting_since = self
@@ -379,7 +394,7 @@ fn run(seed: u64, change: &Arc<Change>) -> [usize; 3] {
     let mut world = World::new(seed, change);
     while world.now < FAULTS_END + 25_000 {
         if world.random.one_in(4) {
-            let kind = [Kind::Read, Kind::Renewal, Kind::Write, Kind::Write, Kind::Write]
+            let kind = [Kind::Read, Kind::Renewal, Kind::Refresh, Kind::Write, Kind::Write]
                 [world.random.below(5) as usize];
             world.submit(kind);
         }

@@ -41,8 +41,8 @@ use crate::mirror;
 use login::Login;
 use socket::SharedFrames;
 
-/// Maximum number of images that are sent at the same time. After a restart of the cluster, all mirrors may need one,
-/// and each image keeps a view of the tree.
+/// Maximum number of images that are sent at the same time to mirrors without a request. After a restart of the
+/// cluster, all mirrors may need one, and each image keeps a view of the tree.
 const IMAGES_MAX: usize = 8;
 
 const PROTOCOL: HeaderValue = HeaderValue::from_static(mirror::UPGRADE);

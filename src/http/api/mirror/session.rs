@@ -293,8 +293,8 @@ impl<'a, 'b> Session<'a, 'b> {
 
     /// Waits for the permit of an image. Meanwhile, sends heartbeats and starts requests.
     ///
-    /// A mirror with a write continues without a permit: the answer has to follow the image, and a renewal that waits
-    /// for the images of all other mirrors would lose its lock.
+    /// A mirror with a request continues without a permit: the answer has to follow the image, and a renewal that waits
+    /// for the images of all other mirrors, or behind reads that do, would lose its lock.
     async fn wait_for_turn(&mut self) -> Result<Option<SemaphorePermit<'a>>, Abort> {
         let mut turn = pin!(self.context.mirrors().image_permits.acquire());
         loop {
@@ -304,7 +304,7 @@ impl<'a, 'b> Session<'a, 'b> {
             self.check_rights(Index::default()).await?;
             poll_fn(|task| Poll::Ready(self.receive_frames(task))).await?;
             self.leave_if_done()?;
-            if self.requests.has_writes() {
+            if !self.requests.is_empty() {
                 return Ok(None);
             }
             let heartbeat = self.frame(Vec::new(), None);
