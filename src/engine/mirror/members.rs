@@ -85,11 +85,12 @@ impl Members {
         Ok(self.round.front().expect("a round ends with its last address").clone())
     }
 
-    /// Returns the address of the probe with this `number`. The others take turns with `current`, which comes last: it
-    /// may stand for several members, as that of a load balancer does.
+    /// Returns the address of the probe with this `number`: in turn one of the others, and `current`. That may stand for
+    /// several members, as that of a load balancer does, and be the only one that the mirror can reach.
     pub(super) fn for_probe(&self, current: &Address, number: usize) -> Address {
         let others = self.configured.iter().chain(&self.learned).filter(|address| *address != current);
-        others.clone().nth(number % (others.count() + 1)).unwrap_or(current).clone()
+        let other = others.clone().nth(number / 2 % others.count().max(1));
+        other.filter(|_| number.is_multiple_of(2)).unwrap_or(current).clone()
     }
 
     pub(super) fn timeout(&self) -> Duration {

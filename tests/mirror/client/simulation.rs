@@ -139,6 +139,11 @@ impl World {
             let member = self.random.below(3) as usize;
             self.cut_off[member] = Some((self.now + self.random.below(15_000), self.state_of(member).0));
         }
+        // An election ends for all members at once.
+        if self.fault(300) {
+            let end = self.now + self.random.below(4_000);
+            self.cut_off = [0, 1, 2].map(|member| Some((end, self.state_of(member).0)));
+        }
         if self.fault(600) {
             (self.offset, self.dialing) = (self.offset - 3_000, None);
             self.connections.clear();
