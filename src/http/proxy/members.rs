@@ -5,6 +5,7 @@
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ use crate::tls::member_tls::MemberTls;
 /// Maximum interval between requests for the first list of members.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time that each member gets for a mirror's upgrade at first. If none responds within it, the usual limits apply.
-const BRIEF_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time after which a mirror's upgrade also goes to the next member.
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum size of a list of members in bytes.
 const LIST_BYTES_MAX: usize = 1 << 20;
@@ -151,15 +152,16 @@ impl Members {
     pub(super) async fn send(
         &self,
         kind: Kind,
-        request: impl Fn() -> Request<Full<Bytes>>,
+        request: impl Fn() -> Request<Full<Bytes>> + Sync,
     ) -> Result<Response<Incoming>, usize> {
         let mut members = self.all();
         members.retain(|member| !member.is_suspended());
-        if kind == Kind::Upgrade
-            && members.len() > 1
-            && let Some(response) = self.ask_briefly(&members, &request).await
-        {
-            return Ok(response);
+        if kind == Kind::Upgrade {
+            let (random, unlisted) = (RandomState::new(), self.unlisted.lock().clone());
+            let is_unlisted =
+                |member: &Arc<Upstream>| unlisted.iter().any(|other| Arc::ptr_eq(other, member));
+            members.sort_by_cached_key(|member| (is_unlisted(member), random.hash_one(member.url())));
+            return self.hedge(&members, &request).await.ok_or(members.len());
         }
         for member in &members {
             match self.ask(member, request()).await {
@@ -178,22 +180,34 @@ impl Members {
         Err(members.len())
     }
 
-    /// Sends a request to `members` in random order, the unlisted ones last, until one responds quickly.
-    async fn ask_briefly(
-        &self,
-        members: &[Arc<Upstream>],
-        request: impl Fn() -> Request<Full<Bytes>>,
-    ) -> Option<Response<Incoming>> {
-        let (mut members, random, unlisted) =
-            (members.to_vec(), RandomState::new(), self.unlisted.lock().clone());
-        let is_unlisted = |member: &Arc<Upstream>| unlisted.iter().any(|other| Arc::ptr_eq(other, member));
-        members.sort_by_cached_key(|member| (is_unlisted(member), random.hash_one(member.url())));
-        for member in &members {
-            if let Ok(Ok(response)) = tokio::time::timeout(BRIEF_TIMEOUT, self.ask(member, request())).await {
-                return Some(response);
+    /// Sends a request to the first of `members`, and to the next one if that fails or is slow. Returns the first response.
+    fn hedge<'a>(
+        &'a self,
+        members: &'a [Arc<Upstream>],
+        request: &'a (impl Fn() -> Request<Full<Bytes>> + Sync),
+    ) -> Pin<Box<dyn Future<Output = Option<Response<Incoming>>> + Send + 'a>> {
+        Box::pin(async move {
+            let (member, others) = members.split_first()?;
+            let mut first = pin!(async {
+                let result = self.ask(member, request()).await;
+                result
+                    .inspect_err(|failure| {
+                        if !failure.is_timeout {
+                            self.suspend(member, &failure.message)
+                        }
+                    })
+                    .ok()
+            });
+            match tokio::time::timeout(HEDGE_DELAY, &mut first).await {
+                Ok(Some(response)) => Some(response),
+                Ok(None) => self.hedge(others, request).await,
+                Err(_) => tokio::select! {
+                    Some(response) = first => Some(response),
+                    Some(response) = self.hedge(others, request) => Some(response),
+                    else => None,
+                },
             }
-        }
-        None
+        })
     }
 
     /// Whether `member` responds at once to a request that needs no work.

@@ -1,5 +1,6 @@
 //! Mirrors behind a proxy.
 
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
 
 use spinney::internals::mirror::{PATH, UPGRADE};
@@ -52,17 +53,25 @@ fn the_connections_of_mirrors_reach_each_member() {
 }
 
 #[test]
-fn a_mirror_does_not_wait_for_a_frozen_member() {
-    let (frozen, server) = (TcpListener::bind("127.0.0.1:0").unwrap(), Server::spinney(&HIDDEN));
-    let proxy = Proxy::start(&[address_of(&server), frozen.local_addr().unwrap()], &FIXED);
-    frozen.set_nonblocking(true).unwrap();
-    wait_until("an upgrade has met the frozen member", || {
+fn an_upgrade_goes_to_the_next_member_too_while_one_is_slow() {
+    let members = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let proxy = Proxy::start(&members.each_ref().map(|member| member.local_addr().unwrap()), &FIXED);
+    members.iter().for_each(|member| member.set_nonblocking(true).unwrap());
+    let response = format!("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: {UPGRADE}\r\n\r\n");
+    for answering in 0..2 {
         let mut client = Client::new(proxy.address).unwrap();
         client.send("GET", PATH, &[("Connection", "upgrade"), ("Upgrade", UPGRADE)], None).unwrap();
+        let mut asked = Vec::new();
+        wait_until("both members are asked", || {
+            asked.extend(members.iter().filter_map(|member| Some(member.accept().ok()?.0)));
+            asked.len() == 2
+        });
+        let member = &mut asked[answering];
+        member.set_nonblocking(false).unwrap();
+        assert!(member.read(&mut [0; 1_024]).unwrap() > 0);
+        member.write_all(response.as_bytes()).unwrap();
         assert_eq!(client.head().unwrap().status, 101);
-        frozen.accept().is_ok()
-    });
-    assert!(!proxy.said().contains("does not answer"), "the proxy has waited for its usual limit");
+    }
 }
 
 #[test]
