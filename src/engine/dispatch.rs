@@ -206,15 +206,14 @@ impl Engine {
     /// Returns the error that the guards or the tree currently have for `command`.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         let guards = self.guards.concerned(command, self.state());
-        guards::check(self, command.transaction().cloned().unwrap_or_default(), &guards).map(drop)
+        let transaction = command.transaction().cloned().unwrap_or_default();
+        self.check_all_mirrored(&transaction)?;
+        guards::check(self, transaction, &guards).map(drop)
     }
 
     /// Runs `transaction` on a view of the tree. Other reads and writes do not wait for it.
     pub(crate) fn preview(&self, transaction: Transaction) -> Result<Preview, Error> {
-        let checked = transaction.checks.iter().map(|check| &check.key);
-        checked
-            .chain(transaction.iter().map(OperationRef::key))
-            .try_for_each(|key| self.check_mirrored(key))?;
+        self.check_all_mirrored(&transaction)?;
         let tree = self.tree();
         let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
         drop(tree);
@@ -386,6 +385,11 @@ impl Engine {
     #[cfg_attr(not(feature = "connect"), allow(unused_variables, reason = "only a mirror lacks keys"))]
     pub(crate) fn check_mirrored(&self, path: &str) -> Result<(), Error> {
         dispatch!(self, _engine => Ok(()), mirror => mirror.config.prefixes.check(path))
+    }
+
+    fn check_all_mirrored(&self, transaction: &Transaction) -> Result<(), Error> {
+        let checked = transaction.checks.iter().map(|check| &check.key);
+        checked.chain(transaction.iter().map(OperationRef::key)).try_for_each(|key| self.check_mirrored(key))
     }
 
     /// Returns the part of `transaction` that this store can preview. The member of a mirror runs the rest.

@@ -289,7 +289,7 @@ fn write(
     let Signed { transaction, advance_to, signature } = command.into();
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
-        let view = match check(engine, engine.mirrored_part(transaction.clone()), &directories) {
+        let view = match check(engine, transaction.clone(), &directories) {
             Ok(view) => view,
             // This member may lack writes that the caller has seen.
             Err(_) if !is_latest => {
@@ -363,7 +363,7 @@ pub(super) fn check(
     let expiring = expiring(&transaction, directories, &root).cloned();
     drop(root);
     // The error of the tree comes first: the renewal of a missing key gives no key a TTL.
-    let Preview { before, after, index, .. } = &engine.preview(transaction)?;
+    let Preview { before, after, index, .. } = &engine.preview(engine.mirrored_part(transaction))?;
     if let Some(key) = expiring {
         let reason = "a key in a guarded directory cannot have a TTL, because no guard can refuse its expiry";
         return Err(Error::Refused { key, reason: reason.to_owned() });

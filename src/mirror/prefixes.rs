@@ -54,14 +54,12 @@ impl Prefixes {
         !change.refresh && (self.contains(change.key()) || (removes_directory && self.is_above(change.key())))
     }
 
-    /// Removes the conditions and operations that neither read nor change a mirrored key. A deletion or a TTL above a
-    /// prefix stays.
+    /// Removes the conditions and operations that neither read nor change a mirrored key. A deletion above a prefix
+    /// stays.
     pub fn retain_in(&self, transaction: &mut Transaction) {
         transaction.checks.retain(|check| self.contains(&check.key));
         transaction.operations.retain(|operation| match operation {
-            Operation::Put(put) => {
-                self.contains(&put.key) || (put.ttl_ms.is_some() && self.is_above(&put.key))
-            }
+            Operation::Put(put) => self.contains(&put.key),
             Operation::Delete(delete) => self.contains(&delete.key) || self.is_above(&delete.key),
             Operation::CreateInOrder(create) => self.contains(&create.directory),
         });

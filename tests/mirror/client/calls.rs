@@ -137,12 +137,10 @@ fn no_write_above_the_prefixes_gets_around_a_guard() {
     let mirror = member.mirror("/top/app");
     let _guard = mirror.guard("/top/app", |_| Ok(())).wait().unwrap();
     let in_top = || mirror.txn().set("/top/app/a", 1);
-    for error in [
-        in_top().remove("/top", |delete| delete.recursive()).commit().unwrap_err(),
-        in_top().put("/top", |put| put.dir().if_exists().ttl(PATIENCE)).commit().unwrap_err(),
-    ] {
-        assert!(matches!(&error, Error::NotMirrored { key } if key == "/top"), "{error}");
-    }
+    let deletion = in_top().remove("/top", |delete| delete.recursive()).commit();
+    assert!(matches!(deletion, Err(Error::NotMirrored { key }) if key == "/top"));
+    let expiry = in_top().put("/top", |put| put.dir().if_exists().ttl(PATIENCE)).commit();
+    assert!(matches!(expiry, Err(Error::Refused { key, .. }) if key == "/top"));
 }
 
 #[test]
