@@ -31,6 +31,8 @@ use crate::mirror::Ask;
 use crate::model::ids::{Index, Timestamp};
 #[cfg(feature = "http")]
 use crate::model::ids::{LogIndex, Term};
+#[cfg(feature = "connect")]
+use crate::model::key::Key;
 use crate::node::Node;
 use crate::os::calls::Process;
 use crate::problem::Problem;
@@ -191,6 +193,12 @@ impl Engine {
 
     pub(crate) fn remove_guard(&self, directory: &Arc<GuardedDirectory>) {
         self.guards.remove(directory);
+    }
+
+    /// Whether a guard checks something at, above or below `key`.
+    #[cfg(feature = "connect")]
+    pub(crate) fn has_guard_near(&self, key: &Key) -> bool {
+        self.guards.are_near(key)
     }
 
     /// Queues a write whose command depends on the current content: see [`Guards::submit_prepared`]. There must be

@@ -146,6 +146,15 @@ impl Guards {
         self.directories.read().iter().filter(is_concerned).cloned().collect()
     }
 
+    /// Whether a guard checks something at, above or below `key`.
+    #[cfg(feature = "connect")]
+    pub(super) fn are_near(&self, key: &Key) -> bool {
+        self.directories
+            .read()
+            .iter()
+            .any(|directory| directory.check.is_some() && is_near(key, &directory.dir))
+    }
+
     /// Writes and waits for the result.
     pub(super) fn write(
         &self,

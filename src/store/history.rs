@@ -179,8 +179,8 @@ impl Store {
 
     /// Restores the directory or file `dir` as it was after the change `index`, in one transaction. Keys with a
     /// TTL get the rest of it, and are deleted if it has ended. [Guards](Store::guard) check the result like any
-    /// other edit. On a mirror, the member runs the revert; the mirror's own guards check it first, if the mirror has
-    /// `dir`.
+    /// other edit. On a mirror, the member runs the revert; the mirror's own guards check it first, and
+    /// need `dir` to be mirrored for that.
     ///
     /// The keys of locks, leases (also of etcd's v3 API) and registrations, and other files whose TTL was renewed, belong to the processes
     /// that keep them alive. They are not restored, overwritten or deleted, and the directories above them stay.
@@ -273,22 +273,28 @@ impl Store {
         })
     }
 
-    /// Lets the guards of a mirror refuse a revert. It also fails if they cannot get the earlier content.
+    /// Lets the guards of a mirror refuse a revert. It also fails if they cannot check it.
     #[cfg(feature = "connect")]
     async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
-        let view = self.latest().await?;
-        let wanted = match self.node_at(dir, index).await {
-            Err(Error::NotMirrored { .. }) => return Ok(()),
-            wanted => wanted?,
-        };
-        // Guarded directories have no TTLs.
-        let (transaction, now) = (self.txn(), self.now());
-        let revert = Revert { transaction, now, is_strict: true, restores_ttls: true, has_changes: false };
-        let command = revert.restore(view.root().descendant(dir), wanted.as_ref()).transaction.into_command();
-        match command.and_then(|command| self.engine().check(&command)) {
-            Err(refusal @ Error::Refused { .. }) => Err(refusal),
-            _ => Ok(()),
+        if !self.engine().has_guard_near(dir) {
+            return Ok(());
         }
+        self.latest().await?;
+        let wanted = self.node_at(dir, index).await?;
+        for _ in 0..TRIES_MAX {
+            // Guarded directories have no TTLs.
+            let (view, transaction, now) = (self.view(), self.txn(), self.now());
+            let revert =
+                Revert { transaction, now, is_strict: true, restores_ttls: true, has_changes: false };
+            let command =
+                revert.restore(view.root().descendant(dir), wanted.as_ref()).transaction.into_command()?;
+            match self.engine().check(&command) {
+                // Another writer has created, deleted or replaced a key since it was read.
+                Err(error) if error.index().is_some_and(|index| index > view.index()) => {}
+                result => return result,
+            }
+        }
+        Err(Error::Busy)
     }
 }
 

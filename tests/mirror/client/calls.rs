@@ -144,6 +144,31 @@ fn no_write_above_the_prefixes_gets_around_a_guard() {
 }
 
 #[test]
+fn a_revert_that_a_guard_refuses_or_cannot_check_is_not_sent() {
+    let member = Member::start();
+    let bad =
+        member.store.txn().set("/app/bad", 1).set("/app/large", vec![0; 5_000]).commit().unwrap()[1].index();
+    let good = member.store.remove("/app").recursive().send().unwrap().index();
+    let has_no_bad =
+        |dir: Option<&spinney::Node>| dir.is_none_or(|dir| dir.children().all(|file| file.name() != "bad"));
+    let revert = |mirror: &spinney::Store, dir| {
+        let _guard = mirror
+            .guard("/app", move |dir| has_no_bad(dir).then_some(()).ok_or("bad".into()))
+            .wait()
+            .unwrap();
+        mirror.revert(dir, bad).wait().unwrap_err()
+    };
+    let (mirror, small) = (member.mirror("/app"), member.connector().value_bytes(4_000).connect().unwrap());
+    assert!(matches!(revert(&mirror, "/app"), Error::Refused { .. }));
+    assert!(matches!(revert(&mirror, "/"), Error::NotMirrored { .. }));
+    assert!(matches!(revert(&small, "/app"), Error::TooLarge { .. }));
+    let _guard = mirror.guard("/app", |_| Ok(())).wait().unwrap();
+    assert!(mirror.revert("/app", good).wait().unwrap().is_empty() && member.store.index() == good);
+    // Without a guard, only the member's limits apply.
+    small.revert("/app", bad).wait().unwrap();
+}
+
+#[test]
 fn a_mirror_reports_that_the_writes_of_others_have_filled_its_tree() {
     let member = Member::start();
     let mirror = member.connector().tree_bytes(100_000).connect().unwrap();
