@@ -190,13 +190,10 @@ impl Members {
             let (member, others) = members.split_first()?;
             let mut first = pin!(async {
                 let result = self.ask(member, request()).await;
-                result
-                    .inspect_err(|failure| {
-                        if !failure.is_timeout {
-                            self.suspend(member, &failure.message)
-                        }
-                    })
-                    .ok()
+                if let Err(Failure { is_timeout: false, message, .. }) = &result {
+                    self.suspend(member, message);
+                }
+                result.ok()
             });
             match tokio::time::timeout(HEDGE_DELAY, &mut first).await {
                 Ok(Some(response)) => Some(response),
