@@ -157,6 +157,19 @@ fn a_mirror_leaves_a_member_that_is_cut_off_from_the_others() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_mirror_behind_a_load_balancer_leaves_a_member_that_is_cut_off() {
+    let cluster = Cluster::start(3).unwrap();
+    let members = members_of(&cluster);
+    let mirror = members[0].mirror("/");
+    // The connection stays, and new ones lead to another member.
+    members[0].link.retarget(members[1].server.addresses()[0]);
+    cluster.isolate(&[0]);
+    wait_until("the others write", || cluster.store(1).set("/a", 1).is_ok());
+    wait_for_text(&mirror, "/a", "1");
+}
+
+#[test]
 fn a_mirror_follows_a_restored_cluster_and_its_leases_end() {
     let (mut member, directory) = (Member::start(), directory());
     let mirror = member.mirror("/");
