@@ -8,7 +8,7 @@ use super::ids::Index;
 use super::key::Key;
 
 /// Reason why the newest edit of settings is not active.
-// The order of the fields is part of those formats.
+// The order of the fields is part of the formats of records and frames.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {

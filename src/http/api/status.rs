@@ -13,7 +13,7 @@ use super::stats::ClusterStats;
 use crate::compat::json_writer;
 use crate::error::Error;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::model::ids::Timestamp;
+use crate::model::ids::{Timestamp, millis};
 use crate::store::Store;
 
 /// Response to `/version`: the version of etcd whose API this server has.
@@ -145,7 +145,7 @@ fn own_stats(context: &ApiContext) -> ApiResponse {
     out.extend_from_slice(format!("\",\"leaderInfo\":{{\"leader\":\"{leader}\"").as_bytes());
     let now = context.store().now();
     let leader_for = leader_for.unwrap_or_else(|| now.since(context.started()));
-    let leader_for_ms = u64::try_from(leader_for.as_millis()).unwrap_or(u64::MAX);
+    let leader_for_ms = millis(leader_for);
     let leader_since = Timestamp::new(now.get().saturating_sub(leader_for_ms));
     let uptime = go_duration(leader_for);
     out.extend_from_slice(format!(",\"uptime\":\"{uptime}\",\"startTime\":\"").as_bytes());
