@@ -254,3 +254,50 @@ impl<T> Requests<T> {
         self.done.extend(caller.map(|caller| (caller, Err(error))));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::ids::Index;
+    use crate::model::key::Key;
+    use crate::tree::{Command, Delete, Put, PutMode, Value};
+
+    #[test]
+    fn a_write_follows_what_may_change_its_key_and_nothing_else() {
+        let (key, entry) = (Key::from_canonical, |ask| Entry::<()> {
+            ask,
+            bytes: 0,
+            deadline: Duration::ZERO,
+            caller: None,
+        });
+        let put = |path| {
+            let (mode, value) = (PutMode::Set, Value::default());
+            Ask::Write(Command::Put(Put {
+                key: key(path),
+                mode,
+                value,
+                ttl_ms: None,
+                dir: false,
+                refresh: false,
+            }))
+        };
+        let delete = |path| {
+            Ask::Write(Command::Delete(Delete {
+                key: key(path),
+                dir: true,
+                recursive: true,
+                condition: None,
+            }))
+        };
+        let revert = |path| Ask::Revert(key(path), Index::default(), String::new());
+        let follows = |earlier| entry(put("/a/b")).follows(&entry(earlier));
+        assert_eq!(
+            [put("/a/b"), delete("/a/b"), delete("/a"), revert("/a/b"), revert("/")].map(follows),
+            [true; 5]
+        );
+        assert_eq!(
+            [put("/a"), put("/a/c"), delete("/a/b/c"), delete("/a/bc"), revert("/b")].map(follows),
+            [false; 5]
+        );
+    }
+}

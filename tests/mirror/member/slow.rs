@@ -42,6 +42,15 @@ fn take_all_turns(member: &Member) -> Vec<Wire> {
     (0..8).map(stuck).collect()
 }
 
+/// Returns mirrors that read nothing. Their turns for images take longer than a test waits for an answer.
+fn queue_for_long(member: &Member) -> [Wire; 120] {
+    [(); 120].map(|()| {
+        let mut wire = narrow(member);
+        wire.greet(hello(&["/app"])).unwrap();
+        wire
+    })
+}
+
 #[test]
 fn a_slow_mirror_catches_up_from_the_history_or_by_an_image() {
     for (history, images) in [(1_000, 1), (10, 2)] {
@@ -89,7 +98,7 @@ fn a_member_reads_no_further_request_while_1024_are_in_progress() {
 }
 
 #[test]
-fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_write_does() {
+fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
     let member = Member::of(Store::builder().history(1).open().unwrap(), Limits::default());
     fill(&member.store);
     let mut connected = Wire::mirror(member.address, &["/small"]);
@@ -100,11 +109,15 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_write_does() {
     let index = member.store.set("/small", 1).unwrap().index();
     connected.read_until(index);
 
-    let mut writer = Wire::upgrade(member.address, None).unwrap();
-    writer.greet(hello(&["/small"])).unwrap();
-    writer.submit_until(set("/small", "2"), member.store.now().after(FOREVER));
-    writer.answer().unwrap();
-    assert_eq!(writer.images.len(), 1);
+    let waiting = queue_for_long(&member);
+    for ask in [set("/small", "2"), Ask::Latest] {
+        let mut asking = Wire::upgrade(member.address, None).unwrap();
+        asking.greet(hello(&["/small"])).unwrap();
+        asking.submit_until(ask, member.store.now().after(FOREVER));
+        asking.answer().unwrap();
+        assert_eq!(asking.images.len(), 1);
+    }
+    drop(waiting);
     stuck.pop();
     ninth.read_until(index);
 }
@@ -124,12 +137,7 @@ fn a_renewal_of_a_mirror_that_has_reconnected_waits_for_no_other_image() {
     member.wait_for_mirrors(0);
     fill(&member.store);
     let _stuck = take_all_turns(&member);
-    // These are ahead in the queue for longer than a request waits.
-    let _waiting = [(); 120].map(|()| {
-        let mut wire = narrow(&member);
-        wire.greet(hello(&["/app"])).unwrap();
-        wire
-    });
+    let _waiting = queue_for_long(&member);
     link.mend();
     wait_until("the mirror is back", || mirror.status().mirror.unwrap().member.is_some());
     mirror.put("/small").refresh().ttl(FOREVER).send().unwrap();
