@@ -147,7 +147,7 @@ fn no_write_above_the_prefixes_gets_around_a_guard() {
 fn a_revert_that_a_guard_refuses_or_cannot_check_is_not_sent() {
     let member = Member::start();
     let bad =
-        member.store.txn().set("/app/bad", 1).set("/app/large", vec![0; 5_000]).commit().unwrap()[1].index();
+        member.store.txn().set("/app/bad", 1).set("/app/large", vec![0; 50_000]).commit().unwrap()[1].index();
     let good = member.store.remove("/app").recursive().send().unwrap().index();
     let has_no_bad =
         |dir: Option<&spinney::Node>| dir.is_none_or(|dir| dir.children().all(|file| file.name() != "bad"));
@@ -162,6 +162,8 @@ fn a_revert_that_a_guard_refuses_or_cannot_check_is_not_sent() {
     assert!(matches!(revert(&mirror, "/app"), Error::Refused { .. }));
     assert!(matches!(revert(&mirror, "/"), Error::NotMirrored { .. }));
     assert!(matches!(revert(&small, "/app"), Error::TooLarge { .. }));
+    let full = member.connector().tree_bytes(20_000).connect().unwrap();
+    assert!(matches!(revert(&full, "/app"), Error::NoSpace { .. }));
     let _guard = mirror.guard("/app", |_| Ok(())).wait().unwrap();
     assert!(mirror.revert("/app", good).wait().unwrap().is_empty() && member.store.index() == good);
     // Without a guard, only the member's limits apply.

@@ -42,7 +42,7 @@ fn take_all_turns(member: &Member) -> Vec<Wire> {
     (0..8).map(stuck).collect()
 }
 
-/// Returns mirrors that read nothing. Their turns for images take longer than a test waits for an answer.
+/// Returns mirrors that read nothing. Their turns for images take more than two minutes.
 fn queue_for_long(member: &Member) -> [Wire; 120] {
     [(); 120].map(|()| {
         let mut wire = narrow(member);
@@ -109,13 +109,20 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
     let index = member.store.set("/small", 1).unwrap().index();
     connected.read_until(index);
 
-    let waiting = queue_for_long(&member);
+    let mut waiting = queue_for_long(&member);
     for ask in [set("/small", "2"), Ask::Latest] {
         let mut asking = Wire::upgrade(member.address, None).unwrap();
         asking.greet(hello(&["/small"])).unwrap();
         asking.submit_until(ask, member.store.now().after(FOREVER));
         asking.answer().unwrap();
         assert_eq!(asking.images.len(), 1);
+        // The last one in the queue came earlier, and still waits.
+        let last = waiting.last_mut().unwrap();
+        while last.time <= asking.time {
+            assert!(
+                matches!(last.next(), Some(ToMirror::Changes(heartbeat)) if heartbeat.position.is_none())
+            );
+        }
     }
     drop(waiting);
     stuck.pop();
