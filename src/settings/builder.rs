@@ -11,8 +11,6 @@ use serde::de::DeserializeOwned;
 use super::environment::Environment;
 #[cfg(feature = "settings-file")]
 use super::file::{FileLayer, Parse};
-use super::live::Live;
-use super::members;
 use super::reader::Reader;
 #[cfg(feature = "settings-file")]
 use super::ser;
@@ -20,7 +18,7 @@ use super::source::Layers;
 use super::{de, shape};
 use crate::error::Error;
 use crate::model::key::Key;
-use crate::store::{self, Store, Waiter};
+use crate::store::{self, Store};
 
 /// Settings that are not started yet, from [`Store::settings`].
 #[must_use = "call `start` to read the settings"]
@@ -36,7 +34,7 @@ pub struct SettingsBuilder<T> {
 }
 
 impl Store {
-    /// Starts to read the directory `dir` as `T`, and to follow its changes: see [`Live`].
+    /// Starts to read the directory `dir` as `T`, and to follow its changes: see [`Live`](super::Live).
     ///
     /// A missing directory is read as an empty one, so `T` decides whether that is enough.
     ///
@@ -118,7 +116,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Adds a file as a layer below the store's values: for each key that the store does not have, the value of
     /// the file counts. A list in the store that has all its items from `0` on replaces the whole list of the file.
     /// `parse` turns the text into a map or struct. Changes of the file are followed. An invalid
-    /// or deleted file changes nothing, and [`Live::problem`] has the reason.
+    /// or deleted file changes nothing, and [`Live::problem`](super::Live::problem) has the reason.
     ///
     /// The reason contains the first line of the error from `parse`, and all members can see it. So this line must
     /// not contain secrets.
@@ -157,59 +155,29 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Reads the settings, and follows them from then on.
-    ///
-    /// In a cluster, the values are those of a linearizable read. If no leader answers within
-    /// [`Builder::request_timeout`](crate::Builder::request_timeout), they are those that this member has. A mirror
-    /// whose `connect` has waited for one in vain does not wait again.
-    ///
-    /// If the store contains a bad value, the values from before are used: this member's last active ones,
-    /// or else the newest of another member. A mirror uses the newest good ones in its history or its cache.
-    /// [`Live::problem`] has the reason.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unreadable`] if the store contains a bad value, and there are no values from before.
-    /// [`Error::NotMirrored`] if the store is a mirror without the directory.
-    pub fn start(self) -> Waiter<Live<T>> {
-        let Self { store, dir, mut reader, environment, has_guard, .. } = self;
+    /// Reads the environment and the file, and returns all that is needed to read the directory.
+    pub(super) fn prepare(self) -> Result<Prepared<T>, Error> {
+        let dir = self.dir?;
+        self.store.engine().check_mirrored(&dir)?;
+
+        let mut reader = self.reader;
+        if let Some(prefix) = self.environment {
+            reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
+        }
         #[cfg(feature = "settings-file")]
-        let file = self.file;
-        Waiter::new(async move {
-            let dir = dir?;
-            store.engine().check_mirrored(&dir)?;
-            let latest = if store.engine().has_only_old_content() {
-                Err(Error::NoLeader)
-            } else if let Some(read) = store.engine().start_linearizable_read::<()>() {
-                read.await
-            } else {
-                Ok(())
-            };
-            if let Err(error @ (Error::Closed | Error::Stopped { .. } | Error::Forked)) = latest {
-                return Err(error);
-            }
-            reader.environment =
-                environment.and_then(|prefix| Environment::read(&dir, &prefix, std::env::vars_os()));
-            #[cfg(feature = "settings-file")]
-            if let Some((path, parse)) = file {
-                reader.file = Some(FileLayer::read(path, parse)?);
-            }
-            let (live, recorded) = Live::start(&store, dir, reader, has_guard)?;
-            if latest.is_err() {
-                // Without a majority, the local data is what there is. The record is written when there is one.
-                live.0.retry_record(recorded);
-            } else if let Some(recorded) = recorded {
-                match recorded.await {
-                    // While the store has bad values, the records of former members can have the only good ones.
-                    Ok(_) => members::clean_up_records(&store, &live.0.dir, live.problem().is_none()),
-                    Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
-                    // The store is read-only or full.
-                    Err(_) => {}
-                }
-            }
-            Ok(live)
-        })
+        if let Some((path, parse)) = self.file {
+            reader.file = Some(FileLayer::read(path, parse)?);
+        }
+        Ok(Prepared { store: self.store, dir, reader, has_guard: self.has_guard })
     }
+}
+
+/// The options of a [`SettingsBuilder`], after its environment variables and its file were read.
+pub(super) struct Prepared<T> {
+    pub(super) store: Store,
+    pub(super) dir: Key,
+    pub(super) reader: Reader<T>,
+    pub(super) has_guard: bool,
 }
 
 impl<T> fmt::Debug for SettingsBuilder<T> {

@@ -3,8 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::reader::Reader;
+use super::{Problem, directory};
 use crate::engine::{GuardedDirectory, Refusal};
 use crate::error::Error;
+use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, Waiter, WeakStore, parse};
@@ -95,6 +98,18 @@ impl Store {
             let check =
                 move |node: Option<&Node>| check(node).map_err(|reason| Refusal { key: key.clone(), reason });
             Guard::start(&store, dir, check)
+        })
+    }
+}
+
+impl<T: Send + Sync + 'static> Reader<T> {
+    /// Starts a guard that refuses what cannot be read, or does not pass the checks.
+    pub(super) fn guard(self: &Arc<Self>, store: &Store, dir: &Key) -> Result<Guard, Error> {
+        let (reader, key) = (Arc::clone(self), dir.clone());
+        Guard::start(store, dir.clone(), move |node| {
+            let node = node.cloned().unwrap_or_else(|| directory::empty(&key));
+            let refusal = |problem: Problem| Refusal { key: problem.key, reason: problem.reason };
+            reader.snapshot(node, Index::default()).map(drop).map_err(refusal)
         })
     }
 }

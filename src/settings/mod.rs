@@ -100,12 +100,15 @@ mod secret;
 mod ser;
 mod shape;
 mod source;
+mod start;
 mod summary;
 #[cfg(feature = "http")]
 mod tally;
 #[cfg(all(test, feature = "http"))]
 mod tests;
 mod update;
+#[cfg(any(feature = "http", feature = "client"))]
+mod verdict;
 mod write;
 
 pub use crate::model::settings_problem::Problem;

@@ -3,15 +3,12 @@
 use std::collections::HashSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 
 use super::Problem;
 use super::de::Reading;
-use super::directory;
 use super::environment::Environment;
 #[cfg(feature = "settings-file")]
 use super::file::{self, FileLayer};
-use super::guard::Guard;
 use super::record::Record;
 use super::shape::Shape;
 use super::source::Layers;
@@ -20,7 +17,6 @@ use crate::error::Error;
 use crate::model::ids::Index;
 use crate::model::key::{self, Key};
 use crate::node::Node;
-use crate::store::Store;
 
 /// Source of a setting's value. `Display` names it, such as `environment variable APP__PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,16 +182,4 @@ impl<T> Reader<T> {
 fn message(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a message")
-}
-
-impl<T: Send + Sync + 'static> Reader<T> {
-    /// Starts a guard that refuses what cannot be read, or does not pass the checks.
-    pub(super) fn guard(self: &Arc<Self>, store: &Store, dir: &Key) -> Result<Guard, Error> {
-        let (reader, key) = (Arc::clone(self), dir.clone());
-        Guard::start(store, dir.clone(), move |node| {
-            let node = node.cloned().unwrap_or_else(|| directory::empty(&key));
-            let refusal = |problem: Problem| Refusal { key: problem.key, reason: problem.reason };
-            reader.snapshot(node, Index::default()).map(drop).map_err(refusal)
-        })
-    }
 }
