@@ -346,7 +346,9 @@ pub mod internals {
     #[cfg(any(feature = "connect", feature = "http"))]
     pub mod mirror {
         #[cfg(feature = "connect")]
-        pub use crate::engine::mirror::{Address, Attempt, Cache, CacheHeader, Session, Setback};
+        pub use crate::engine::mirror::{
+            Address, Attempt, Cache, CacheHeader, CachedSettings, Session, Setback,
+        };
         pub use crate::mirror::*;
     }
     /// Messages for joining a cluster.

@@ -57,8 +57,9 @@ pub(crate) const VERSION_WITH_UNCHANGED: u16 = 3;
 /// Directory of the store's own data, which is no part of the users' tree.
 pub(crate) const OWN_DIRECTORY: &str = "/_spinney";
 
-/// Function that refuses the content of a directory. `None` stands for a missing one.
-pub(crate) type GuardCheck = dyn Fn(Option<&Node>) -> Result<(), Refusal> + Send + Sync;
+/// Function that accepts or refuses a write. It gets the guarded directory before and after the write, or `None` if it
+/// does not exist. It must not panic.
+pub(crate) type GuardCheck = dyn Fn(Option<&Node>, Option<&Node>) -> Result<(), Refusal> + Send + Sync;
 
 /// Reason why a check refuses a directory.
 #[derive(Debug)]
@@ -389,17 +390,8 @@ fn run_checks(
 ) -> Result<CheckedView, Error> {
     for GuardedDirectory { dir, check } in directories.iter().map(|directory| &**directory) {
         let Some(check) = check else { continue };
-        let run = |root: &Node| {
-            let panicked = |_| Refusal { key: dir.clone(), reason: "the check panicked".to_owned() };
-            catch_unwind(AssertUnwindSafe(|| check(root.descendant(dir))))
-                .unwrap_or_else(|panic| Err(panicked(panic)))
-        };
-        // If the directory is bad already, edits must be able to repair it step by step.
-        if let Err(Refusal { key, reason }) = run(after)
-            && run(before).is_ok()
-        {
-            return Err(Error::Refused { key, reason });
-        }
+        check(before.descendant(dir), after.descendant(dir))
+            .map_err(|Refusal { key, reason }| Error::Refused { key, reason })?;
     }
     let contents = directories.iter().map(|directory| Content::of(before, &directory.dir)).collect();
     Ok(CheckedView { index, contents })

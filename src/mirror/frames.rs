@@ -9,6 +9,7 @@ use crate::model::edit::{Author, Edit};
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
+use crate::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
 use crate::model::settings_problem::Problem;
 use crate::node::Node;
 use crate::tree::Command;
@@ -161,6 +162,11 @@ pub enum Ask {
     Edits(Key),
     /// Runs `Store::get_at`. The reply is [`Reply::Node`], or [`Reply::Done`] if there was none.
     NodeAt(Key, Index),
+    /// Asks which earlier states of its settings the mirror may start with. The reply is [`Reply::Fallback`].
+    Fallback(FallbackQuestion),
+    /// Gets the content of a copy or record of the settings in this directory. The reply is [`Reply::Node`], or
+    /// [`Reply::Done`] if the directory did not exist in that state.
+    SavedState(Key, SavedState),
 }
 
 /// Result of a request.
@@ -185,7 +191,13 @@ pub enum Reply {
     Members(Vec<MemberState>),
     /// Edits, oldest first.
     Edits(Vec<SentEdit>),
+    /// Earlier states of settings.
+    Fallback(FallbackPlan),
 }
+
+/// A [`Node`] with everything below it, in a frame.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentNode(#[serde(with = "image::subtree")] pub Node);
 
 /// An [`Edit`] in a frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,19 +33,32 @@ use serde::{Deserialize, Serialize};
 pub use failure::Failure;
 pub use frames::{
     Answer, Ask, Changes, Fence, Followed, Hello, MemberState, Position, Reply, Report, Request, SentEdit,
-    Stamp, ToMember, ToMirror, Welcome,
+    SentNode, Stamp, ToMember, ToMirror, Welcome,
 };
 pub use framing::{FRAME_BYTES_MAX, FrameError, HELLO_BYTES_MAX, decode, encode};
 pub use image::{Image, ImageLoader, ImagePart};
 pub use prefixes::{PREFIXES_MAX, Prefixes};
 
 use crate::model::key::Key;
+pub use crate::model::settings_fallback::{
+    Candidate, FallbackPlan, FallbackQuestion, SavedState, Standing, StateSource,
+};
 
 /// Path of the request that opens a connection.
 pub const PATH: &str = "/spinney/v1/mirror";
 
 /// Name and version of the protocol, in the header `Upgrade`.
-pub const UPGRADE: &str = "spinney-mirror/1";
+pub const UPGRADE: &str = "spinney-mirror/2";
+
+/// The version of Spinney 0.3, which lacks [`Ask::Fallback`] and [`Ask::SavedState`]. A mirror offers both versions, and
+/// the member's response names the newest that it knows.
+pub const UPGRADE_1: &str = "spinney-mirror/1";
+
+/// Maximum length of the reason of a problem that a mirror sends. A member ends a connection with a frame beyond its limit.
+pub const REASON_CHARS_MAX: usize = 1_000;
+
+/// Maximum number of settings whose states a mirror remembers, and so of the cached states in a [`FallbackQuestion`].
+pub const CACHED_STATES_MAX: usize = 256;
 
 /// Maximum interval between two frames of a member.
 pub const HEARTBEAT_IDLE: Duration = Duration::from_secs(5);

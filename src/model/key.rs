@@ -185,6 +185,16 @@ impl Key {
     pub fn is_below(&self, directory: &Self) -> bool {
         below(self, directory).is_some()
     }
+
+    /// Whether this key is `directory` itself or below it.
+    pub(crate) fn is_within(&self, directory: &Self) -> bool {
+        self == directory || self.is_below(directory)
+    }
+
+    /// Whether this key is `other` itself, below it or above it.
+    pub(crate) fn is_nested_with(&self, other: &Self) -> bool {
+        self.is_within(other) || other.is_below(self)
+    }
 }
 
 /// Iterates over the parts of a canonical or relative path, from the top down.

@@ -11,6 +11,11 @@ pub(crate) mod random;
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
 mod rfc3339;
+#[cfg_attr(
+    not(any(feature = "connect", feature = "http")),
+    allow(unreachable_pub, reason = "the protocol of mirrors exports these types")
+)]
+pub(crate) mod settings_fallback;
 pub(crate) mod settings_problem;
 pub(crate) mod stamp;
 #[cfg(any(feature = "connect", feature = "http"))]

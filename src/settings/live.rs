@@ -21,17 +21,21 @@ use super::guard::Guard;
 use super::keys::KeyReport;
 use super::reader::{Origin, Reader, Snapshot, Version};
 use super::record::{self, OwnKey};
-use super::{directory, last_good};
+use super::{directory, fleet};
 use crate::engine::Pending;
 use crate::error::Error;
-#[cfg(feature = "connect")]
-use crate::mirror::Followed;
-use crate::model::event::Change;
+use crate::model::event::{Change, Event};
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, View, WeakStore, block_for, block_on};
 use crate::watch::Subscription;
+#[cfg(feature = "connect")]
+use {
+    crate::engine::mirror::CachedSettings,
+    crate::mirror::{Followed, SentNode},
+    crate::model::settings_fallback::Standing,
+};
 
 /// Settings that follow a directory of the store, from [`Store::settings`]. Clones share the value.
 ///
@@ -74,12 +78,24 @@ pub struct Updates<T> {
 /// Write of a record. A mirror has none: it sends a report, and repeats that itself on each connection.
 type RecordWrite = Option<Pending<Arc<Change>>>;
 
+/// The value that settings start with.
+pub(super) struct FirstValue<T> {
+    pub(super) snapshot: Snapshot<T>,
+    /// Why `snapshot` was read from an earlier state, and not from `content`.
+    pub(super) problem: Option<Problem>,
+    /// The directory at `index`, from where the settings follow its changes.
+    pub(super) content: Node,
+    pub(super) index: Index,
+}
+
 /// State that the handles share with the follower.
 pub(super) struct Shared<T> {
     pub(super) dir: Key,
     pub(super) store: WeakStore,
     pub(super) reader: Arc<Reader<T>>,
     pub(super) current: ArcSwap<Snapshot<T>>,
+    /// The directory that `current` was read from. The guard shares it.
+    active_content: Arc<Mutex<Node>>,
     progress: Mutex<Progress>,
     /// Number of changes of the file since the start.
     file_changes: AtomicU64,
@@ -96,6 +112,8 @@ pub(super) struct Shared<T> {
 struct Progress {
     /// Newest version that was read.
     seen: Version,
+    /// The last index at which the directory is known to have contained the active values.
+    active_until: Index,
     problem: Option<Problem>,
     /// Encoded [`KeyReport`].
     keys: Vec<u8>,
@@ -121,43 +139,46 @@ impl Progress {
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Reads the settings, and starts to follow them. Also returns the write of the record.
+    /// Activates `first`, and starts to follow the directory. Also returns the write of the record.
     pub(super) fn start(
         store: &Store,
         dir: Key,
         reader: Reader<T>,
         has_guard: bool,
+        own: OwnKey,
+        first: FirstValue<T>,
     ) -> Result<(Self, RecordWrite), Error> {
-        let reader = Arc::new(reader);
-        let own = OwnKey::reserve(store, &dir);
-        let view = store.view();
-        let node = directory::find(view.root(), &dir);
-        let (snapshot, problem) = match reader.snapshot(node.clone(), view.index()) {
-            Ok(snapshot) => (snapshot, None),
-            Err(problem) => match last_good::find(store, &dir, &reader, &own) {
-                Some(snapshot) => (snapshot, Some(problem)),
-                None => return Err(Error::Unreadable { key: problem.key, reason: problem.reason }),
-            },
-        };
+        let FirstValue { snapshot, problem, content, index } = first;
+        #[cfg(feature = "tracing")]
+        problem.iter().for_each(report_problem);
         #[cfg(feature = "tracing")]
         report_unknown(&snapshot.unknown, &[]);
-        let guard = if has_guard { Some(reader.guard(store, &dir)?) } else { None };
+
+        let reader = Arc::new(reader);
+        let active_content = Arc::new(Mutex::new(snapshot.node.clone()));
+        let mut guard = None;
+        if has_guard {
+            guard = Some(Guard::for_settings(store, &dir, Arc::clone(&reader), Arc::clone(&active_content))?);
+        }
+
         let progress = Progress {
-            seen: (view.index(), 0),
+            seen: (index, 0),
+            active_until: snapshot.version.0,
             problem,
-            keys: KeyReport::encode(&reader, &snapshot, &node),
+            keys: KeyReport::encode(&reader, &snapshot, &content),
             #[cfg(feature = "settings-file")]
             file_problem: None,
             wakers: BTreeMap::new(),
             next_updates: 0,
             has_ended: false,
         };
-        let watch = store.watch(&dir).recursive().since(view.index().next()).start()?;
+        let watch = store.watch(&dir).recursive().since(index.next()).start()?;
         let shared = Arc::new(Shared {
             dir,
             store: store.downgrade(),
             reader,
             current: ArcSwap::from_pointee(snapshot),
+            active_content,
             progress: Mutex::new(progress),
             file_changes: AtomicU64::new(0),
             #[cfg(feature = "settings-file")]
@@ -168,7 +189,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         });
         let recorded = shared.publish(store, &shared.progress.lock());
         let follower = Follower(Arc::downgrade(&shared));
-        let thread = watch.on_event(move |event| follower.follow(event.index()));
+        let thread = watch.on_event(move |event| follower.follow(&event));
         let _ = shared.follower.set(thread.map_err(|source| Error::NoThread { source })?);
         #[cfg(feature = "settings-file")]
         if let Some(file) = &shared.reader.file {
@@ -279,6 +300,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 #[cfg(feature = "tracing")]
                 report_unknown(&snapshot.unknown, &self.current.load().unknown);
                 snapshot.version = version;
+                progress.active_until = view.index();
+                *self.active_content.lock() = snapshot.node.clone();
                 self.current.store(Arc::new(snapshot));
                 None
             }
@@ -298,29 +321,54 @@ impl<T: Send + Sync + 'static> Shared<T> {
     /// Tells the other replicas the state of these settings. The caller holds the lock of `progress`, so the newest
     /// state arrives last.
     fn publish(&self, store: &Store, progress: &Progress) -> RecordWrite {
-        let (current, problem, has_guard) =
-            (self.current.load(), progress.any_problem(), self.guard.is_some());
+        let current = self.current.load();
+        let has_guard = self.guard.is_some();
+        let mut problem = progress.any_problem();
+        if progress.problem.is_none()
+            && let Some(file_problem) = &mut problem
+        {
+            // With a later index, a bad file would look like the refusal of an edit in the store.
+            file_problem.index = current.version.0;
+        }
+
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
+            let content = (!directory::is_missing(&current.node)).then(|| SentNode(current.node.clone()));
+            mirror.remember_settings(CachedSettings {
+                directory: self.dir.clone(),
+                number: self.record_key.number,
+                standing: Standing { active: progress.active_until, problem: progress.problem.clone() },
+                content,
+            });
             let state =
                 Followed { index: current.version.0, problem, has_guard, keys: progress.keys.clone() };
             mirror.report(&self.record_key.key(store), &self.dir, Some(state));
             return None;
         }
-        Some(current.record(problem, has_guard).submit(store, &self.record_key, &progress.keys))
+        Some(current.record(problem, has_guard).submit(
+            store,
+            &self.dir,
+            &self.record_key.key(store),
+            &progress.keys,
+        ))
     }
 
     /// Submits the record again if `recorded` fails for lack of a leader. Otherwise, the other members would not
-    /// learn of the active value here until the next change.
+    /// learn of the active value here until the next change. Once it is written, deletes the copies that it has outdated.
     pub(super) fn retry_record(self: &Arc<Self>, recorded: RecordWrite) {
         let Some(recorded) = recorded else { return };
         let shared = Arc::downgrade(self);
+        let store = self.store.clone();
+        let dir = self.dir.clone();
         recorded.on_done(move |result| {
+            let Some(store) = store.upgrade_in_background() else { return };
+            if result.is_ok() {
+                fleet::clean_up_copies(&store, &dir);
+            }
             if !result.is_err_and(|error| record::had_no_leader(&error)) {
                 return;
             }
             let Some(shared) = shared.upgrade() else { return };
-            let Some(store) = shared.store.upgrade_in_background() else { return };
             let recorded = shared.publish(&store, &shared.progress.lock());
             shared.retry_record(recorded);
         });
@@ -395,8 +443,10 @@ impl<T> Drop for Shared<T> {
         if let Some(mirror) = store.engine().mirror() {
             return mirror.report(&self.record_key.key(&store), &self.dir, None);
         }
-        let record = self.current.load().record(None, false).ended();
-        drop(record.submit(&store, &self.record_key, &self.progress.get_mut().keys));
+        // The problem stays in the record, because it allows the next start to continue with the same values.
+        let progress = self.progress.get_mut();
+        let record = self.current.load().record(progress.problem.take(), false).ended();
+        drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
     }
 }
 
@@ -404,13 +454,20 @@ impl<T> Drop for Shared<T> {
 struct Follower<T>(Weak<Shared<T>>);
 
 impl<T: Send + Sync + 'static> Follower<T> {
-    /// Applies the change with this index. A transaction has several changes: the first one applies them all.
-    fn follow(&self, index: Index) {
+    /// Applies the change in `event`. A transaction has several changes: the first one applies them all.
+    fn follow(&self, event: &Event) {
         let Some(shared) = self.0.upgrade() else { return };
         let Some(store) = shared.store.upgrade_in_background() else { return };
-        if index > shared.progress.lock().seen.0 {
-            shared.apply(&store, &store.view());
+        let mut progress = shared.progress.lock();
+        if event.index() <= progress.seen.0 {
+            return;
         }
+        // The active values were current until this change. After a resync, the first change is not known.
+        if progress.problem.is_none() && event.change().is_some() {
+            progress.active_until = Index::new(event.index().get() - 1);
+        }
+        drop(progress);
+        shared.apply(&store, &store.view());
     }
 }
 

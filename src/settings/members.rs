@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Problem;
+use super::fleet::timeline::Timeline;
 use super::live::Live;
 use super::record::{self, Record, StoredRecord};
 use super::summary::Summary;
 use crate::error::Error;
 use crate::model::ids::{Index, MemberId};
 use crate::model::key::Key;
-use crate::node::Node;
 use crate::store::{Store, Waiter};
 
 /// State of settings on one member, or on all mirrors of one member, from [`Live::members`].
@@ -107,7 +107,7 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
         // This member knows which settings it follows.
         behind.retain(|stored| stored.member != store.engine().identity().member);
         for stored in behind {
-            match stored.let_expire(&store).await {
+            match stored.let_expire(&store, &dir).await {
                 Err(error) if !record::had_no_leader(&error) => return Err(error),
                 Err(_) => continue 'changes,
                 Ok(()) => {}
@@ -120,7 +120,7 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
 /// Returns the records of reachable members that lack the edit `index`. Fails if one of them refuses it.
 fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRecord>, Error> {
     let mut behind = Vec::new();
-    for stored in record::read_all(store, dir, None) {
+    for stored in record::read_all(store, dir) {
         let Some((name, true)) = name_of(store, stored.member) else { continue };
         if stored.record.index >= index || !stored.is_followed(store) {
             continue;
@@ -152,21 +152,14 @@ fn are_mirrors_behind(store: &Store, dir: &Key, index: Index) -> Result<bool, Er
 /// Returns the index of the last change of `dir` up to `index`. Changes elsewhere do not make a member read its
 /// settings again, so its record keeps the earlier index.
 pub(super) fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
-    let (_, recorded) = store.recorded_changes(dir, true);
-    let view = store.view();
-    let node = view.root().descendant(dir);
-    let nodes = node.into_iter().chain(node.into_iter().flat_map(Node::descendants));
-    // A renewal modifies a node, too.
-    let modified = nodes.filter(|node| node.deadline().is_none()).map(Node::modified);
-    let changes = recorded.iter().map(|change| change.index()).chain(modified);
-    changes.filter(|change| *change <= index).max().unwrap_or_default()
+    Timeline::read(store, dir, index, index).last_change()
 }
 
 /// Returns the state of all members that follow the settings, and then of their mirrors. A member that was removed
 /// from the cluster is omitted.
 pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     let mut members: Vec<(MemberId, Applied)> = Vec::new();
-    for stored in record::read_all(store, dir, None).into_iter().filter(|stored| stored.is_followed(store)) {
+    for stored in record::read_all(store, dir).into_iter().filter(|stored| stored.is_followed(store)) {
         let Some((member, is_reachable)) = name_of(store, stored.member) else { continue };
         let Record { index, problem, has_guard, .. } = stored.record;
         match members.iter_mut().find(|(id, _)| *id == stored.member) {
@@ -193,7 +186,7 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
 /// Cleans up the records of earlier processes of this member. If the current values are good, also deletes those of
 /// members that have left the cluster. This member must know the current members.
 pub(super) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
-    for stored in record::read_all(store, dir, None) {
+    for stored in record::read_all(store, dir) {
         if name_of(store, stored.member).is_some() {
             stored.end_old(store);
         } else if is_good {

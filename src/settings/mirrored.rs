@@ -1,16 +1,17 @@
-//! [`Live::members`](super::Live::members) and [`Live::applied`](super::Live::applied) for a mirror, which has neither
-//! records nor summaries and asks its member.
+//! Questions that a mirror asks its member because it has neither records nor summaries, and the member's answers.
 
 use super::Applied;
-use crate::mirror::{Followed, MemberState};
+use crate::error::Error;
+use crate::mirror::{Followed, MemberState, Reply};
 use crate::model::key::Key;
+#[cfg(feature = "http")]
+use crate::model::settings_fallback::SavedState;
 use crate::store::Store;
 #[cfg(feature = "connect")]
 use {
     super::{Live, Problem},
     crate::engine::MirrorEngine,
-    crate::error::Error,
-    crate::mirror::{Ask, Reply},
+    crate::mirror::Ask,
     crate::model::ids::Index,
     crate::store::block_on,
     std::pin::pin,
@@ -24,6 +25,16 @@ pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
         MemberState { member, mirrors, state, is_reachable }
     };
     super::members(store, dir).into_iter().map(state).collect()
+}
+
+/// Answers the question of a mirror for the content of a copy or record.
+#[cfg(feature = "http")]
+pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<Reply, Error> {
+    match super::start::on_member::load_saved(store, dir, saved) {
+        Some(content) if super::directory::is_missing(&content) => Ok(Reply::Done),
+        Some(content) => Ok(Reply::Node(content)),
+        None => Err(Error::HistoryGone { oldest: store.index() }),
+    }
 }
 
 #[cfg(feature = "connect")]

@@ -29,7 +29,8 @@
 //!
 //! With a [`guard`](SettingsBuilder::guard), this process refuses an edit that the type cannot read, or that fails the
 //! [`check`](SettingsBuilder::check). A bad edit that reaches the store in another way does no harm: the last good
-//! value stays active, also after a restart, and [`Live::problem`] names the key and the reason.
+//! value stays active, also after a restart, and [`Live::problem`] names the key and the reason. A new version of
+//! the program that cannot read the values of the other replicas fails to [start](SettingsBuilder::start).
 //!
 //! # Sources of a value
 //!
@@ -44,6 +45,7 @@
 //!
 //! | to | use |
 //! | --- | --- |
+//! | ask before a deploy whether a new type fits | [`SettingsBuilder::dry_run`] |
 //! | act on each new value | [`Live::updates`] |
 //! | wait until all replicas have an edit | [`Live::applied`], [`Live::members`] |
 //! | keep a password out of logs and error messages | [`Secret`] |
@@ -57,10 +59,12 @@
 //                                 │                         │
 //                  environment ───┘                         └──► refused: `Live::problem`, the old value stays
 //
-// The store keeps every value as text, so the type decides how a value is read: `de` has the rules. Each member keeps
-// its last good values in a `record`, so it can restart after a bad edit. An `edit` is read back before it is written.
+// The store keeps every value as text, so the type decides how a value is read: `de` has the rules. An `edit` is read
+// back before it is written. Each replica reports which edit it has applied, and `fleet` reads these reports. From them,
+// `start` decides how far a replica may go back after a bad edit, and `judge` tells a writer whether an edit is active.
 // Each replica also reports its `keys`, from the `shape` of its type. `overview` and `outline` sum these reports up.
 
+mod bad_keys;
 mod builder;
 mod content;
 mod de;
@@ -72,14 +76,18 @@ mod environment;
 mod file;
 #[cfg(feature = "settings-file")]
 mod file_watcher;
+mod fleet;
 mod forward;
 mod guard;
 mod hints;
 mod json;
+#[cfg(feature = "http")]
+mod judge;
 mod keys;
-mod last_good;
 mod live;
 mod members;
+#[cfg(feature = "http")]
+mod mirror_writes;
 #[cfg(any(feature = "connect", feature = "http"))]
 mod mirrored;
 mod names;
@@ -120,17 +128,21 @@ pub(crate) use duration::format as format_duration;
 #[cfg(feature = "client")]
 pub(crate) use environment::variable_key;
 pub use guard::Guard;
+#[cfg(feature = "http")]
+pub(crate) use judge::{directories_near, replica_counts, verdicts, watch_reports};
 pub use live::{Current, Live, Updates};
 pub use members::Applied;
 #[cfg(feature = "http")]
 pub(crate) use members::{applied, members};
 #[cfg(feature = "http")]
-pub(crate) use mirrored::member_states;
+pub(crate) use mirrored::{member_states, saved_state};
 pub use reader::Origin;
 #[cfg(feature = "http")]
 pub(crate) use reports::MirrorReporter;
 pub use secret::Secret;
+#[cfg(feature = "http")]
+pub(crate) use start::on_member::plan_for_mirror;
 #[cfg(any(feature = "http", feature = "client"))]
-pub(crate) use {outline::Outline, overview::Overview};
+pub(crate) use {outline::Outline, overview::Overview, verdict::Verdict};
 #[cfg(feature = "client")]
 pub(crate) use {secret::REDACTED, source::is_variable_for};

@@ -86,7 +86,7 @@ impl Replicas {
 /// Returns the replicas that follow `dir`, whether they are reachable, and their reports: one for each type.
 #[cfg(feature = "http")]
 fn groups(store: &Store, dir: &Key) -> Vec<(Replicas, bool, Vec<KeyReport>)> {
-    let records = record::read_all(store, dir, None).into_iter().filter(|stored| stored.is_followed(store));
+    let records = record::read_all(store, dir).into_iter().filter(|stored| stored.is_followed(store));
     let members = records.map(|stored| (stored.member, 0, stored.record.keys().to_vec()));
     let mirrors = Summary::read_all(store, dir).into_iter().flat_map(|(member, summary)| {
         summary.keys.into_iter().map(move |(mirrors, keys)| (member, mirrors, keys))

@@ -4,8 +4,8 @@
 //!   /_spinney/settings/DIR/MEMBER      DIR is percent-encoded, MEMBER an id
 //!   /_spinney/settings/DIR/MEMBER-1    if a program follows DIR more than once
 //! ```
-//! If the store contains a bad value when a member starts, the member continues with the values from its record.
-//! A new member has no record, and uses the newest one of the others.
+//! A record raises the floor for later [starts](super::start). It also supplies its values to a start after a bad edit, if
+//! the history of the store no longer reaches back to them.
 //!
 //! A record has the values that the type of the settings reads as text, numbers and so on. Of secrets, and of
 //! keys that the type does not use, it has the keys only: a newer version of the type may read a secret there.
@@ -18,6 +18,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::fleet::mark;
 use super::keys::KeyReport;
 use super::secret::REDACTED;
 use super::{Problem, directory, names};
@@ -26,7 +27,7 @@ use crate::error::Error;
 use crate::model::codec;
 use crate::model::event::Change;
 use crate::model::ids::{Index, MemberId};
-use crate::model::key::Key;
+use crate::model::key::{self, Key};
 use crate::node::Node;
 use crate::store::Store;
 use crate::tree::Value;
@@ -44,6 +45,11 @@ const FORMAT: u8 = 1;
 /// Format of a record whose member does not follow the settings any more. Its values are for the next start.
 /// Earlier versions skip it.
 const FORMAT_ENDED: u8 = 2;
+
+/// The same two formats for a record whose values are too large to be stored. Earlier versions must skip such a record,
+/// because they would take it for that of an empty directory.
+const FORMAT_WITHOUT_VALUES: u8 = 4;
+const FORMAT_ENDED_WITHOUT_VALUES: u8 = 5;
 
 /// Time after which a record expires if its member does not write it again.
 pub(super) const EXPIRY: Duration = Duration::from_secs(30);
@@ -80,10 +86,10 @@ impl Record {
 
     /// Returns the values as a directory.
     pub(super) fn node(mut self, store: &Store, dir: &Key) -> Node {
-        let earlier = store.get_at(Key::root(), self.index).ok().flatten();
-        let roots = [earlier, Some(store.view().root().clone())];
+        let contents = [store.get_at(dir, self.index).ok().flatten(), store.get(dir).ok()];
         let value_of = |key: &Key| {
-            let mut nodes = roots.iter().flatten().filter_map(|root| root.descendant(key));
+            let path = key::below(key, dir).unwrap_or_default();
+            let mut nodes = contents.iter().flatten().filter_map(|content| content.descendant(path));
             nodes.find(|node| !node.is_dir()).map(|node| Value::new(node.value()))
         };
         self.values.retain_mut(|(key, value)| {
@@ -98,7 +104,16 @@ impl Record {
 
     /// Returns the record for the time after the settings were followed.
     pub(super) fn ended(self) -> Self {
-        Self { format: FORMAT_ENDED, ..self }
+        let format = if self.has_values() { FORMAT_ENDED } else { FORMAT_ENDED_WITHOUT_VALUES };
+        Self { format, ..self }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.format, FORMAT_ENDED | FORMAT_ENDED_WITHOUT_VALUES)
+    }
+
+    pub(super) fn has_values(&self) -> bool {
+        matches!(self.format, FORMAT | FORMAT_ENDED)
     }
 
     /// Returns the report about keys. It is empty in a record of version 0.2.
@@ -108,9 +123,15 @@ impl Record {
         last.and_then(|(_, keys)| keys.as_ref()).map_or(&[], |keys| &keys.0)
     }
 
-    /// Submits the record, with the report `keys` or else its secrets. If it is larger than a value may be, there is none.
-    pub(super) fn submit(mut self, store: &Store, own: &OwnKey, keys: &[u8]) -> Pending<Arc<Change>> {
+    /// Submits the record about `dir` to `key`, with the report `keys`. To fit into one value, the record leaves out its
+    /// values if they are too large, and reduces the report to its secrets.
+    pub(super) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
         let limit = store.engine().config().value_bytes;
+        if codec::encoded_len(&self) > limit {
+            self.format = if self.has_ended() { FORMAT_ENDED_WITHOUT_VALUES } else { FORMAT_WITHOUT_VALUES };
+            self.values.clear();
+        }
+
         // The lengths in a further value take less space than its key.
         let space = limit.saturating_sub(codec::encoded_len(&self) + 2 * KEYS.len());
         let keys =
@@ -119,10 +140,11 @@ impl Record {
             .extend((keys.len() <= space).then(|| (Key::from_canonical(KEYS), Some(Value::new(keys)))));
         let value = codec::encode(&self);
         if value.len() > limit {
-            // The previous record is not true any more.
-            return store.remove(own.key(store)).submit();
+            // Not even the problem fits. The previous record is not true any more, so only the mark can keep the index.
+            drop(mark::submit(store, dir, self.index));
+            return store.remove(key).submit();
         }
-        store.put(own.key(store)).value(value).submit()
+        store.put(key).value(value).submit()
     }
 }
 
@@ -131,6 +153,9 @@ pub(super) struct OwnKey {
     directory: String,
     /// End of the key, after the id of the member. That id changes if the member joins its cluster anew.
     suffix: String,
+    /// 0 for the first settings that follow the directory, 1 for the second, and so on.
+    #[cfg_attr(not(feature = "connect"), expect(dead_code, reason = "only the cache of a mirror needs it"))]
+    pub(super) number: u32,
     /// Keys that all settings of the store use, without that id.
     in_use: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -144,7 +169,7 @@ impl OwnKey {
             number += 1;
             suffix = format!("-{number}");
         }
-        Self { directory, suffix, in_use }
+        Self { directory, suffix, number, in_use }
     }
 
     pub(super) fn key(&self, store: &Store) -> String {
@@ -169,13 +194,16 @@ impl StoredRecord {
         let member = node.name().split('-').next()?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
         let record: Record = codec::decode(node.value()).ok()?;
-        let is_known = matches!(record.format, FORMAT | FORMAT_ENDED);
+        let is_known = matches!(
+            record.format,
+            FORMAT | FORMAT_ENDED | FORMAT_WITHOUT_VALUES | FORMAT_ENDED_WITHOUT_VALUES
+        );
         is_known.then(|| Self { node: node.clone(), member, record })
     }
 
     /// Whether the member follows the settings, as far as this one knows.
     pub(super) fn is_followed(&self, store: &Store) -> bool {
-        self.record.format == FORMAT && !self.is_old(store)
+        !self.record.has_ended() && !self.is_old(store)
     }
 
     /// Whether an earlier process of this member has written the record.
@@ -188,7 +216,7 @@ impl StoredRecord {
 
     /// Tells the other members that an earlier process has ended, if it has not done so itself.
     pub(super) fn end_old(self, store: &Store) {
-        if self.record.format == FORMAT && self.is_old(store) {
+        if !self.record.has_ended() && self.is_old(store) {
             let put = store.put(self.node.key()).value(codec::encode(&self.record.ended()));
             drop(put.if_index(self.node.modified()).submit());
         }
@@ -196,9 +224,15 @@ impl StoredRecord {
 
     /// Sets a TTL on the record, unless it has one. A member that still follows the settings writes its record
     /// again after each change, without a TTL.
-    pub(super) async fn let_expire(&self, store: &Store) -> Result<(), Error> {
+    pub(super) async fn let_expire(&self, store: &Store, dir: &Key) -> Result<(), Error> {
         if self.node.deadline().is_some() {
             return Ok(());
+        }
+        // The record's index must still count for the floor after it has expired.
+        match mark::raise(store, dir, self.record.index).await {
+            // A full store takes no new key. That must not keep the caller waiting for a member that is gone.
+            Ok(()) | Err(Error::NoSpace { .. }) => {}
+            Err(error) => return Err(error),
         }
         let renewal = store.put(self.node.key()).ttl(EXPIRY).refresh().if_index(self.node.modified());
         match renewal.submit().await {
@@ -209,16 +243,12 @@ impl StoredRecord {
     }
 }
 
-/// Returns the records of all members: `own` first, then the others of this member, and those of other members
-/// by index from the newest.
-pub(super) fn read_all(store: &Store, dir: &Key, own: Option<&OwnKey>) -> Vec<StoredRecord> {
+/// Returns the records of all members: those of this member first, and then the others from the newest on.
+pub(super) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
     let local = store.engine().identity().member;
     let nodes = store.list(directory_of(dir)).unwrap_or_default();
     let mut records: Vec<_> = nodes.iter().filter_map(StoredRecord::decode).collect();
-    records.sort_by_key(|StoredRecord { node, member, record }| {
-        let is_own = own.is_some_and(|own| own.key(store) == **node.key());
-        (!is_own, *member != local, std::cmp::Reverse(record.index))
-    });
+    records.sort_by_key(|stored| (stored.member != local, std::cmp::Reverse(stored.record.index)));
     records
 }
 

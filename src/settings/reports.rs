@@ -9,15 +9,13 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::keys::KeyReport;
-use super::summary::Summary;
-use super::tally::{self, State, Tally, Write};
-use super::{Problem, members, record};
-use crate::engine::{Moment, Pending};
+use super::Problem;
+use super::fleet::{self, mark};
+use super::mirror_writes::{self, DIRECTORIES_MAX, MirrorWrites};
+use super::tally::{self, State, Tally};
+use crate::engine::Moment;
 use crate::error::Error;
 use crate::mirror::{Followed, Hello, Prefixes, Report};
-use crate::model::codec;
-use crate::model::event::Change;
 use crate::model::key::Key;
 use crate::os::threads::spawn;
 use crate::store::{Service, Store};
@@ -26,12 +24,8 @@ use crate::store::{Service, Store};
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum number of summaries that are written together. The directories take turns, so a user who may only read, but
-/// reports about many of them, causes 40 writes per second at most.
+/// reports about many of them, causes 40 summaries per second at most.
 const WRITES_PER_ROUND_MAX: usize = 8;
-
-/// Maximum number of directories with a summary: each still gets its turn long before its summary expires. Reports
-/// about further directories are ignored. One that does not exist gets a summary only while half of them are free.
-const DIRECTORIES_MAX: usize = 256;
 
 /// Maximum number of directories about which one mirror reports.
 const DIRECTORIES_PER_MIRROR_MAX: usize = 64;
@@ -54,9 +48,12 @@ impl<'a> MirrorReporter<'a> {
         Self { store, name: name.as_str().into(), prefixes, writer: None, directories: BTreeSet::new() }
     }
 
-    /// Records a report, and never waits for a write. One beyond the limits, or about a directory that is not mirrored,
-    /// is ignored.
+    /// Records a report, and never waits for a write. A report is ignored if it is beyond the limits, is about a directory
+    /// that is not mirrored, or claims an index that the store has not reached.
     pub(crate) fn report(&mut self, Report { directory, state }: Report) {
+        if state.as_ref().is_some_and(|state| state.index > self.store.index()) {
+            return;
+        }
         let was_known = self.directories.remove(&directory);
         let is_allowed = self.prefixes.contains(&directory)
             && directory.len() <= TEXT_BYTES_MAX
@@ -81,7 +78,9 @@ impl<'a> MirrorReporter<'a> {
         Followed { index, mut problem, has_guard, keys }: Followed,
         directory: &Key,
     ) -> State {
-        if let Some(Problem { key, reason, .. }) = &mut problem {
+        if let Some(Problem { key, index, reason }) = &mut problem {
+            // Otherwise, one report could refuse all future edits.
+            *index = self.store.index().min(*index);
             let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
             *reason = reason[..end.unwrap_or_default()].to_owned();
             if key.len() > TEXT_BYTES_MAX {
@@ -100,6 +99,14 @@ impl Drop for MirrorReporter<'_> {
             writer.report(directory, *connection, None);
         }
     }
+}
+
+/// Returns the directories about which the first mirrors of this member have just reported, so that the store does not
+/// show them yet.
+pub(super) fn pending_directories(store: &Store) -> BTreeSet<Key> {
+    let Some(reports) = store.running_service::<Reports>() else { return BTreeSet::new() };
+    let table = reports.0.table.lock();
+    table.tallies.iter().filter(|(_, tally)| !tally.is_announced).map(|(dir, _)| dir.clone()).collect()
 }
 
 /// Owner of a store's [`Writer`]. All servers of the store share it, since their summaries have one key.
@@ -132,8 +139,12 @@ impl Reports {
 
 impl Service for Reports {
     fn close(&self) {
-        for dir in self.0.stop().keys() {
-            drop(self.0.submit(dir, Write::Delete));
+        let store = &self.0.store;
+        for (dir, tally) in self.0.stop() {
+            if let Some(applied) = tally.unmarked {
+                drop(mark::submit(store, &dir, applied));
+            }
+            drop(mirror_writes::delete_summary(store, &dir, store.engine().identity().member));
         }
     }
 }
@@ -158,15 +169,18 @@ impl Writer {
 
     fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<State>) {
         let limit = if self.store.get(&dir).is_ok() { DIRECTORIES_MAX } else { DIRECTORIES_MAX / 2 };
+        let now = self.now();
         let mut table = self.table.lock();
         let may_add = state.is_some() && !table.is_closed && table.tallies.len() < limit;
         if !may_add && !table.tallies.contains_key(&dir) {
             return;
         }
-        if table.tallies.get(&dir).is_none_or(|tally| !tally.due.is_zero()) {
+        let was_due = table.tallies.get(&dir).map(|tally| tally.due);
+        let tally = table.tallies.entry(dir).or_default();
+        tally.report(now, connection, state);
+        if was_due != Some(tally.due) {
             self.changed.notify_one();
         }
-        table.tallies.entry(dir).or_default().report(connection, state);
         if table.thread.is_none() {
             // If the system has no thread left, the next report tries again.
             let writer = Arc::clone(self);
@@ -206,54 +220,18 @@ impl Writer {
 
     /// Writes the summaries of `dirs` that need it, and waits for the results.
     fn write(&self, dirs: &[Key], now: Duration) {
-        let submit = |dir| {
-            let edit = members::last_change(&self.store, dir, self.store.index());
-            let write = self.table.lock().tallies.get_mut(dir)?.step(now, edit)?;
-            Some((dir, write == Write::Delete, self.submit(dir, write)))
-        };
-        for (dir, is_delete, pending) in dirs.iter().filter_map(submit).collect::<Vec<_>>() {
-            // A summary that cannot be deleted expires.
-            if pending.wait().is_err()
-                && !is_delete
-                && let Some(tally) = self.table.lock().tallies.get_mut(dir)
-            {
-                tally.fail(self.now());
-            }
-        }
-    }
+        let member = self.store.engine().identity().member;
+        for dir in dirs {
+            let mut table = self.table.lock();
+            let Some(tally) = table.tallies.get_mut(dir) else { continue };
+            let writes = MirrorWrites::prepare(&self.store, dir, tally, now);
+            drop(table);
 
-    fn submit(&self, dir: &Key, write: Write) -> Pending<Arc<Change>> {
-        let key = Summary::key(dir, self.store.engine().identity().member);
-        match write {
-            Write::Put(mut summary) => {
-                self.keep_secrets(dir, &format!("{key}-secrets"), &summary);
-                if summary.encode().len() > self.store.engine().config().value_bytes {
-                    summary.keys = vec![(summary.mirrors, Vec::new())];
-                }
-                self.store.put(key).value(summary.encode()).ttl(record::EXPIRY).submit()
+            let outcome = writes.run(&self.store, dir, member);
+            if let Some(tally) = self.table.lock().tallies.get_mut(dir) {
+                outcome.record_in(tally, self.now());
             }
-            Write::Renew => self.store.put(key).refresh().ttl(record::EXPIRY).submit(),
-            Write::Delete => {
-                drop(self.store.remove(key).submit());
-                // This fails if other members have records or summaries there.
-                self.store.remove(record::directory_of(dir)).dir().submit()
-            }
-        }
-    }
-
-    /// Adds the secrets of `summary` to those at `key`, so that they stay masked while no mirror runs. That key has no TTL,
-    /// so only few directories get one, and only those that exist.
-    fn keep_secrets(&self, dir: &Key, key: &str, summary: &Summary) {
-        let kept = self.store.get(key).map(|node| KeyReport::secrets(node.value())).unwrap_or_default();
-        let all = &kept | &summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect();
-        let are_few =
-            self.store.get(record::RECORDS).map_or(0, |all| all.children().count()) <= DIRECTORIES_MAX;
-        if all != kept
-            && are_few
-            && self.store.get(dir).is_ok()
-            && codec::encoded_len(&all) <= tally::KEYS_BYTES_MAX
-        {
-            drop(self.store.put(key).value(KeyReport::of_secrets(all)).submit());
+            fleet::clean_up_copies(&self.store, dir);
         }
     }
 

@@ -7,9 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Problem;
+use super::fleet::ReplicaGroup;
+use super::fleet::counts::Counts;
+use super::fleet::timeline::Timeline;
 use super::summary::{MirrorProblem, Summary};
 use crate::model::ids::Index;
 use crate::model::key::Key;
+use crate::model::settings_fallback::Standing;
 
 /// Time after which a mirror that has not reported an edit is left out. A member's record expires as soon.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -19,6 +23,13 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval between tries after a failed write, which `applied` may be waiting for.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum time that a summary waits for the other mirrors after one has reported on an edit. The number of writes is
+/// limited, so writing after the first report would delay the complete verdict.
+const GATHERING_MAX: Duration = Duration::from_millis(200);
+
+/// Maximum number of groups in the counts. Each version of a program makes one or two.
+const GROUPS_MAX: usize = 32;
 
 /// Maximum number of problems in a summary. The mirrors of one program nearly always have the same.
 const PROBLEMS_MAX: usize = 3;
@@ -33,8 +44,14 @@ pub(super) struct Tally {
     mirrors: BTreeMap<u64, Mirror>,
     /// Distinct reports about keys, which the mirrors share.
     keys: BTreeSet<Arc<[u8]>>,
-    /// Summary in the store. `None` if there is none, or if that is not known.
-    stored: Option<Summary>,
+    /// Number of the mirrors that have reported since the last step.
+    fresh_reports: usize,
+    /// The greatest index that a mirror has applied and that the mark may lack. It stays when that mirror leaves.
+    pub(super) unmarked: Option<Index>,
+    /// Whether the first summary has been written, or has failed. Until then, the store shows none of these mirrors.
+    pub(super) is_announced: bool,
+    /// Summary and counts in the store. `None` if there are none, or if that is not known.
+    stored: Option<(Summary, Counts)>,
     /// Whether the last write was the deletion.
     is_deleted: bool,
     /// Time from which `stored` needs a renewal.
@@ -61,12 +78,14 @@ struct Mirror {
     state: State,
     /// Time of the first step since its report at which an edit was newer than the report.
     behind_since: Option<Duration>,
+    /// Whether the report has arrived since the last step.
+    is_fresh: bool,
 }
 
 /// Write that brings the stored summary up to date.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Write {
-    Put(Summary),
+    Put(Summary, Counts),
     Renew,
     Delete,
 }
@@ -80,46 +99,75 @@ pub(super) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: u
 
 impl Tally {
     /// Records the report of a mirror. `None` stands for one that has left, or no longer follows the settings.
-    pub(super) fn report(&mut self, connection: u64, state: Option<State>) {
+    pub(super) fn report(&mut self, now: Duration, connection: u64, state: Option<State>) {
+        let joins_or_leaves = state.is_none() || !self.mirrors.contains_key(&connection);
+        if state.is_some() && self.mirrors.is_empty() {
+            self.is_announced = false;
+        }
         let previous = match state {
             Some(mut state) => {
                 let previous = self.mirrors.get(&connection).filter(|_| state.keys.is_empty());
                 let keys = previous.map(|mirror| &mirror.state.keys).or_else(|| self.keys.get(&state.keys));
                 state.keys = keys.cloned().unwrap_or(state.keys);
                 self.keys.insert(Arc::clone(&state.keys));
-                self.mirrors.insert(connection, Mirror { state, behind_since: None })
+                self.unmarked = self.unmarked.max(Some(state.index));
+                self.fresh_reports += 1;
+                self.mirrors.insert(connection, Mirror { state, behind_since: None, is_fresh: true })
             }
             None => self.mirrors.remove(&connection),
         };
+        if previous.as_ref().is_some_and(|mirror| mirror.is_fresh) {
+            self.fresh_reports -= 1;
+        }
         // The set has the other reference.
         if let Some(unused) = previous.filter(|mirror| Arc::strong_count(&mirror.state.keys) == 2) {
             self.keys.remove(&unused.state.keys);
         }
-        self.due = Duration::ZERO;
+
+        if joins_or_leaves || self.fresh_reports == self.mirrors.len() {
+            self.due = Duration::ZERO;
+        } else {
+            self.due = self.due.min(now + GATHERING_MAX);
+        }
     }
 
-    /// Whether no mirror follows the settings, and the summary is deleted.
+    /// Returns an index for each state that mirrors keep while they refuse an edit, as of the last step.
+    pub(super) fn kept_states(&self) -> Vec<Index> {
+        let standings =
+            self.stored.iter().flat_map(|(_, counts)| &counts.groups).map(|group| &group.standing);
+        standings.filter(|standing| standing.refusal().is_some()).map(|standing| standing.active).collect()
+    }
+
+    /// Returns the smallest index that a mirror runs with.
+    pub(super) fn oldest_active(&self) -> Option<Index> {
+        self.mirrors.values().map(|mirror| mirror.state.index).min()
+    }
+
+    /// Whether no mirror follows the settings, and nothing is left to write.
     pub(super) fn is_done(&self) -> bool {
-        self.mirrors.is_empty() && self.is_deleted
+        self.mirrors.is_empty() && self.is_deleted && self.unmarked.is_none()
     }
 
-    /// Returns the write that is needed at `now`. `edit` is the index of the newest change in the directory.
-    pub(super) fn step(&mut self, now: Duration, edit: Index) -> Option<Write> {
+    /// Returns the write that is needed at `now`. `timeline` must cover the indexes in all reports.
+    pub(super) fn step(&mut self, now: Duration, timeline: &Timeline) -> Option<Write> {
         self.stepped = now;
-        for Mirror { state, behind_since } in self.mirrors.values_mut() {
+        self.fresh_reports = 0;
+        let edit = timeline.last_change();
+        for Mirror { state, behind_since, is_fresh } in self.mirrors.values_mut() {
+            *is_fresh = false;
             let read = state.problem.as_ref().map_or(state.index, |problem| problem.index.max(state.index));
             if read < edit {
                 behind_since.get_or_insert(now);
             }
         }
-        let summary = self.summary(now);
+        let summary = self.summary(now).map(|summary| (summary, self.counts(timeline)));
         let write = match &summary {
             None if self.is_deleted => {
                 self.due = now + RENEWAL_INTERVAL;
                 return None;
             }
             None => Write::Delete,
-            Some(new) if summary != self.stored => Write::Put(new.clone()),
+            Some((new, counts)) if summary != self.stored => Write::Put(new.clone(), counts.clone()),
             Some(_) if now < self.renewal => {
                 self.due = self.renewal;
                 return None;
@@ -134,6 +182,37 @@ impl Tally {
     /// Records that a put or renewal has failed, or has an unknown outcome.
     pub(super) fn fail(&mut self, now: Duration) {
         (self.stored, self.due) = (None, self.due.min(now + RETRY_INTERVAL));
+    }
+
+    /// Groups all mirrors, also the silent ones, by their active state, their problem and their guard.
+    fn counts(&self, timeline: &Timeline) -> Counts {
+        // One mirror stands for each group. Their indexes differ, because they have read the same state at different times.
+        let mut groups: BTreeMap<_, (u64, &State)> = BTreeMap::new();
+        for Mirror { state, .. } in self.mirrors.values() {
+            let problem = state.problem.as_ref();
+            let problem =
+                problem.map(|problem| (timeline.state_number(problem.index), &problem.key, &problem.reason));
+            let situation = (timeline.state_number(state.index), problem, state.has_guard);
+            let (count, example) = groups.entry(situation).or_insert((0, state));
+            *count += 1;
+
+            // States that are older than the timeline cannot be told apart, so choose the index that is safe: a start
+            // may go back to that of a group that refuses, and a verdict takes that of any other group as applied.
+            let is_safer =
+                if problem.is_some() { state.index > example.index } else { state.index < example.index };
+            if is_safer {
+                *example = state;
+            }
+        }
+
+        let mut groups = Vec::from_iter(groups.into_values());
+        groups.sort_by_key(|(count, _)| Reverse(*count));
+        let others = groups.iter().skip(GROUPS_MAX).map(|(count, _)| count).sum();
+        let largest = groups.into_iter().take(GROUPS_MAX).map(|(count, state)| {
+            let standing = Standing { active: state.index, problem: state.problem.clone() };
+            ReplicaGroup { count, standing, has_guard: state.has_guard }
+        });
+        Counts { groups: largest.collect(), others }
     }
 
     /// Sums up the mirrors that are not silent. `None` if there are none.
@@ -184,9 +263,13 @@ mod tests {
         })
     }
 
+    fn last_edit(index: u64) -> Timeline {
+        Timeline { known_since: index.into(), last_earlier_write: index.into(), edits: Vec::new() }
+    }
+
     fn put(tally: &mut Tally, seconds: u64, edit: u64) -> Summary {
-        match tally.step(Duration::from_secs(seconds), edit.into()) {
-            Some(Write::Put(summary)) => summary,
+        match tally.step(Duration::from_secs(seconds), &last_edit(edit)) {
+            Some(Write::Put(summary, _)) => summary,
             other => panic!("{other:?}"),
         }
     }
@@ -194,8 +277,9 @@ mod tests {
     #[test]
     fn a_summary_names_three_mirrors_that_refuse_the_edit() {
         let mut tally = Tally::default();
-        tally.report(0, state(0, 20, None));
-        (1..100).for_each(|connection| tally.report(connection, state(connection, 10, Some(20))));
+        tally.report(Duration::ZERO, 0, state(0, 20, None));
+        (1..100)
+            .for_each(|connection| tally.report(Duration::ZERO, connection, state(connection, 10, Some(20))));
         let summary = put(&mut tally, 0, 20);
         assert_eq!((summary.mirrors, summary.index.get()), (100, 10));
         assert_eq!(summary.refusal(20.into()).unwrap().reason, "mirrors web-1, web-2, web-3: bad");
@@ -205,15 +289,15 @@ mod tests {
     #[test]
     fn a_silent_mirror_is_left_out_until_it_reports() {
         let mut tally = Tally::default();
-        tally.report(1, state(1, 10, None));
-        tally.report(2, state(2, 20, None));
-        tally.report(3, state(3, 15, Some(20)));
+        tally.report(Duration::ZERO, 1, state(1, 10, None));
+        tally.report(Duration::ZERO, 2, state(2, 20, None));
+        tally.report(Duration::ZERO, 3, state(3, 15, Some(20)));
         assert_eq!(put(&mut tally, 100, 20).index.get(), 10);
-        assert_eq!(tally.step(Duration::from_secs(101), 20.into()), None);
-        assert_eq!(tally.step(Duration::from_secs(129), 20.into()), Some(Write::Renew));
+        assert_eq!(tally.step(Duration::from_secs(101), &last_edit(20)), None);
+        assert_eq!(tally.step(Duration::from_secs(129), &last_edit(20)), Some(Write::Renew));
         let summary = put(&mut tally, 130, 20);
         assert_eq!((summary.mirrors, summary.index.get()), (2, 15), "a refusal is no silence");
-        tally.report(1, state(1, 20, None));
+        tally.report(Duration::ZERO, 1, state(1, 20, None));
         assert_eq!(put(&mut tally, 131, 20).mirrors, 3);
     }
 
@@ -228,11 +312,11 @@ mod tests {
                 match action {
                     0 | 1 => {
                         mirrors.insert(n, (edit, now));
-                        tally.report(n, state(n, edit, None));
+                        tally.report(now, n, state(n, edit, None));
                     }
                     2 => {
                         mirrors.remove(&n);
-                        tally.report(n, None);
+                        tally.report(now, n, None);
                     }
                     3 => edit += 1,
                     _ => now += Duration::from_secs(n * n),
@@ -240,14 +324,14 @@ mod tests {
                 if now < tally.due {
                     continue;
                 }
-                let write = tally.step(now, edit.into());
+                let write = tally.step(now, &last_edit(edit));
                 prop_assert!(now < tally.due && tally.due <= now + RENEWAL_INTERVAL);
-                if matches!(write, Some(Write::Put(_) | Write::Renew)) && action % 3 == 1 && n < 2 {
+                if matches!(write, Some(Write::Put(..) | Write::Renew)) && action % 3 == 1 && n < 2 {
                     tally.fail(now);
                     continue;
                 }
                 match write {
-                    Some(Write::Put(summary)) => stored = Some((summary, now)),
+                    Some(Write::Put(summary, _)) => stored = Some((summary, now)),
                     Some(Write::Renew) => stored.as_mut().unwrap().1 = now,
                     Some(Write::Delete) => stored = None,
                     None => prop_assert!(stored.as_ref().is_none_or(|(_, time)| now < *time + RENEWAL_INTERVAL)),

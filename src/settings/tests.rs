@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::fleet::timeline::Timeline;
 use super::tally::{KEYS_BYTES_MAX, State, Tally, Write};
 
 fn report(tally: &mut Tally, connection: u64, keys: &[u8]) -> std::sync::Weak<[u8]> {
     let state =
         State { name: "web".into(), index: 1.into(), problem: None, has_guard: false, keys: keys.into() };
     let copy = Arc::downgrade(&state.keys);
-    tally.report(connection, Some(state));
+    tally.report(Duration::ZERO, connection, Some(state));
     copy
 }
 
 fn summed_keys(tally: &mut Tally) -> Vec<(u64, Vec<u8>)> {
-    match tally.step(Duration::ZERO, 1.into()) {
-        Some(Write::Put(summary)) => summary.keys,
+    match tally.step(Duration::ZERO, &Timeline::default()) {
+        Some(Write::Put(summary, _)) => summary.keys,
         other => panic!("{other:?}"),
     }
 }
@@ -32,7 +33,7 @@ fn equal_reports_about_keys_are_kept_once_and_only_while_a_mirror_has_them() {
 
     (0..9_000).for_each(|n| drop(report(&mut tally, n, b"new")));
     assert_eq!((summed_keys(&mut tally), kept()), (vec![(10_000, b"new".to_vec())], 1));
-    (0..10_000).for_each(|n| tally.report(n, None));
+    (0..10_000).for_each(|n| tally.report(Duration::ZERO, n, None));
     assert_eq!(kept(), 0);
 }
 

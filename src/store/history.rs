@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Does the same as [`Store::get_at`], without blocking.
-    async fn node_at(&self, key: &Key, index: Index) -> Result<Option<Node>, Error> {
+    pub(crate) async fn node_at(&self, key: &Key, index: Index) -> Result<Option<Node>, Error> {
         let found = self.earlier(key, index);
         #[cfg(feature = "connect")]
         if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())

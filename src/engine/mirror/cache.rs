@@ -1,11 +1,11 @@
 //! The cache: the content of a mirror in a file, for a start while no member answers.
 //!
 //! ```text
-//!   file   │ "spinney cache 1\n" │ header │ part │ part │ … │ crc32 u32 │        header and parts are frames
+//!   file   │ "spinney cache 1\n" │ header │ part │ part │ … │ state │ state │ … │ crc32 u32 │
 //! ```
-//! The checksum is little-endian and covers all bytes before it. The file is replaced by a rename.
+//! The header, the parts of the image and the states of settings are frames. Version 0.3 stops reading after the image, so
+//! it can still use the file. The checksum is little-endian and covers all bytes before it. The file is replaced by a rename.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
 #[cfg(unix)]
@@ -16,13 +16,10 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use serde::{Deserialize, Serialize};
 
-use super::MirrorEngine;
-use crate::mirror::{self, FRAME_BYTES_MAX, Followed, Image, ImageLoader, Prefixes};
-use crate::model::event::Change;
+use super::{CachedSettings, MirrorEngine};
+use crate::mirror::{self, FRAME_BYTES_MAX, Image, ImageLoader, Prefixes};
 use crate::model::ids::Index;
 use crate::model::key::Key;
-use crate::node::Node;
-use crate::watch::Filter;
 
 /// Start of a cache of any version, and of this one.
 const NAME: &[u8] = b"spinney cache ";
@@ -31,9 +28,8 @@ const MAGIC: &[u8] = b"spinney cache 1\n";
 /// Minimum interval between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which settings count before they have started, and after they have ended. A program starts them after its
-/// store, and drops them before it. Meanwhile nothing tells a bad edit from a good one.
-const SETTINGS_GRACE: Duration = Duration::from_secs(60);
+/// Version of the encoding of a state of settings, and the first byte of its frame.
+const STATE_FORMAT: u8 = 1;
 
 /// Content of a cache file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +38,8 @@ pub struct Cache {
     pub header: CacheHeader,
     /// Content of the mirror.
     pub image: Image,
+    /// Active values of its settings. After a bad edit, they are older than `image`.
+    pub states: Vec<CachedSettings>,
 }
 
 /// Description of the mirror that has written a cache.
@@ -70,6 +68,12 @@ impl Cache {
             file.write_all(&bytes)?;
             bytes.clear();
         }
+        for state in &self.states {
+            // A state that is too large for a frame is left out. The rest of the cache is still of use.
+            let _ = mirror::encode(&(STATE_FORMAT, state), &mut bytes);
+        }
+        checksum.update(&bytes);
+        file.write_all(&bytes)?;
         file.write_all(&checksum.finalize().to_le_bytes())
     }
 
@@ -86,7 +90,7 @@ impl Cache {
             let part;
             (part, length) = mirror::decode(rest, FRAME_BYTES_MAX).ok()??;
             if let Some(image) = loader.add(part).ok()? {
-                return Some(Self { header, image });
+                return Some(Self { header, image, states: decode_states(&rest[length..]) });
             }
         }
     }
@@ -140,10 +144,19 @@ impl Cache {
     }
 }
 
+/// Decodes the states of settings that follow the image, up to one of a later format.
+fn decode_states(mut bytes: &[u8]) -> Vec<CachedSettings> {
+    let mut states = Vec::new();
+    while let Ok(Some(((STATE_FORMAT, state), length))) = mirror::decode(bytes, FRAME_BYTES_MAX) {
+        states.push(state);
+        bytes = &bytes[length..];
+    }
+    states
+}
+
 impl MirrorEngine {
     /// Writes the cache after each message of `changes`, and a last time when the mirror is closed.
     pub(super) fn run_cache(&self, path: &Path, changes: &Receiver<()>) {
-        let earlier = self.cached.as_ref().map_or(&[][..], |cache| &cache.header.settings);
         let (mut is_stale, mut next_write, mut is_closed) = (false, Duration::ZERO, false);
         while !is_closed {
             let message = match is_stale {
@@ -157,19 +170,16 @@ impl MirrorEngine {
                 continue;
             }
             next_write = now + WRITE_INTERVAL;
-            let Some((image, mut states)) = self.capture() else { continue };
-            if let Some(settings) = states.approve(now, &image, earlier) {
-                let header = CacheHeader { settings, ..self.config.cache_header() };
-                let saved = Cache { header, image }.save(path);
-                is_stale = saved.is_err();
-                self.inner.lock().cache_failure =
-                    saved.err().map(|error| format!("cannot write the cache {}: {error}", path.display()));
-            }
+            let Some(cache) = self.capture() else { continue };
+            let saved = cache.save(path);
+            is_stale = saved.is_err();
+            self.inner.lock().cache_failure =
+                saved.err().map(|error| format!("cannot write the cache {}: {error}", path.display()));
         }
     }
 
-    /// Returns the content, and the states of settings.
-    fn capture(&self) -> Option<(Image, SettingsStates)> {
+    /// Returns what the cache should contain now. Returns `None` before the mirror has any content.
+    fn capture(&self) -> Option<Cache> {
         let _content = self.content.lock();
         let inner = self.inner.lock();
         let (position, states) = (inner.session.position()?, inner.settings.clone());
@@ -179,70 +189,8 @@ impl MirrorEngine {
         let tree = self.shared.state.tree();
         let image =
             Image::new(&self.config.prefixes, tree.root(), history, recorded.first, position, tree.time());
-        Some((image, states))
-    }
-}
-
-/// States of the settings of a mirror, as far as they decide whether its content may replace the cache.
-#[derive(Clone, Default)]
-pub(super) struct SettingsStates {
-    /// By directory, with the time at which they have ended.
-    states: BTreeMap<Key, (Followed, Option<Duration>)>,
-    /// Index of the last image with other content. The history may lack deletions before it.
-    pub(super) image_index: Index,
-}
-
-impl SettingsStates {
-    /// Takes the states of all settings that are followed `now`.
-    pub(super) fn update(&mut self, now: Duration, followed: BTreeMap<Key, Followed>) {
-        self.states.retain(|_, (_, ended)| now < *ended.get_or_insert(now) + SETTINGS_GRACE);
-        self.states.extend(followed.into_iter().map(|(directory, state)| (directory, (state, None))));
-    }
-
-    /// Returns the directories of the settings, if `image` is good for all. The last process followed `earlier`.
-    fn approve(&mut self, now: Duration, image: &Image, earlier: &[Key]) -> Option<Vec<Key>> {
-        self.states.retain(|_, (_, ended)| ended.is_none_or(|ended| now < ended + SETTINGS_GRACE));
-        let have_started = now > SETTINGS_GRACE || earlier.iter().all(|dir| self.states.contains_key(dir));
-        let mut states = self.states.iter();
-        let are_good =
-            states.all(|(dir, (state, _))| state.index >= self.image_index && is_good(image, dir, state));
-        (have_started && are_good).then(|| self.states.keys().cloned().collect())
-    }
-}
-
-/// Whether the settings in `directory` have read all its edits in `image`, and have no problem.
-fn is_good(image: &Image, directory: &Key, state: &Followed) -> bool {
-    let filter = Filter { key: directory.clone(), recursive: true, hidden: false };
-    let is_unread = |change: &Change| change.index() > state.index && filter.matches(change);
-    let node = image.root.descendant(directory);
-    let mut nodes = node.into_iter().chain(node.into_iter().flat_map(Node::descendants));
-    state.problem.is_none()
-        && !image.history.iter().any(|change| is_unread(change))
-        && nodes.all(|node| node.modified() <= state.index || node.deadline().is_some())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::mirror::Position;
-    use crate::model::ids::Timestamp;
-    use crate::tree::Tree;
-
-    #[test]
-    fn settings_hold_the_cache_back_until_they_have_read_an_image_or_have_long_ended() {
-        let (dir, index) = (Key::root(), Index::new(9));
-        let position = Position { index, ..Position::default() };
-        let image =
-            Image::new(&Prefixes::all(), Tree::new().root(), Vec::new(), index, position, Timestamp::new(0));
-        let at = |index| BTreeMap::from([(dir.clone(), Followed { index, ..Followed::default() })]);
-        let (mut states, late) =
-            (SettingsStates { image_index: index, ..Default::default() }, SETTINGS_GRACE * 2);
-        states.update(Duration::ZERO, at(index));
-        assert_eq!(states.approve(late, &image, &[]), Some(vec![dir.clone()]));
-        states.update(late, at(Index::new(8)));
-        assert_eq!(states.approve(late, &image, &[]), None);
-        states.update(late, BTreeMap::new());
-        assert_eq!(states.approve(late, &image, &[]), None);
-        assert_eq!(states.approve(late + SETTINGS_GRACE, &image, &[]), Some(Vec::new()));
+        let states = states.into_cached(&image);
+        let settings = states.iter().map(|state| state.directory.clone()).collect();
+        Some(Cache { header: CacheHeader { settings, ..self.config.cache_header() }, image, states })
     }
 }

@@ -13,7 +13,7 @@ use super::session::BUSY_SILENCE_MAX;
 use super::{Address, Attempt};
 use crate::engine::Clock;
 use crate::error::excerpt;
-use crate::mirror::{self, HELLO_BYTES_MAX, PATH, ToMember, ToMirror, UPGRADE, Welcome};
+use crate::mirror::{self, HELLO_BYTES_MAX, PATH, ToMember, ToMirror, UPGRADE, UPGRADE_1, Welcome};
 use crate::model::redact::Redacted;
 #[cfg(feature = "connect-tls")]
 use crate::tls::mirror::{ClientTls, TlsStream};
@@ -77,6 +77,8 @@ macro_rules! with_raw {
 /// Reading side of a connection.
 pub(super) struct Connection {
     pub(super) socket: Socket,
+    /// Whether the member has chosen version 1 of the protocol.
+    pub(super) is_old_member: bool,
     /// Received bytes, of which the first `decoded` are used up.
     buffer: Vec<u8>,
     decoded: usize,
@@ -86,7 +88,7 @@ impl Connection {
     /// Connects, upgrades, and exchanges the first frames.
     pub(super) fn open(attempt: &Attempt, credentials: &Credentials) -> Result<(Self, Welcome), Setback> {
         let Attempt { timeout, hello, .. } = attempt;
-        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}\r\n");
+        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}, {UPGRADE_1}\r\n");
         if let Some((user, password)) = &credentials.user {
             headers +=
                 &format!("Authorization: Basic {}\r\n", base64(format!("{user}:{}", password.0).as_bytes()));
@@ -95,6 +97,7 @@ impl Connection {
         if status != 101 {
             return Err(refusal(status, attempt, credentials));
         }
+        connection.is_old_member = !has_chosen(&connection.buffer[..connection.decoded], UPGRADE);
         let mut bytes = Vec::new();
         mirror::encode(&ToMember::Hello(hello.clone()), &mut bytes)
             .map_err(|error| Setback::Unfit(error.to_string()))?;
@@ -131,7 +134,7 @@ impl Connection {
         let mut socket = Socket::connect(&attempt.address, credentials, attempt.timeout)?;
         let host = attempt.address.authority();
         socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes())?;
-        let mut connection = Self { socket, buffer: Vec::new(), decoded: 0 };
+        let mut connection = Self { socket, is_old_member: false, buffer: Vec::new(), decoded: 0 };
         let deadline = Clock::deadline(attempt.timeout);
         loop {
             connection.receive_until(deadline).map_err(|setback| match setback {
@@ -193,6 +196,13 @@ impl Connection {
         with_raw!(&self.socket, raw => raw.set_read_timeout(Some(left)))?;
         self.receive()
     }
+}
+
+/// Whether the `head` of a response names `protocol` in its header `Upgrade`.
+fn has_chosen(head: &[u8], protocol: &str) -> bool {
+    let head = String::from_utf8_lossy(head);
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    headers.any(|(name, value)| name.eq_ignore_ascii_case("upgrade") && value.trim() == protocol)
 }
 
 /// Explains an HTTP status other than 101.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 use parking_lot::{Condvar, Mutex};
 
-use super::cache::SettingsStates;
+use super::remembered::Remembered;
 use super::{Cache, Inner, LONG_WAIT, MirrorConfig, MirrorEngine, Session, content_bytes_max};
 use crate::engine::admission::Ticket;
 use crate::engine::clock::TIMEOUT_MAX;
@@ -42,7 +42,9 @@ impl MirrorEngine {
 
     fn new(store: StoreConfig, config: MirrorConfig) -> Self {
         let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
-            Cache::load(path, &config.cache_header(), content_bytes_max(&store))
+            // The states of settings can repeat the content of the tree.
+            let bytes_max = content_bytes_max(&store).saturating_add(store.tree_bytes);
+            Cache::load(path, &config.cache_header(), bytes_max)
                 .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
         });
         let clock = Clock::start(Timestamp::default());
@@ -51,7 +53,9 @@ impl MirrorEngine {
         let name = store.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
         let mut session =
             Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
+        let mut settings = Remembered::default();
         if let Ok(Some(cache)) = &loaded {
+            settings = Remembered::restore(&cache.image, &cache.header.settings, cache.states.clone());
             session.has_cache(cache.image.position);
         }
         // The edits stay on the member: those of a mirror reach no index.
@@ -69,7 +73,7 @@ impl MirrorEngine {
                 wake_at: None,
                 is_dialing: false,
                 to_cache: None,
-                settings: SettingsStates::default(),
+                settings,
                 cache_failure: None,
             }),
             changed: Condvar::new(),

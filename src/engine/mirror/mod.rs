@@ -16,6 +16,7 @@ mod cache;
 mod connection;
 mod lifecycle;
 mod members;
+mod remembered;
 mod requests;
 mod session;
 mod threads;
@@ -33,6 +34,7 @@ pub use address::Address;
 pub use cache::{Cache, CacheHeader};
 pub(crate) use connection::Credentials;
 pub use members::Setback;
+pub use remembered::CachedSettings;
 pub use session::{Attempt, Session};
 
 use super::admission::Ticket;
@@ -51,8 +53,8 @@ use crate::os::calls::Process;
 use crate::problem::{Problem, ProblemKind};
 use crate::tree::{Command, Expect};
 use crate::watch::{CatchUp, Watch, WatchRequest};
-use cache::SettingsStates;
 use connection::Socket;
+use remembered::Remembered;
 
 /// Maximum time beyond `request_timeout` for the first image, and for `Live::applied`.
 const LONG_WAIT: Duration = Duration::from_secs(60);
@@ -99,7 +101,7 @@ struct Inner {
     /// Whether the reader is connecting, which nothing can interrupt.
     is_dialing: bool,
     to_cache: Option<Sender<()>>,
-    settings: SettingsStates,
+    settings: Remembered,
     cache_failure: Option<String>,
 }
 
@@ -237,18 +239,21 @@ impl MirrorEngine {
     /// Tells the member the state of the settings `id` in `directory`. `None` ends them.
     pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<Followed>) {
         if self.process.is_current() {
-            self.step_locked(&mut self.inner.lock(), |inner, now| {
-                inner.session.report(id, directory, state);
-                inner.settings.update(now, inner.session.followed());
-            });
+            self.step_locked(&mut self.inner.lock(), |inner, _| inner.session.report(id, directory, state));
             self.cache_changed();
         }
     }
 
-    /// Root and index of the cache, as it was at the start. `None` if it is that of another cluster.
-    pub(crate) fn cached(&self) -> Option<(Node, Index)> {
-        let cache = self.cached.as_ref().filter(|cache| cache.image.position.cluster == self.cluster());
-        cache.map(|cache| (cache.image.root.clone(), cache.image.position.index))
+    /// Keeps the state of settings for their next start. The [report](MirrorEngine::report) that follows writes the cache.
+    pub(crate) fn remember_settings(&self, state: CachedSettings) {
+        if self.process.is_current() {
+            self.inner.lock().settings.update(state);
+        }
+    }
+
+    /// Returns the last states of all settings in `directory`, from this process and from the cache.
+    pub(crate) fn remembered_settings(&self, directory: &Key) -> Vec<CachedSettings> {
+        self.inner.lock().settings.of_directory(directory)
     }
 
     fn cache_changed(&self) {

@@ -66,6 +66,8 @@ pub(super) struct Channel<'a> {
     pub(super) log_time: Timestamp,
     /// Whether a write with an unknown outcome can still be applied.
     pub(super) holds_writes: bool,
+    /// Name of the member if it knows only version 1 of the protocol. It would end the connection after a newer question.
+    pub(super) old_member: Option<&'a str>,
 }
 
 impl<T> Entry<T> {
@@ -147,6 +149,11 @@ impl<T> Requests<T> {
             if actual > limit {
                 let error = Error::TooLarge { what: "write", actual, limit, setting: "transaction_bytes" };
                 self.done.extend(entry.caller.map(|caller| (caller, Err(error))));
+            } else if let Some(member) = channel.old_member
+                && matches!(entry.ask, Ask::Fallback(_) | Ask::SavedState(..))
+            {
+                let error = Error::NotUpgraded { member: member.to_owned() };
+                self.done.extend(entry.caller.map(|caller| (caller, Err(error))));
             } else if entry.deadline <= now {
                 self.fail(entry.caller, false, Error::TimedOut);
             } else if channel.holds_writes
@@ -170,8 +177,9 @@ impl<T> Requests<T> {
         let fits = |ask: &Ask, reply: &Reply| match (ask, reply) {
             (Ask::Write(command), Reply::Changes(changes)) => command.operations().count() == changes.len(),
             (Ask::Revert(..), Reply::Changes(_))
-            | (Ask::Latest | Ask::Applied(..) | Ask::NodeAt(..), Reply::Done)
-            | (Ask::Node(_) | Ask::NodeAt(..), Reply::Node(_))
+            | (Ask::Latest | Ask::Applied(..) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Done)
+            | (Ask::Node(_) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Node(_))
+            | (Ask::Fallback(_), Reply::Fallback(_))
             | (Ask::Edits(_), Reply::Edits(_))
             | (Ask::Members(_), Reply::Members(_)) => true,
             _ => false,

@@ -25,7 +25,7 @@ use super::requests::{Channel, FENCE_MARGIN, Requests};
 use crate::error::Error;
 use crate::mirror::{
     self, Answer, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed, HEARTBEAT_BUSY,
-    HEARTBEAT_IDLE, Hello, Position, Prefixes, Reply, Report, ToMember, Welcome,
+    HEARTBEAT_IDLE, Hello, Position, Prefixes, REASON_CHARS_MAX, Reply, Report, ToMember, Welcome,
 };
 use crate::model::ids::{Index, Timestamp, millis};
 use crate::model::key::Key;
@@ -42,9 +42,6 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// Time after a probe has found a leader until the frames of the own member count. Earlier ones may be from before the
 /// election.
 const PROBE_GRACE: Duration = Duration::from_millis(100);
-
-/// Maximum length of a problem in a report. A member ends a connection with a frame beyond its limit.
-const REASON_CHARS_MAX: usize = 1_000;
 
 /// State of a mirror, whose callers have the type `T`.
 pub struct Session<T> {
@@ -79,6 +76,8 @@ struct Link {
     id: ConnectionId,
     address: Address,
     welcome: Welcome,
+    /// Whether the member knows only version 1 of the protocol.
+    is_old_member: bool,
     outbox: Vec<u8>,
     /// Whether the member has sent its log time, which deadlines need.
     has_time: bool,
@@ -236,6 +235,7 @@ impl<T> Session<T> {
                 self.link = Some(Link {
                     id: hello.connection,
                     address,
+                    is_old_member: false,
                     outbox: Vec::new(),
                     has_time: false,
                     is_ready: false,
@@ -250,6 +250,13 @@ impl<T> Session<T> {
             Err(setback) => self.members.failed(now, setback),
         }
         self.link.is_some()
+    }
+
+    /// Records that the member that has just accepted the connection knows only version 1 of the protocol.
+    pub fn mark_member_as_old(&mut self) {
+        if let Some(link) = &mut self.link {
+            link.is_old_member = true;
+        }
     }
 
     /// Checks that the member at `address` can continue the content.
@@ -432,8 +439,9 @@ impl<T> Session<T> {
         let was_idle = !self.requests.awaits_answer();
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
         let holds_writes = self.fence.is_some();
-        self.requests
-            .send(now, Channel { outbox: &mut link.outbox, frame_bytes_max, log_time, holds_writes });
+        let old_member = link.is_old_member.then_some(link.welcome.member.as_str());
+        let outbox = &mut link.outbox;
+        self.requests.send(now, Channel { outbox, frame_bytes_max, log_time, holds_writes, old_member });
         if was_idle && self.requests.awaits_answer() {
             link.quiet_since = link.quiet_since.and(Some(now));
         }
@@ -546,7 +554,7 @@ impl<T> Session<T> {
 
     /// Returns the states of settings by directory. If a program follows one twice, an edit is active when both have
     /// it.
-    pub(super) fn followed(&self) -> BTreeMap<Key, Followed> {
+    fn followed(&self) -> BTreeMap<Key, Followed> {
         let mut merged = BTreeMap::new();
         for (directory, state) in self.reports.values() {
             let first = || Followed { keys: Vec::new(), ..state.clone() };

@@ -38,6 +38,9 @@ impl MirrorEngine {
             let accepted = self.step(|inner, now| {
                 let is_accepted = inner.session.attempted(now, attempt, welcome);
                 let connection = connection.filter(|_| is_accepted)?;
+                if connection.is_old_member {
+                    inner.session.mark_member_as_old();
+                }
                 inner.socket = Some(connection.socket.clone());
                 Some(connection)
             });
@@ -188,9 +191,7 @@ impl MirrorEngine {
         // Leases end by the new id of a cluster, before they can see its content.
         self.step(|inner, _| {
             inner.session.reached(position);
-            if own != Some(position.index) {
-                inner.settings.image_index = position.index;
-            }
+            inner.settings.forget_foreign(position);
         });
         self.start_catch_up(self.shared.state.replace(tree, history));
     }

@@ -131,8 +131,14 @@ fn frames_and_the_cache_keep_their_bytes() {
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
 
-    let (cache, mut bytes) =
-        (Cache { header: CacheHeader { user: None, prefixes, settings: vec![key] }, image }, Vec::new());
+    let (cache, mut bytes) = (
+        Cache {
+            header: CacheHeader { user: None, prefixes, settings: vec![key] },
+            image,
+            states: Vec::new(),
+        },
+        Vec::new(),
+    );
     cache.encode(&mut bytes).unwrap();
     assert_eq!(Cache::decode(&bytes), Some(cache));
     lines += &line(&bytes);

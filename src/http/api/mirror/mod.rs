@@ -45,8 +45,6 @@ use socket::SharedFrames;
 /// cluster, all mirrors may need one, and each image keeps a view of the tree.
 const IMAGES_MAX: usize = 8;
 
-const PROTOCOL: HeaderValue = HeaderValue::from_static(mirror::UPGRADE);
-
 /// State that the connections of all mirrors of a server share.
 pub(super) struct Mirrors {
     /// Each session holds a clone.
@@ -75,15 +73,17 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
     if let Some(response) = response::unless_allowed(&parts.method, Method::GET.as_str()) {
         return response;
     }
-    if !upgrade::is_offered(parts, mirror::UPGRADE) {
+    // Version 2 only adds questions, so one session serves both.
+    let known = [mirror::UPGRADE, mirror::UPGRADE_1];
+    let Some(protocol) = known.into_iter().find(|protocol| upgrade::is_offered(parts, protocol)) else {
         let message = format!(
             "this path is for `Store::connect`, and needs the header `Upgrade: {}`; a proxy has to pass it on",
             mirror::UPGRADE
         );
         let mut response = response::message(StatusCode::UPGRADE_REQUIRED, message);
-        response.headers_mut().insert(UPGRADE, PROTOCOL);
+        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(mirror::UPGRADE));
         return response;
-    }
+    };
     let Some(upgrade) = Upgrade::of(parts) else {
         let message = "this connection cannot be upgraded: use HTTP/1.1, and a server with upgrades, such as \
                        `axum::serve` or `Server::start`";
@@ -93,7 +93,7 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         return ApiError::unauthorized().into_response();
     };
     let shared = Arc::clone(context);
-    upgrade.accept(PROTOCOL, context.limits(), move |stream, stop| async move {
+    upgrade.accept(HeaderValue::from_static(protocol), context.limits(), move |stream, stop| async move {
         session::serve(&shared, login, stream, stop).await;
     })
 }

@@ -12,7 +12,7 @@ use crate::engine::Deadline;
 use crate::error::Error;
 use crate::http::api::auth::KeyRights;
 use crate::http::api::context::ApiContext;
-use crate::mirror::{Ask, ConnectionId, FRAME_BYTES_MAX, Reply, SentEdit};
+use crate::mirror::{Ask, CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, Reply, SentEdit};
 use crate::model::codec;
 use crate::model::edit::Author;
 use crate::model::event::Change;
@@ -121,6 +121,15 @@ impl<'a> Requests<'a> {
                 let reply = move || Ok(writer.store.get_at(key, index)?.map_or(Reply::Done, Reply::Node));
                 within(timing, on_thread(context, reply))
             }
+            Ask::Fallback(mut question) => {
+                question.cached.truncate(CACHED_STATES_MAX);
+                let reply = move || Ok(Reply::Fallback(settings::plan_for_mirror(&writer.store, &question)));
+                within(timing, on_thread(context, reply))
+            }
+            Ask::SavedState(directory, saved) => {
+                let reply = move || settings::saved_state(&writer.store, &directory, &saved);
+                within(timing, on_thread(context, reply))
+            }
             Ask::Latest => within(timing, async { confirm(store).await.map(|()| Reply::Done) }),
             Ask::Node(key) => {
                 let may_list = rights::check_key(rights, &key, Access::ReadAll);
@@ -172,7 +181,7 @@ impl Finished {
             Ok(Reply::Node(node)) => exceeds(node) || node.descendants_with_hidden().any(exceeds),
             Ok(Reply::Changes(changes)) => nodes(changes).any(exceeds),
             Ok(Reply::Edits(edits)) => edits.iter().flat_map(|sent| nodes(&sent.0.changes)).any(exceeds),
-            Ok(Reply::Done | Reply::Members(_)) | Err(_) => false,
+            Ok(Reply::Done | Reply::Members(_) | Reply::Fallback(_)) | Err(_) => false,
         };
         if !is_too_large {
             return bytes;

@@ -39,7 +39,10 @@ pub(super) fn check_request(rights: &KeyRights, ask: &Ask) -> Result<(), Error> 
         Ask::Revert(key, ..) => {
             check_key(rights, key, Access::WriteAll).and(check_key(rights, key, Access::ReadAll))
         }
-        Ask::Edits(key) | Ask::NodeAt(key, _) => check_key(rights, key, Access::ReadAll),
+        Ask::Edits(key) | Ask::NodeAt(key, _) | Ask::SavedState(key, _) => {
+            check_key(rights, key, Access::ReadAll)
+        }
+        Ask::Fallback(question) => check_key(rights, &question.directory, Access::ReadAll),
         Ask::Members(directory) | Ask::Applied(directory, _) => check_key(rights, directory, Access::ReadAll),
     }
 }

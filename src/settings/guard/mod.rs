@@ -1,13 +1,19 @@
 //! [`Guard`]: refuses bad edits where they are made.
 
+#[cfg(feature = "settings-file")]
+mod lists;
+pub(super) mod rules;
+
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use super::directory;
 use super::reader::Reader;
-use super::{Problem, directory};
 use crate::engine::{GuardedDirectory, Refusal};
 use crate::error::Error;
-use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
 use crate::store::{Store, Waiter, WeakStore, parse};
@@ -20,13 +26,21 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Starts a guard. `check` returns the key that does not fit.
-    pub(super) fn start(
+    /// Starts the guard of typed settings. The settings keep the directory of their current values in `active`.
+    pub(super) fn for_settings<T: 'static>(
         store: &Store,
-        dir: Key,
-        check: impl Fn(Option<&Node>) -> Result<(), Refusal> + Send + Sync + 'static,
+        dir: &Key,
+        reader: Arc<Reader<T>>,
+        active: Arc<Mutex<Node>>,
     ) -> Result<Self, Error> {
-        Self::add(store, GuardedDirectory { dir, check: Some(Box::new(check)) })
+        let missing = directory::empty(dir);
+        let check = move |before: Option<&Node>, after: Option<&Node>| {
+            let active = active.lock().clone();
+            catch_panic(missing.key(), || {
+                rules::check_edit(&reader, before.unwrap_or(&missing), after.unwrap_or(&missing), &active)
+            })
+        };
+        Self::add(store, GuardedDirectory { dir: dir.clone(), check: Some(Box::new(check)) })
     }
 
     /// Lets the writes of this member to `dir` run one after the other, without a check.
@@ -95,21 +109,21 @@ impl Store {
         Waiter::new(async move {
             let dir = parse(&text)?;
             let key = dir.clone();
-            let check =
-                move |node: Option<&Node>| check(node).map_err(|reason| Refusal { key: key.clone(), reason });
-            Guard::start(&store, dir, check)
+            let check_content = move |content: Option<&Node>| {
+                catch_panic(&key, || check(content).map_err(|reason| Refusal { key: key.clone(), reason }))
+            };
+            let check_edit = move |before: Option<&Node>, after: Option<&Node>| match check_content(after) {
+                // If the directory is bad already, edits must be able to repair it step by step.
+                Err(_) if check_content(before).is_err() => Ok(()),
+                result => result,
+            };
+            Guard::add(&store, GuardedDirectory { dir, check: Some(Box::new(check_edit)) })
         })
     }
 }
 
-impl<T: Send + Sync + 'static> Reader<T> {
-    /// Starts a guard that refuses what cannot be read, or does not pass the checks.
-    pub(super) fn guard(self: &Arc<Self>, store: &Store, dir: &Key) -> Result<Guard, Error> {
-        let (reader, key) = (Arc::clone(self), dir.clone());
-        Guard::start(store, dir.clone(), move |node| {
-            let node = node.cloned().unwrap_or_else(|| directory::empty(&key));
-            let refusal = |problem: Problem| Refusal { key: problem.key, reason: problem.reason };
-            reader.snapshot(node, Index::default()).map(drop).map_err(refusal)
-        })
-    }
+/// Runs code of the program for the guard of `dir`. A panic counts as a refusal.
+fn catch_panic(dir: &Key, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
+    catch_unwind(AssertUnwindSafe(check))
+        .unwrap_or_else(|_| Err(Refusal { key: dir.clone(), reason: "the check panicked".to_owned() }))
 }

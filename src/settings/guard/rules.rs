@@ -1,0 +1,70 @@
+//! Decides which edits the guard of typed settings accepts. This file is pure.
+//!
+//! The easy case is good content: an edit must leave it good. But the directory can be bad already, because a writer
+//! without a guard has made a typo, or because a newer version of the program has written a value in its own form. The
+//! guard must then allow a repair in several steps, and still refuse new mistakes.
+
+use crate::engine::Refusal;
+use crate::model::ids::Index;
+use crate::node::Node;
+use crate::settings::bad_keys::{BadKeys, content_at};
+use crate::settings::content::Content;
+use crate::settings::directory;
+use crate::settings::reader::Reader;
+
+/// Checks an edit that turns the directory `before` into `after`, on a replica whose values were read from `active`.
+pub(in crate::settings) fn check_edit<T>(
+    reader: &Reader<T>,
+    before: &Node,
+    after: &Node,
+    active: &Node,
+) -> Result<(), Refusal> {
+    let result = check_values(reader, before, after, active);
+    #[cfg(feature = "settings-file")]
+    let result = result.and_then(|()| super::lists::check(reader, before, after));
+
+    // Returning to the values that the replica runs with is the way out of any problem, so it is never refused.
+    if result.is_err() && has_same_content(after, active) {
+        return Ok(());
+    }
+    result
+}
+
+fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
+    let Err(refusal) = read_and_check(reader, after) else { return Ok(()) };
+    if read_and_check(reader, before).is_ok() {
+        return Err(refusal);
+    }
+
+    // Both are bad. Refuse the edit if it writes a bad value, or makes a good key bad.
+    let bad_before = BadKeys::find(reader, before, active);
+    let bad_after = BadKeys::find(reader, after, active);
+    for bad in bad_after.found {
+        let content = content_at(after, &bad.key);
+        // Some errors name a whole directory, such as that of an untagged enum. An edit in it can be a step of its repair.
+        let is_directory = matches!(content, Some(Content::Directory(_)));
+        let writes_bad_value = !is_directory && content != content_at(before, &bad.key);
+        if writes_bad_value || bad_before.is_known_good(&bad.key) {
+            return Err(bad);
+        }
+    }
+
+    // The program's checks need a whole value, so they run on the copies in which the bad keys were replaced.
+    if let (Some(before), Some(after)) = (&bad_before.repaired, &bad_after.repaired)
+        && read_and_check(reader, before).is_ok()
+    {
+        return read_and_check(reader, after);
+    }
+    Ok(())
+}
+
+fn read_and_check<T>(reader: &Reader<T>, content: &Node) -> Result<(), Refusal> {
+    match reader.snapshot(content.clone(), Index::default()) {
+        Ok(_) => Ok(()),
+        Err(problem) => Err(Refusal { key: problem.key, reason: problem.reason }),
+    }
+}
+
+fn has_same_content(one: &Node, other: &Node) -> bool {
+    directory::is_missing(one) == directory::is_missing(other) && Content::of(one) == Content::of(other)
+}
