@@ -3,6 +3,8 @@
 
 #[cfg(feature = "testing")]
 mod faults;
+#[cfg(test)]
+pub(super) mod stepping;
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -79,6 +81,10 @@ impl Clock {
 
     /// The current instant of this member's monotonic clock, by which its requests have their deadlines.
     pub(crate) fn monotonic(&self) -> Instant {
+        #[cfg(test)]
+        if let Some(instant) = stepping::read() {
+            return instant;
+        }
         self.faults.instant(Instant::now)
     }
 

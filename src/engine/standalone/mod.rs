@@ -27,6 +27,8 @@
 mod disk_threads;
 mod open;
 mod status;
+#[cfg(test)]
+mod tests;
 mod write_batch;
 mod write_queue;
 

@@ -30,8 +30,10 @@ use crate::replica::{self, ApplyObserver, ClockReading, Input, Output, Outputs, 
 use crate::tree::{Command, Effect, TreeError, v3};
 use crate::watch::CatchUp;
 
-/// Pause before expiry is tried again after the log had no space for it.
-const EXPIRY_PAUSE: Duration = Duration::from_millis(500);
+/// Shortest and longest pause before expiry is retried after the log had no space for it. The pause starts short
+/// and then doubles, because the log often waits only a moment for its next segment, while a disk stays full for long.
+const EXPIRY_PAUSE_MIN: Duration = Duration::from_millis(5);
+const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Maximum duration of a batch that counts as quick.
 const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
@@ -41,6 +43,8 @@ pub(super) struct Writer {
     pub(super) replica: Replica,
     /// Time that the replica gets. Read again after each sync.
     now: ClockReading,
+    /// Pause after the next attempt to expire keys, if that fails.
+    expiry_pause: Duration,
     /// Writes of the next batch.
     pub(super) batch: Vec<QueuedWrite>,
     callers: WaitingCallers,
@@ -186,6 +190,7 @@ impl Writer {
         Self {
             replica,
             now,
+            expiry_pause: EXPIRY_PAUSE_MIN,
             batch: Vec::new(),
             callers: WaitingCallers::default(),
             outputs: VecDeque::new(),
@@ -274,13 +279,23 @@ impl StandaloneEngine {
 
     /// Expires the keys that are due. If the log has no space for that, tries again later.
     pub(super) fn expire(&self, writer: &mut Writer) {
+        let began = self.now();
         if self.begin_term(writer).is_ok() {
             self.step(writer, Input::Tick);
         }
+
         if writer.failure.is_some() {
             self.postpone_expiry(Timestamp::new(u64::MAX));
-        } else if self.shared.state.is_anything_due(self.now()) {
-            self.postpone_expiry(self.now().after(EXPIRY_PAUSE));
+            return;
+        }
+
+        // The attempt has failed only if it left a key that was due when it began. Other keys may have become
+        // due during the sync, and the worker expires those right away.
+        if self.shared.state.is_anything_due(began) {
+            self.postpone_expiry(self.now().after(writer.expiry_pause));
+            writer.expiry_pause = (writer.expiry_pause * 2).min(EXPIRY_PAUSE_MAX);
+        } else {
+            writer.expiry_pause = EXPIRY_PAUSE_MIN;
         }
     }
 

@@ -1,0 +1,25 @@
+//! A monotonic clock for unit tests, which advances by a fixed step each time it is read.
+//!
+//! This lets time pass in the middle of an operation, as during a slow sync, without sleeping.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+thread_local! {
+    /// The next reading and the step. `None` while this thread uses the real clock.
+    static STEPPING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+}
+
+/// Runs `operation` with the stepping clock. Other threads keep the real one.
+pub(crate) fn run(step: Duration, operation: impl FnOnce()) {
+    STEPPING.set(Some((Instant::now() + step, step)));
+    operation();
+    STEPPING.set(None);
+}
+
+/// Reads and advances the stepping clock, if this thread uses it.
+pub(super) fn read() -> Option<Instant> {
+    let (now, step) = STEPPING.get()?;
+    STEPPING.set(Some((now + step, step)));
+    Some(now)
+}

@@ -1,0 +1,38 @@
+//! The scheduling of expiry, with a controlled clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::engine::clock::stepping;
+use crate::engine::{StandaloneEngine, StoreConfig};
+use crate::model::ids::millis;
+use crate::model::key::Key;
+use crate::tree::{Command, Put, PutMode, Value};
+use crate::wal::SimulatedDisk;
+
+/// Time between two deadlines. It is so long that the worker thread, with its real clock, never expires a key.
+const STEP: Duration = Duration::from_secs(3600);
+
+#[test]
+fn keys_that_become_due_during_an_expiry_are_not_postponed() {
+    let engine = StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), StoreConfig::default()).unwrap();
+    for number in 1..=30 {
+        let put = Put {
+            key: Key::parse(&format!("/{number}")).unwrap(),
+            mode: PutMode::Set,
+            value: Value::default(),
+            ttl_ms: Some(number * millis(STEP)),
+            dir: false,
+            refresh: false,
+        };
+        engine.write(Command::Put(put)).unwrap();
+    }
+
+    // Each time the engine reads the clock, one more key is due.
+    stepping::run(STEP, || engine.expire(&mut engine.queue.lock_writer()));
+
+    assert!(engine.tree().get("/1").is_err(), "the first key has expired");
+    let next_timer = engine.tree().next_wake().unwrap();
+    assert_eq!(engine.next_expiry(), Some(engine.shared.clock.instant_of(next_timer)));
+    engine.close();
+}
