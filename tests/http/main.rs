@@ -35,4 +35,5 @@ mod unix_socket;
 // The client of these tests is that of hyper, which `ui` adds.
 #[cfg(all(feature = "v3", feature = "ui"))]
 mod v3;
+mod verdicts;
 mod watch;

@@ -1,7 +1,7 @@
 //! Routes and their handlers. Nothing here knows a socket.
 //!
 //! ```text
-//!   router ─► route ─┬─► keys/, transaction/, settings, snapshot ─► encode, error
+//!   router ─► route ─┬─► keys/, transaction/, settings, verdict, snapshot ─► encode, error
 //!   (cors)           ├─► auth/, members/, browse/
 //!                    └─► status, store_metrics ─► stats/
 //! ```
@@ -31,3 +31,4 @@ mod stats;
 pub(super) mod status;
 mod store_metrics;
 mod transaction;
+mod verdict;

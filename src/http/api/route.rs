@@ -15,6 +15,7 @@ pub(crate) enum Route<'a> {
     History(&'a [u8]),
     Revert(&'a [u8]),
     Settings(&'a [u8]),
+    Verdict(&'a [u8]),
     Snapshot,
     Transaction,
     Leader,
@@ -76,7 +77,8 @@ impl<'a> Route<'a> {
             .or_else(|| path.strip_prefix(b"/v2/auth").map(Self::Auth))
             .or_else(|| below(b"/spinney/v1/history").map(Self::History))
             .or_else(|| below(b"/spinney/v1/revert").map(Self::Revert))
-            .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings));
+            .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings))
+            .or_else(|| below(b"/spinney/v1/verdict").map(Self::Verdict));
         #[cfg(feature = "ui")]
         let route = route
             .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))

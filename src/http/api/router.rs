@@ -10,7 +10,7 @@ use axum::http::{Method, Request, Response, StatusCode};
 use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
-use super::{auth, keys, members, mirror, settings, snapshot, status, store_metrics, transaction};
+use super::{auth, keys, members, mirror, settings, snapshot, status, store_metrics, transaction, verdict};
 use crate::compat::url;
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::certificate_user::CertificateUser;
@@ -115,6 +115,7 @@ async fn dispatch(
         Route::History(key) => keys::history::read(context, parts, key).await,
         Route::Revert(key) => keys::history::revert(context, parts, key).await,
         Route::Settings(directory) => settings::handle(context, parts, directory).await,
+        Route::Verdict(key) => Box::pin(verdict::handle(context, parts, key)).await,
         Route::Snapshot => snapshot::handle(context, parts).await,
         Route::Transaction => transaction::handle(context, parts, body).await,
         Route::Leader => members::transfer::handle(context, parts, body).await,

@@ -11,6 +11,7 @@ use crate::http::metrics::{self, MetricsText, RequestCount};
 use crate::http::transport::response::ApiResponse;
 #[cfg(feature = "tls")]
 use crate::http::transport::tls::Tls;
+use crate::settings;
 use crate::store::Status;
 
 /// Handles a request to `/metrics`.
@@ -19,6 +20,7 @@ pub(super) async fn handle(context: &ApiContext) -> ApiResponse {
     let mut text = MetricsText::default();
     write_store(&mut text, context, &status);
     write_members(&mut text, &Membership::of(context));
+    write_settings(&mut text, context).await;
     #[cfg(feature = "tls")]
     write_certificates(&mut text, context);
     if let Some((free, size)) = context.store().disk_space() {
@@ -98,6 +100,22 @@ fn write_members(text: &mut MetricsText, Membership { members, leader, .. }: &Me
     let lags = members.iter().filter_map(|member| Some((label(member), member.lag?)));
     let help = "Committed log entries that the member lacks. Only the leader knows all members.";
     text.gauges("spinney_member_lag_entries", help, lags);
+}
+
+/// Writes how many replicas of the whole cluster follow settings, and how many of them refuse the current content.
+///
+/// There is no label for the directory. `/metrics` requires no permission, so it must not reveal the names of keys,
+/// and any client that follows many directories could otherwise create as many time series.
+async fn write_settings(text: &mut MetricsText, context: &ApiContext) {
+    let directories = context.read_state(settings::replica_counts).await;
+
+    let following: u64 = directories.iter().map(|counts| counts.following).sum();
+    let help = "Replicas in the cluster that follow settings, counted once per directory.";
+    text.gauge("spinney_settings_replicas", help, following);
+
+    let refusing: u64 = directories.iter().map(|counts| counts.refusing).sum();
+    let help = "Replicas in the cluster that refuse their current settings, and keep earlier values.";
+    text.gauge("spinney_settings_replicas_refusing", help, refusing);
 }
 
 /// Writes the dates of the certificates: those of the listeners, and that for members.

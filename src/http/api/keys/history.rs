@@ -20,7 +20,7 @@ use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::api::context::ApiContext;
 use crate::http::api::error::ApiError;
-use crate::http::api::{auth, encode};
+use crate::http::api::{auth, encode, verdict};
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -136,8 +136,12 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
     let changes = changes.inspect_err(|error| context.stats().count_failed_proposal(error))?;
     let last = changes.last().filter(|_| !is_dry_run);
     let index = last.map_or_else(|| context.store().index(), |change| change.index());
-    let body = encode::changes("index", index, changes, false);
-    Ok(success(context, StatusCode::OK, body, index))
+    let body = encode::changes("index", index, changes.clone(), false);
+    let mut response = success(context, StatusCode::OK, body, index);
+    if !is_dry_run {
+        verdict::add_hint(context.store(), parts, &changes, &mut response);
+    }
+    Ok(response)
 }
 
 fn query(parts: &Parts) -> Result<Parameters<'_>, ApiError> {

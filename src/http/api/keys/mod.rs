@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::context::ApiContext;
 use super::error::{self, ApiError};
 use super::stats::RequestKind;
-use super::{auth, encode};
+use super::{auth, encode, verdict};
 use crate::compat::form::{self, Parameters};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::memory;
@@ -35,10 +35,8 @@ use crate::model::event::Action;
 use crate::model::ids::Index;
 use crate::store::ReadResult;
 use crate::tree::{Command, Condition, PutMode};
-#[cfg(feature = "ui")]
-pub(super) use request::Reader;
-pub(super) use request::parse_key;
 use request::{KeysRequest, RequestParameters, WatchParams};
+pub(super) use request::{Reader, parse_key};
 use watch::WatchStart;
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
@@ -56,7 +54,7 @@ pub(super) async fn handle(
     }
     let started = Instant::now();
     let result = match parse(context, parts, path, body).await {
-        Ok((request, user)) => execute(context, request, user, load).await,
+        Ok((request, user)) => execute(context, parts, request, user, load).await,
         Err(error) => Err(error),
     };
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
@@ -105,6 +103,7 @@ async fn read_form(
 
 async fn execute(
     context: &ApiContext,
+    parts: &Parts,
     request: KeysRequest,
     user: Option<Author>,
     load: Load,
@@ -121,7 +120,7 @@ async fn execute(
         }
         KeysRequest::Watch(params) => watch(context, params),
         KeysRequest::Write { command, no_value, note } => {
-            write(context, command, Signature { author: user, note }, no_value, load).await
+            write(context, parts, command, Signature { author: user, note }, no_value, load).await
         }
     }
 }
@@ -141,6 +140,7 @@ fn watch(context: &ApiContext, params: WatchParams) -> Result<ApiResponse, ApiEr
 
 async fn write(
     context: &ApiContext,
+    parts: &Parts,
     command: Command,
     signature: Signature,
     no_value: bool,
@@ -166,7 +166,9 @@ async fn write(
         encode::change(&change).into()
     };
     let status = if is_created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(success(context, status, body, change.index()))
+    let mut response = success(context, status, body, change.index());
+    verdict::add_hint(context.store(), parts, &[change], &mut response);
+    Ok(response)
 }
 
 /// Creates a successful response, with the indexes of the store and of the log in its headers.

@@ -30,9 +30,9 @@ use axum::http::{Method, StatusCode};
 
 use super::auth::WriteRights;
 use super::context::ApiContext;
-use super::encode;
 use super::error::ApiError;
 use super::keys::parse_key;
+use super::{encode, verdict};
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
@@ -54,8 +54,9 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, body: &mut Body)
     }
     let mut response = match transact(context, parts, body).await {
         Ok((index, changes)) => {
-            let mut response =
-                response::json(StatusCode::OK, encode::changes("index", index, changes, false));
+            let mut response = response::json(StatusCode::OK, Body::empty());
+            verdict::add_hint(context.store(), parts, &changes, &mut response);
+            *response.body_mut() = encode::changes("index", index, changes, false).into();
             response::number(response.headers_mut(), X_ETCD_INDEX, index.get());
             response
         }
