@@ -1,6 +1,7 @@
 //! Connection settings of a command, from the global flags.
 
-use std::ffi::OsString;
+use std::env;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -10,6 +11,7 @@ use super::args::{Global, non_empty};
 use super::client::{ClientError, Cluster, Credentials, Deadline, Endpoint, TlsFiles, Transport};
 use super::failure::{Failure, exit};
 use super::output::Format;
+use super::terminal::shell_word;
 use crate::model::redact::Redacted;
 use crate::store::{Connector, Store};
 use crate::tls::mirror::ClientTls;
@@ -100,6 +102,48 @@ impl CommandContext {
             command.env("ETCDCTL_USERNAME", format!("{user}:{}", password.0));
         }
         Ok(())
+    }
+
+    /// Returns the flags that a suggested command needs to reach the same cluster as the same user, quoted for a shell.
+    /// They never contain a password.
+    pub(crate) fn connection_flags(&self) -> Vec<String> {
+        // A value that comes from a variable needs no flag, because the next command reads that variable, too.
+        let is_in = |variable: &str, value: &OsStr| env::var_os(variable).is_some_and(|set| set == value);
+        let mut flags = Vec::new();
+        let mut user = None;
+
+        if let Some(named) = self.named_endpoints()
+            && !is_in("ETCDCTL_ENDPOINTS", named.as_ref())
+            && let Ok(endpoints) = self.endpoints()
+        {
+            let urls: Vec<_> = endpoints.iter().map(Endpoint::without_user).collect();
+            flags.push(format!("--endpoints {}", shell_word(urls.join(",").as_bytes())));
+            user = endpoints.iter().find_map(Endpoint::user).map(|credentials| credentials.user.clone());
+        }
+        if self.global.no_sync {
+            flags.push("--no-sync".to_owned());
+        }
+
+        if let Some(username) = self.global.username.as_deref().filter(|username| !username.is_empty()) {
+            let name = username.split_once(':').map_or(username, |(name, _password)| name);
+            user = if is_in("ETCDCTL_USERNAME", username.as_ref()) { None } else { Some(name.to_owned()) };
+        }
+        if let Some(user) = user {
+            flags.push(format!("--username {}", shell_word(user.as_bytes())));
+        }
+
+        for (flag, variable, file) in [
+            ("--ca-file", "ETCDCTL_CA_FILE", &self.global.ca_file),
+            ("--cert-file", "ETCDCTL_CERT_FILE", &self.global.cert_file),
+            ("--key-file", "ETCDCTL_KEY_FILE", &self.global.key_file),
+        ] {
+            if let Some(file) = non_empty(file)
+                && !is_in(variable, file.as_os_str())
+            {
+                flags.push(format!("{flag} {}", shell_word(file.as_os_str().as_encoded_bytes())));
+            }
+        }
+        flags
     }
 
     fn urls(&self) -> Result<Vec<String>, Failure> {

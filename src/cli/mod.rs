@@ -4,6 +4,7 @@
 //!   run ─► args/ ─┬─► commands/ ─┬─► context ─► client/ ─► a server, over HTTP
 //!                 │              ├─► transfer/ ─► files, for `import` and `export`
 //!                 │              ├─► wrap/ ─► other programs, for `run`, `lock` and `register`
+//!                 │              ├─► verdict/ ─► whether replicas have applied an edit of their settings
 //!                 │              └─► output, terminal, failure (text and exit code)
 //!                 └─► serve/ ─► http ─► a store, or members for `proxy`
 //! ```
@@ -31,6 +32,7 @@ mod signals;
 mod terminal;
 mod transfer;
 mod variables;
+mod verdict;
 mod wrap;
 
 #[cfg(feature = "cli")]

@@ -48,6 +48,30 @@ pub(crate) fn name(name: &str) -> Cow<'_, str> {
     Cow::Owned(quoted(name.as_bytes()))
 }
 
+/// Quotes `bytes` as one word of a shell, for a command that the user can copy from the terminal.
+pub(crate) fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,@+".contains(byte);
+    if let Ok(text) = str::from_utf8(bytes) {
+        if !text.is_empty() && bytes.iter().all(is_plain) {
+            return text.to_owned();
+        }
+        if text.chars().all(is_printable) {
+            return format!("'{}'", text.replace('\'', r"'\''"));
+        }
+    }
+
+    // Other bytes cannot be shown as they are. In `$'…'`, bash and zsh accept them as octal escapes.
+    let mut word = String::from("$'");
+    for byte in bytes {
+        if is_plain(byte) {
+            word.push(char::from(*byte));
+        } else {
+            write!(word, "\\{byte:03o}").expect("writing to a string succeeds");
+        }
+    }
+    word + "'"
+}
+
 /// Returns a text of several lines, with escapes for characters that are not printable. Line breaks and tabs
 /// stay.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {

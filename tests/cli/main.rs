@@ -39,6 +39,7 @@ mod terminal;
 mod tls;
 mod unix_socket;
 mod v3;
+mod verdicts;
 mod watching;
 mod web_page;
 #[cfg(target_os = "linux")]

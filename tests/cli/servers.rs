@@ -62,7 +62,11 @@ pub(crate) fn servers() -> impl Iterator<Item = Server> {
 pub(crate) fn clear_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().to_ascii_lowercase();
-        if text.starts_with("etcd") || text.ends_with("_proxy") || text == "no_color" {
+        if text.starts_with("etcd")
+            || text.ends_with("_proxy")
+            || text == "no_color"
+            || text == "spinney_verify"
+        {
             command.env_remove(&name);
         }
     }

@@ -83,7 +83,10 @@ pub(crate) struct Global {
     /// Note for the edit that set, rm, edit, revert, import and the like make: see `spinney history`
     #[arg(long, short, value_name = "TEXT")]
     pub(crate) message: Option<String>,
-    /// Timeout for the first bytes of a response
+    /// Take an edit of settings back, and fail, if the guards of their replicas refuse it
+    #[arg(long, env = "SPINNEY_VERIFY", value_parser = values::switch)]
+    pub(crate) verify: bool,
+    /// Timeout for the first bytes of a response, and for replicas to report on an edit of their settings
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = values::duration)]
     pub(crate) timeout: Duration,
     /// Timeout for the whole command, except watches

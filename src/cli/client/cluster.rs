@@ -9,6 +9,7 @@ use super::endpoint::Endpoint;
 use super::error::{ClientError, Refusal};
 use super::request::{Reply, Request};
 use super::transport::Transport;
+use super::verdict::Writes;
 
 /// Known endpoints of a cluster.
 pub(crate) struct Cluster {
@@ -18,6 +19,8 @@ pub(crate) struct Cluster {
     pinned: Cell<usize>,
     /// Note for each write of keys.
     pub(crate) note: Option<String>,
+    /// Successful writes whose verdict the command has not yet asked for.
+    writes: RefCell<Writes>,
 }
 
 impl Cluster {
@@ -28,7 +31,13 @@ impl Cluster {
             endpoints: RefCell::new(endpoints),
             pinned: Cell::new(0),
             note,
+            writes: RefCell::default(),
         }
+    }
+
+    /// Returns the summary of the writes that have succeeded since the last call.
+    pub(crate) fn take_writes(&self) -> Writes {
+        self.writes.take()
     }
 
     /// Returns the URLs of the endpoints, joined by `separator`.
@@ -79,6 +88,9 @@ impl Cluster {
                 }
                 Ok(reply) => {
                     self.pinned.set(number);
+                    if request.is_edit && matches!(reply.status, 200 | 201) {
+                        self.writes.borrow_mut().record(reply.hint);
+                    }
                     return Ok(reply);
                 }
                 Err(ClientError::Deadline) => return Err(ClientError::Deadline),

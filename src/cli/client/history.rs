@@ -88,7 +88,7 @@ impl Cluster {
         let query: Vec<_> = std::iter::once(format!("index={index}")).chain(self.note_parameter()).collect();
         let request = Request::new("POST", path_in("/spinney/v1/revert", key)).query(query.join("&"));
         // A retry could undo a change that was made after the first request.
-        parse(&self.send(&request.once(true), deadline)?)
+        parse(&self.send(&request.once(true).edit(), deadline)?)
     }
 }
 

@@ -226,7 +226,8 @@ impl Cluster {
         }
         fields.extend(self.note.as_ref().map(|note| ("note", note.as_bytes())));
         if put.in_order {
-            return self.ask(&Request::new("POST", path(put.key)).form(encode_form(&fields)), deadline);
+            return self
+                .ask(&Request::new("POST", path(put.key)).form(encode_form(&fields)).edit(), deadline);
         }
         let mut query = conditions(put.prev_value, put.prev_index);
         match put.exist {
@@ -240,7 +241,7 @@ impl Cluster {
         let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(encode_form(&fields));
         let request = if put.is_slow { request.wait() } else { request };
         // A retry at a second endpoint would fail if the first one has created the key.
-        self.ask(&request.once(put.exist == Exist::No), deadline)
+        self.ask(&request.once(put.exist == Exist::No).edit(), deadline)
     }
 
     pub(crate) fn remove(&self, remove: &Remove<'_>, deadline: Deadline) -> Result<Answer, ClientError> {
@@ -253,7 +254,7 @@ impl Cluster {
             query.insert(0, "dir=true".to_owned());
         }
         // A retry at a second endpoint would fail if the first one has removed the key.
-        self.ask(&Request::new("DELETE", path(remove.key)).query(query.join("&")).once(true), deadline)
+        self.ask(&Request::new("DELETE", path(remove.key)).query(query.join("&")).once(true).edit(), deadline)
     }
 
     pub(super) fn note_parameter(&self) -> Option<String> {

@@ -28,6 +28,7 @@ mod request;
 mod settings;
 mod tls;
 mod transport;
+mod verdict;
 
 pub(crate) use auth::Access;
 pub(crate) use cluster::Cluster;
@@ -42,3 +43,4 @@ pub(crate) use members::Member;
 pub(crate) use request::Request;
 pub(crate) use tls::TlsFiles;
 pub(crate) use transport::Transport;
+pub(crate) use verdict::{ChangeRange, VerdictReply, whole_directory};

@@ -1,5 +1,7 @@
 //! Request for any endpoint, and its response.
 
+use super::verdict::VerdictHint;
+
 /// HTTP request without a server.
 pub(crate) struct Request {
     pub(super) method: &'static str,
@@ -12,6 +14,8 @@ pub(crate) struct Request {
     pub(super) wait: bool,
     /// Whether only one endpoint gets the request. A retry would fail if the first endpoint has applied it.
     pub(super) once: bool,
+    /// Whether the request changes keys. The server is then asked whether those belong to settings.
+    pub(super) is_edit: bool,
 }
 
 /// Body of a request.
@@ -28,12 +32,21 @@ pub(crate) struct Reply {
     pub(crate) status: u16,
     /// Index of the store, from the response headers.
     pub(crate) index: Option<u64>,
+    pub(super) hint: Option<VerdictHint>,
     pub(crate) body: Vec<u8>,
 }
 
 impl Request {
     pub(crate) fn new(method: &'static str, path: impl Into<Vec<u8>>) -> Self {
-        Self { method, path: path.into(), query: String::new(), body: None, wait: false, once: false }
+        Self {
+            method,
+            path: path.into(),
+            query: String::new(),
+            body: None,
+            wait: false,
+            once: false,
+            is_edit: false,
+        }
     }
 
     pub(super) fn query(mut self, query: String) -> Self {
@@ -61,6 +74,12 @@ impl Request {
 
     pub(crate) fn once(mut self, once: bool) -> Self {
         self.once = once;
+        self
+    }
+
+    /// Marks the request as one that changes keys, so that the command's verdict covers it.
+    pub(crate) fn edit(mut self) -> Self {
+        self.is_edit = true;
         self
     }
 

@@ -29,6 +29,7 @@ use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
+use super::verdict::{VerdictHint, X_SPINNEY_VERDICT};
 use crate::dial::{connect, http_handshake};
 use crate::model::redact::without_password;
 use crate::model::url::{UrlParts, join_port};
@@ -164,7 +165,12 @@ impl Transport {
                     received += data.len();
                 }
             }
-            Ok(Reply { status: head.status.as_u16(), index: index_of(&head.headers), body: Vec::new() })
+            Ok(Reply {
+                status: head.status.as_u16(),
+                index: index_of(&head.headers),
+                hint: None,
+                body: Vec::new(),
+            })
         })
     }
 
@@ -276,6 +282,9 @@ impl Transport {
         if let Some(credentials) = credentials {
             add(AUTHORIZATION, &credentials.header());
         }
+        if request.is_edit {
+            add(X_SPINNEY_VERDICT, "ask");
+        }
         // A proxy needs the whole URL. With TLS, it only forwards bytes through a tunnel.
         let http_proxy = proxy.filter(|_| !origin.is_tls);
         if let Some(user) = http_proxy.and_then(Proxy::user) {
@@ -377,7 +386,12 @@ impl Transport {
         if head.status == StatusCode::MISDIRECTED_REQUEST {
             return Err(misdirected(endpoint, &body));
         }
-        Ok(Reply { status: head.status.as_u16(), index, body: body.into() })
+        Ok(Reply {
+            status: head.status.as_u16(),
+            index,
+            hint: VerdictHint::parse(&head.headers),
+            body: body.into(),
+        })
     }
 }
 

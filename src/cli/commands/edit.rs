@@ -17,6 +17,7 @@ use crate::cli::failure::{Failure, exit};
 use crate::cli::interrupt;
 use crate::cli::output::after_change;
 use crate::cli::terminal;
+use crate::cli::verdict::{self, Undo, VerdictFailure};
 
 pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> {
     let cluster = context.cluster()?;
@@ -24,7 +25,7 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
     let shown = edit.key.to_string_lossy();
     let shown = terminal::name(&shown);
     let get = Get { key, quorum: true, ..Get::default() };
-    let before = match cluster.get(&get, context.deadline()) {
+    let mut before = match cluster.get(&get, context.deadline()) {
         Ok(answer) if answer.node.dir => {
             return Err(Failure::plain(format_args!(
                 "{shown} is a directory; use `spinney export` and `spinney import`"
@@ -40,8 +41,8 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         Err(error) if error.code() == Some(100) => None,
         Err(error) => return Err(Failure::server(&error)),
     };
-    let value = before.as_ref().map_or("", |node| node.value.as_str());
-    let file = write(value)
+    let value = before.as_ref().map(|node| node.value.clone()).unwrap_or_default();
+    let file = write(&value)
         .map_err(|error| Failure::plain(format_args!("cannot write a temporary file: {error}")))?;
     loop {
         interrupt::leave_to_editor()?;
@@ -49,7 +50,7 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         interrupt::explain(format!("{shown} may be unchanged: the edited text is in {}", file.display()))?;
         let after =
             fs::read(&file).map_err(|error| Failure::plain(format_args!("{}: {error}", file.display())))?;
-        let after = without_added_newline(value, &after);
+        let after = without_added_newline(&value, &after);
         if after == value.as_bytes() && before.is_some() {
             writeln!(io::stdout(), "{shown} is unchanged")?;
             return Ok(());
@@ -68,13 +69,33 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
             )));
         }
         let put = guarded(key, after, before.as_ref());
-        match cluster.put(&put, context.deadline()) {
-            Ok(answer) => {
-                let (name, index) = (terminal::name(&answer.node.key), answer.node.modified_index);
-                return after_change(writeln!(io::stdout(), "{name} is changed; its index is {index}"));
-            }
-            Err(error) if is_refused(&error) && wants_to_edit_again(&error) => {}
+        let answer = match cluster.put(&put, context.deadline()) {
+            Ok(answer) => answer,
+            Err(error) if is_refused(&error) && wants_to_edit_again(&Failure::server(&error)) => continue,
             Err(error) => return Err(kept(&shown, file, &error)),
+        };
+
+        let print = || {
+            let name = terminal::name(&answer.node.key);
+            let index = answer.node.modified_index;
+            after_change(writeln!(io::stdout(), "{name} is changed; its index is {index}"))
+        };
+        match verdict::finish(context, &cluster, key, Undo::Automatic, print) {
+            Ok(()) => return Ok(()),
+            Err(VerdictFailure::TakenBack(failure)) if wants_to_edit_again(&failure) => {}
+            Err(VerdictFailure::TakenBack(failure) | VerdictFailure::Other(failure)) => {
+                let text = format!("{}The edited text is in {}", failure.text(), keep(file));
+                return Err(Failure::with_code(text, failure.code()));
+            }
+        }
+
+        // Taking the edit back has given the old value a new index, which the next write has to expect. If another
+        // client has changed the value since, the old index stays, so that the next write reports the conflict.
+        if let Some(before) = &mut before
+            && let Ok(current) = cluster.get(&get, context.deadline())
+            && current.node.value == before.value
+        {
+            *before = current.node;
         }
     }
 }
@@ -85,9 +106,9 @@ fn is_refused(error: &ClientError) -> bool {
 }
 
 /// Shows why a guard has refused the value, and asks whether to open the editor again.
-fn wants_to_edit_again(error: &ClientError) -> bool {
+fn wants_to_edit_again(refusal: &Failure) -> bool {
     io::stdin().is_terminal()
-        && io::stderr().write_all(Failure::server(error).text().as_bytes()).is_ok()
+        && io::stderr().write_all(refusal.text().as_bytes()).is_ok()
         && confirm("Edit the text again?").is_ok()
 }
 

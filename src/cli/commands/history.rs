@@ -14,6 +14,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, after_change, count};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
+use crate::cli::verdict::{self, Undo};
 
 /// Style of indexes and times.
 const DIMMED: Style = Style::new().dimmed();
@@ -98,7 +99,8 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Fa
         }
         out.flush()
     };
-    after_change(print())
+    let key = revert.key.as_encoded_bytes();
+    Ok(verdict::finish(context, &cluster, key, Undo::Automatic, || after_change(print()))?)
 }
 
 /// Converts the error of a request for the state of `key` at an earlier index. If the history does not have the index,

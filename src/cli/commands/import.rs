@@ -21,6 +21,7 @@ use crate::cli::transfer::formats::{self, Content, Doubt, Metadata, Selection};
 use crate::cli::transfer::moves::follow_moves;
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
 use crate::cli::transfer::report::{left_behind, show_kept, show_left_behind};
+use crate::cli::verdict::{self, Undo};
 
 /// Content of a file besides its keys, for [`import_source`].
 #[derive(Default)]
@@ -162,14 +163,41 @@ pub(super) fn import_source(
         confirm(&format!("Make {}?", count(plan.steps.len(), "change", "changes")))?;
     }
     backend.create()?;
-    let index = apply(
-        backend,
-        &plan.steps,
-        options,
-        IndexChange { from: index, to, ends_history: source_index.is_some() },
-    )?;
-    let changes = count(plan.steps.len(), "change", "changes");
-    after_change(writeln!(io::stdout(), "{changes} made; the index is {index}"))
+    let index_change = IndexChange { from: index, to, ends_history: source_index.is_some() };
+    apply_and_report(context, backend, key, &plan, options, index_change)
+}
+
+/// Applies the changes below `key`, and prints the result and the verdict of the replicas.
+fn apply_and_report(
+    context: &CommandContext,
+    backend: &Backend<'_>,
+    key: &str,
+    plan: &ImportPlan,
+    options: ApplyOptions,
+    index_change: IndexChange,
+) -> Result<(), Failure> {
+    // An import that fails halfway may have changed settings already. So the error is returned after the verdict.
+    let applied = apply(backend, &plan.steps, options, index_change);
+    let undo = if applied.is_err() {
+        Undo::Manual
+    } else if index_change.ends_history || index_change.to.is_some() {
+        Undo::Impossible
+    } else {
+        Undo::Automatic
+    };
+    let print = || {
+        let index = applied?;
+        let changes = count(plan.steps.len(), "change", "changes");
+        after_change(writeln!(io::stdout(), "{changes} made; the index is {index}"))
+    };
+
+    if let Some(cluster) = backend.cluster() {
+        verdict::finish(context, cluster, key.as_bytes(), undo, print)?;
+    } else {
+        print()?;
+        verdict::warn_without_server(context);
+    }
+    Ok(())
 }
 
 /// Rejects changes that lose data if `file` is incomplete.

@@ -8,6 +8,7 @@ use crate::cli::client::Remove;
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
+use crate::cli::verdict::{self, Undo};
 
 pub(crate) fn rm(context: &CommandContext, rm: &Rm) -> Result<(), Failure> {
     let cluster = context.cluster()?;
@@ -34,9 +35,12 @@ fn remove_node(
     remove: &Remove<'_>,
 ) -> Result<(), Failure> {
     let answer = cluster.remove(remove, context.deadline()).map_err(|error| Failure::server(&error))?;
-    // A directory has no value to print.
-    if answer.node.dir && context.format == Format::Simple {
-        return Ok(());
-    }
-    Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    let print = || {
+        // A directory has no value to print.
+        if answer.node.dir && context.format == Format::Simple {
+            return Ok(());
+        }
+        Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    };
+    Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, print)?)
 }

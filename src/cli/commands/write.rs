@@ -8,6 +8,7 @@ use crate::cli::client::{Exist, Put};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
+use crate::cli::verdict::{self, Undo};
 
 pub(crate) fn set(context: &CommandContext, set: &Set) -> Result<(), Failure> {
     let prev_value = set.swap_with_value.as_ref().map_or(&b""[..], |value| value.as_encoded_bytes());
@@ -37,7 +38,8 @@ fn put_value(
     let value = context::value(value)?;
     let put = Put { key, value: Some(&value), ..put };
     let answer = cluster.put(&put, context.deadline()).map_err(|error| Failure::server(&error))?;
-    Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    let print = || Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?);
+    Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
 }
 
 pub(crate) fn mkdir(context: &CommandContext, directory: &Directory) -> Result<(), Failure> {
@@ -57,11 +59,14 @@ fn put_directory(context: &CommandContext, directory: &Directory, exist: Exist) 
     let key = context::key(directory.key.as_ref())?;
     let put = Put { key, ttl: directory.ttl, exist, ..Put::default() };
     let answer = cluster.put(&put, context.deadline()).map_err(|error| Failure::server(&error))?;
-    // A directory has no value to print.
-    if context.format == Format::Simple {
-        return Ok(());
-    }
-    Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    let print = || {
+        // A directory has no value to print.
+        if context.format == Format::Simple {
+            return Ok(());
+        }
+        Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    };
+    Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
 }
 
 /// Converts an index from a flag. As in etcdctl, a negative number wraps around to an index that no change

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::current::Current;
 use super::plan::{Guard, Step};
-use crate::cli::client::ClientError;
+use crate::cli::client::{ClientError, Cluster};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit, explain};
 use crate::cli::secrets::Mask;
@@ -77,6 +77,14 @@ impl<'a> Backend<'a> {
             return Ok(Self::Missing(path.to_owned()));
         }
         Self::open_by(context, data_dir, directory::open)
+    }
+
+    /// Returns the connection to the servers, or `None` for a data directory.
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        match self {
+            Self::Server(server) => Some(&server.cluster),
+            Self::Directory(_) | Self::Missing(_) => None,
+        }
     }
 
     /// Returns the mask for the secrets at and below `key`.

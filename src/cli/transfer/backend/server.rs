@@ -203,7 +203,7 @@ fn transact(
     with_hidden: bool,
     index: Option<u64>,
 ) -> Result<u64, Refusal> {
-    let request = transaction_request(steps, with_hidden, index, cluster.note.as_deref(), false);
+    let request = transaction_request(steps, with_hidden, index, cluster.note.as_deref(), false).edit();
     let reply = cluster.send(&request, context.import_deadline()).map_err(|error| refused(&error, steps))?;
     match (reply.status, serde_json::from_slice(&reply.body)) {
         (200, _) => Ok(reply.index.unwrap_or_default()),

@@ -10,6 +10,7 @@ use super::{Proxy, address_of, url};
 use crate::servers::Server;
 use crate::support::http_client::{Client, FOREVER};
 use crate::support::wait_until;
+use crate::verdicts::{App, Fleet};
 
 /// Keeps the proxy from the list of members, whose URLs lead nowhere.
 const FIXED: [&str; 2] = ["--proxy-refresh-interval", "0"];
@@ -93,4 +94,15 @@ fn a_read_only_proxy_refuses_mirrors() {
     let proxy = Proxy::start(&[address_of(&server)], &[&FIXED[..], &["--readonly"]].concat());
     let error = connector(proxy.address).connect().unwrap_err().to_string();
     assert!(error.contains("cannot upgrade the connection"), "{error}");
+}
+
+#[test]
+fn an_edit_that_a_mirror_refuses_is_taken_back_through_a_proxy() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let proxy = Proxy::start(&[fleet.address], &FIXED);
+    let (code, _, err) =
+        fleet.run(&["--endpoints", &url(proxy.address), "--no-sync", "--verify", "set", "/app/pool", "2O"]);
+    assert!(code == 4 && err.contains("the edit was taken back"), "{err}");
+    assert_eq!(fleet.value("/app/pool"), "20");
 }

@@ -1,0 +1,150 @@
+//! The texts that commands print about a verdict.
+//!
+//! Keys and reasons come from other programs, so they are escaped before they reach a terminal.
+
+use crate::cli::client::{ClientError, Refusal, whole_directory};
+use crate::cli::terminal::{self, name, shell_word};
+use crate::settings::Verdict;
+
+/// Returns the line for an edit that all replicas have applied, or `None` for any other edit.
+pub(super) fn success(verdict: &Verdict) -> Option<String> {
+    if verdict.applied == 0 || verdict.applied < total(verdict) {
+        return None;
+    }
+    Some(format!("{}: applied by {}", name(&verdict.directory), share(verdict.applied, verdict)))
+}
+
+/// Returns the lines about everything that keeps the edit from having its intended effect.
+pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
+    let directory = name(&verdict.directory);
+    let mut lines = Vec::new();
+    if total(verdict) == 0 {
+        lines.push(format!("warning: {directory}: no replica is running, so nothing has checked the edit"));
+    }
+    if verdict.refusing > 0 {
+        lines.extend(refusals(verdict));
+    }
+    if verdict.silent > 0 {
+        let silent = share(verdict.silent, verdict);
+        lines.push(format!("warning: {directory}: no answer from {silent}{}", applied_by(verdict)));
+    }
+    for (key, nearest) in &verdict.unknown {
+        let hint = nearest.as_ref().map(|nearest| format!(": did you mean {}?", name(nearest)));
+        lines.push(format!("warning: no replica knows {}{}", name(key), hint.unwrap_or_default()));
+    }
+    for key in &verdict.from_file {
+        lines.push(format!(
+            "warning: {} now comes from a replica's file; to remove an item, write the whole list",
+            name(key)
+        ));
+    }
+    lines
+}
+
+/// Returns a line that counts the refusing replicas, and one for each of their reasons.
+fn refusals(verdict: &Verdict) -> Vec<String> {
+    let state = if is_behind_older_edit(verdict) { "not active on" } else { "refused by" };
+    let mut lines = vec![format!(
+        "warning: {}: the edit is stored, but {state} {}{}",
+        name(&verdict.directory),
+        share(verdict.refusing, verdict),
+        applied_by(verdict)
+    )];
+    for objection in &verdict.refusals {
+        let mut line = format!("  {}: {}", name(&objection.key), one_line(&objection.reason));
+        if verdict.refusals.len() > 1 {
+            line += &format!(" ({})", share(objection.replicas, verdict));
+        }
+        if objection.is_older {
+            line += "; an earlier edit has caused this, so correct that first";
+        }
+        lines.push(line);
+    }
+    lines
+}
+
+/// Whether the replicas refuse the directory only because of earlier edits.
+fn is_behind_older_edit(verdict: &Verdict) -> bool {
+    !verdict.refusals.is_empty() && verdict.refusals.iter().all(|objection| objection.is_older)
+}
+
+/// Whether the warnings should end with the command that undoes the edit. If only an earlier edit is at fault, undoing
+/// this one would repair nothing.
+pub(super) fn suggests_undo(verdict: &Verdict) -> bool {
+    let is_refused = verdict.refusing > 0 && !is_behind_older_edit(verdict);
+    is_refused || verdict.silent > 0 || !verdict.unknown.is_empty() || !verdict.from_file.is_empty()
+}
+
+/// Returns the line with the command that undoes the edit. `flags` make that command reach the same cluster.
+pub(super) fn how_to_undo(verdict: &Verdict, flags: &[String]) -> String {
+    let scope = if verdict.is_superseded { "the edit and all later ones" } else { "the edit" };
+    format!("to undo {scope}: {} --to {}", command("revert", verdict, flags), verdict.previous)
+}
+
+/// Returns a command about the verdict's directory, in a form that can be pasted into a shell.
+fn command(verb: &str, verdict: &Verdict, flags: &[String]) -> String {
+    let flags: String = flags.iter().map(|flag| format!(" {flag}")).collect();
+    format!("spinney{flags} {verb} {}", shell_word(&whole_directory(&verdict.directory)))
+}
+
+/// Returns the error that the server would have sent if a guard of its own had refused the edit.
+pub(super) fn guard_error(verdict: &Verdict) -> ClientError {
+    let of_this_edit = verdict.refusals.iter().find(|objection| !objection.is_older);
+    let cause = match of_this_edit.or(verdict.refusals.first()) {
+        Some(objection) => format!("refused: {}: {}", objection.key, objection.reason),
+        None => format!("refused: {}", verdict.directory),
+    };
+    let message = "Invalid field".to_owned();
+    ClientError::Refused(Refusal { code: 209, message, cause: one_line(&cause), index: 0 })
+}
+
+pub(super) fn taken_back(verdict: &Verdict) -> String {
+    format!("the edit was taken back, because {} refused it", share(verdict.refusing, verdict))
+}
+
+/// Explains what is in the store after the revert of a refused edit has failed with `error`.
+pub(super) fn not_taken_back(verdict: &Verdict, error: &ClientError, flags: &[String]) -> String {
+    let reason = one_line(&error.to_string());
+    let see_history = format!("to see the edits: {}", command("history", verdict, flags));
+    if error.is_unconfirmed() {
+        format!("the edit may or may not have been taken back: {reason}\n{see_history}")
+    } else if error.code() == Some(101) {
+        format!("the edit was not taken back, because another edit has followed it\n{see_history}")
+    } else {
+        format!("the edit was not taken back: {reason}\n{}", how_to_undo(verdict, flags))
+    }
+}
+
+pub(super) fn not_verified(reason: &str) -> String {
+    format!("warning: the edit is stored, but could not be verified: {reason}")
+}
+
+pub(super) fn no_verdict(error: &ClientError) -> String {
+    format!(
+        "the edit is stored, but it is unknown whether the replicas have applied it: {}\n\
+         `spinney settings DIR` shows their state",
+        one_line(&error.to_string())
+    )
+}
+
+fn total(verdict: &Verdict) -> u64 {
+    verdict.applied + verdict.refusing + verdict.silent
+}
+
+/// Formats a part of the replicas, as in `3 of 40 replicas`.
+fn share(part: u64, verdict: &Verdict) -> String {
+    match total(verdict) {
+        1 => format!("{part} of 1 replica"),
+        total => format!("{part} of {total} replicas"),
+    }
+}
+
+/// Returns the end of a warning that counts the replicas which have applied the edit all the same.
+fn applied_by(verdict: &Verdict) -> String {
+    if verdict.applied == 0 { String::new() } else { format!("; applied by {}", verdict.applied) }
+}
+
+/// Escapes `text` and joins its lines, so that a replica's reason cannot pose as the line with the undo command.
+fn one_line(text: &str) -> String {
+    terminal::lines(&text.lines().collect::<Vec<_>>().join(" ")).into_owned()
+}

@@ -1,0 +1,189 @@
+//! The edits that `--verify` takes back, and those that it leaves in the store.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use super::{App, Fleet, patient};
+use crate::own::run;
+use crate::skipped;
+use crate::support::directory;
+use crate::support::http_client::Client;
+use crate::terminal::on_terminal;
+
+const TAKEN_BACK: &str = "the edit was taken back";
+
+#[test]
+fn each_command_takes_its_refused_edit_back() {
+    let fleet = Fleet::new();
+    let bad = fleet.store.set("/app/pool", "many").unwrap().index().to_string();
+    fleet.store.set("/app/pool", 20).unwrap();
+    let _replica = fleet.guarded::<App>();
+    for words in [
+        &["set", "/app/pool", "2O"][..],
+        &["set", "app//pool", "2O"],
+        &["set", "--ttl", "1000", "/app/pool", "2O"],
+        &["update", "/app/pool", "2O"],
+        &["mk", "/app/workers", "many"],
+        &["mk", "--in-order", "/app/workers", "1"],
+        &["rm", "/app/pool"],
+        &["rmdir", "/app/pool"],
+        &["setdir", "/app/pool"],
+        &["mkdir", "/app/workers/below"],
+        &["revert", "/app", "--to", &bad],
+        &["rm", "--recursive", "/app"],
+    ] {
+        let (code, out, err) = fleet.run(&[&["--verify"], words].concat());
+        assert!(code == 4 && out.is_empty() && err.contains(TAKEN_BACK), "{words:?}: {out}{err}");
+        assert_eq!(fleet.value("/app/pool"), "20", "{words:?}");
+        assert_eq!(fleet.store.get("/app").unwrap().children().count(), 1, "{words:?}");
+    }
+    let last = fleet.store.edits("/app").wait().unwrap().pop().unwrap();
+    assert!(last.note.unwrap().starts_with("Take back edit "));
+}
+
+#[test]
+fn the_error_is_that_of_a_guard_on_the_server() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let (code, out, err) = fleet.run(&["--verify", "set", "/app/pool", "2O"]);
+    let first_line = err.split_inclusive('\n').next().unwrap().to_owned();
+
+    let _on_server = fleet.store.settings::<App>("/app").guard().start().wait().unwrap();
+    assert_eq!(fleet.run(&["set", "/app/pool", "2O"]), (code, out, first_line));
+}
+
+#[test]
+fn the_variable_enables_verifying_unless_the_flag_disables_it() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let exit_code = |words: &[&str]| {
+        let mut program = fleet.program();
+        program.env("SPINNEY_VERIFY", "true");
+        run(program, &patient(words), "").0
+    };
+    assert_eq!(exit_code(&["set", "/app/pool", "30"]), 0);
+    assert_eq!(exit_code(&["set", "/app/pool", "2O"]), 4);
+    assert_eq!(exit_code(&["--verify=false", "set", "/app/pool", "2O"]), 0);
+}
+
+#[test]
+fn an_edit_that_another_guard_applies_stays() {
+    let fleet = Fleet::new();
+    let _old = fleet.guarded::<App>();
+    let _new = fleet.guarded::<BTreeMap<String, String>>();
+    let (code, _, err) = fleet.run(&["--verify", "set", "/app/pool", "auto"]);
+    assert!(code == 0 && err.contains("refused by 1 of 2 replicas; applied by 1"), "{err}");
+    assert_eq!(fleet.value("/app/pool"), "auto");
+}
+
+#[test]
+fn an_edit_that_only_replicas_without_a_guard_refuse_stays() {
+    let fleet = Fleet::new();
+    let _replica = fleet.replica::<App>(|mirror| mirror.settings("/app"));
+    let (code, _, err) = fleet.run(&["--verify", "set", "/app/pool", "2O"]);
+    assert!(code == 0 && err.contains("stored, but refused"), "{err}");
+}
+
+#[test]
+fn an_import_is_taken_back_only_if_it_is_one_transaction_in_one_directory() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let json = r#"{"greeting": "Hi", "pool": "2O"}"#;
+    let (code, out, err) = fleet.import("/app", json, &["--verify"]);
+    assert!(code == 4 && !out.contains("made") && err.contains(TAKEN_BACK), "{out}{err}");
+    assert!(fleet.store.get("/app/greeting").is_err());
+
+    let with_other_key = r#"{"app": {"pool": "2O"}, "other": "1"}"#;
+    for (key, json, flags) in [
+        ("/app", json, &["--verify", "--one-by-one"][..]),
+        ("/", with_other_key, &["--verify"]),
+        ("/", with_other_key, &["--verify", "--one-by-one"]),
+    ] {
+        let (code, _, err) = fleet.import(key, json, flags);
+        assert!(code == 0 && err.contains("stored, but refused"), "{json} {flags:?}: {err}");
+        assert_eq!(fleet.value("/app/pool"), "2O");
+
+        // The suggested index is before the first of the import's writes in the directory.
+        let (_, index) = err.trim_end().rsplit_once("--to ").unwrap();
+        assert_eq!(fleet.run(&["revert", "/", "--to", index]).0, 0);
+        assert!(fleet.store.get("/app/greeting").is_err());
+    }
+}
+
+#[test]
+fn an_import_that_ends_the_history_warns_without_an_undo_command() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let (_, export, _) = fleet.run(&["export", "--all", "/app"]);
+    let (code, _, err) = fleet.import("/app", &export.replace("\"20\"", "\"2O\""), &["--verify"]);
+    assert!(code == 0 && err.contains("/app/pool: ") && !err.contains("to undo"), "{err}");
+
+    // Above the directory, the server may no longer know what the import has changed. That must not pass silently.
+    let (_, export, _) = fleet.run(&["export", "--all", "/"]);
+    let (code, _, err) = fleet.import("/", &export.replace("2O", "3O"), &[]);
+    assert!(code == 0 && err.starts_with("warning: ") && !err.contains("to undo"), "{err}");
+}
+
+#[test]
+fn the_text_of_the_editor_is_kept_and_can_be_corrected() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let directory = directory();
+    // The editor makes a typo, and corrects it if it gets that text again.
+    let editor = directory.path().join("editor");
+    fs::write(
+        &editor,
+        "if grep -q 3O \"$1\"; then echo 30; else echo 3O; fi > \"$0.new\"; cp \"$0.new\" \"$1\"",
+    )
+    .unwrap();
+    let program = || {
+        let mut program = fleet.program();
+        program.env("VISUAL", format!("sh {}", editor.display())).env("TMPDIR", directory.path());
+        program
+    };
+    let words = patient(&["--verify", "edit", "/app/pool"]);
+
+    let (code, _, err) = run(program(), &words, "");
+    let (_, kept) = err.trim_end().split_once("The edited text is in ").expect(&err);
+    assert_eq!((code, fs::read_to_string(kept).unwrap().as_str()), (4, "3O\n"));
+    assert_eq!(fleet.value("/app/pool"), "20");
+
+    let Some((shown, code)) = on_terminal(&program(), &words, ("[y/N] ", "y\n")) else {
+        return skipped("script");
+    };
+    assert!(code == Some(0) && shown.ends_with("applied by 1 of 1 replica\n"), "{shown}");
+    assert_eq!(fleet.value("/app/pool"), "30");
+}
+
+/// Returns a fleet whose replica is a guest, and whose user `ann:secret` has these permissions.
+fn with_user(read: &str, write: &str) -> Fleet {
+    let fleet = Fleet::new();
+    let role = serde_json::json!({"role": "ann", "permissions": {"kv": {"read": [read], "write": [write]}}});
+    for (path, body) in [
+        ("users/root", r#"{"user": "root", "password": "root"}"#),
+        ("roles/ann", &role.to_string()),
+        ("users/ann", r#"{"user": "ann", "password": "secret", "roles": ["ann"]}"#),
+        ("enable", ""),
+    ] {
+        let mut client = Client::new(fleet.address).unwrap();
+        let reply = client.call("PUT", &format!("/v2/auth/{path}"), Some(body)).unwrap();
+        assert!(reply.head.status < 300, "{path}: {}", reply.text());
+    }
+    fleet
+}
+
+#[test]
+fn verifying_requires_permissions_for_the_whole_directory() {
+    for (read, write, flag, expected_code, message) in [
+        ("/app/*", "/app/*", "--verify", 4, TAKEN_BACK),
+        ("/app/*", "/app/pool", "--verify", 4, "the edit was not taken back: 110: "),
+        ("/app/pool", "/app/*", "--verify", 0, "could not be verified: this user may not read"),
+        ("/app/pool", "/app/*", "--verify=false", 0, ""),
+    ] {
+        let fleet = with_user(read, write);
+        let _replica = fleet.guarded::<App>();
+        let (code, _, err) = fleet.run(&["--username", "ann:secret", flag, "set", "/app/pool", "2O"]);
+        assert!(code == expected_code && err.contains(message), "{read} {write}: {err}");
+        assert_eq!(err.is_empty(), message.is_empty(), "{err}");
+    }
+}
