@@ -7,5 +7,5 @@ files![
     "types.js", "views/cluster/charts.js", "views/cluster/members.js", "views/history/changes.js",
     "views/history/edits.js", "views/history/revert.js", "views/keys/directory.js", "views/keys/editor.js",
     "views/keys/listing.js", "views/keys/node.js", "views/keys/tree.js", "views/locks.js", "views/login.js",
-    "views/saving.js", "views/search.js", "views/settings.js",
+    "views/saving.js", "views/search.js", "views/settings.js", "views/verdict.js",
 ]

@@ -11,6 +11,7 @@ import { account, lockedView } from "./views/login.js";
 import { unsavedBar } from "./views/saving.js";
 import { searchView } from "./views/search.js";
 import { settingsView } from "./views/settings.js";
+import { verdictBanner } from "./views/verdict.js";
 
 /** The views of a key, which have the tree beside them. */
 const KEY_VIEWS = new Map(Object.entries({
@@ -23,7 +24,7 @@ export function shell() {
   const hasTree = KEY_VIEWS.has(route.view) && session.me && maySeeKeys();
   return [
     topBar(route),
-    h("div.banner", banner()),
+    h("div.banner", banner(), verdictBanner()),
     h("div.panes", hasTree && tree(route), h("main", { key: location.hash, tabindex: 0 }, view(route))),
     unsavedBar(),
     overlays(),

@@ -8,7 +8,9 @@
  *   v3?: string}} KeyNode
  * @typedef {{index: number, node: KeyNode, total: number, offset: number, children?: KeyNode[]}} Listing
  * @typedef {{auth: boolean, user?: string, root?: boolean, read?: string[], write?: string[]}} User
- * @typedef {{action: string, node: KeyNode, prevNode?: KeyNode & {modifiedIndex: number}}} Change
+ * @typedef {KeyNode & {modifiedIndex: number}} ChangedNode
+ * @typedef {{action: string, node: ChangedNode, prevNode?: ChangedNode}} Change
+ * @typedef {{index: number, changes: Change[]}} Written The result of a transaction or a revert.
  * @typedef {{index: number, previous: number, time: string, author?: string, authorKind?: string,
  *   note?: string, changes: Change[]}} Edit
  * @typedef {{member: string, mirrors?: number}} Replica A member, or so many of its mirrors.
@@ -16,6 +18,9 @@
  *   problem: {key: string, index: number, reason: string} | null}} Applied
  * @typedef {{members: Applied[], keys: Record<string, Record<string, Replica[]>>,
  *   unknown: Record<string, string | null>, unreported: Replica[], is_truncated: boolean}} Settings
+ * @typedef {{directory: string, index: number, previous: number, applied: number, refusing: number,
+ *   silent: number, refusals: {key: string, reason: string, is_older: boolean}[], take_back: boolean,
+ *   unknown: Record<string, string | null>, from_file: string[]}} Verdict
  * @typedef {KeyNode & {token: number, mode: string, holds?: boolean, since?: number}} Contender
  * @typedef {{key: string, contenders: Contender[]}} NamedLock
  * @typedef {{id: string, name: string, role: string, reachable: boolean, lag?: number, mirrors?: number,

@@ -57,7 +57,8 @@ export function path(route, key = "", parameters = {}) {
 
 /** Sends a request, and returns its response if that is a success. @param {string} path */
 export async function send(path, /** @type {RequestInit} */ options = {}, user = authorization) {
-  const headers = user ? { authorization: user } : undefined;
+  const headers = new Headers(options.headers);
+  if (user) headers.set("authorization", user);
   // The page is at `ui/`, beside the API, wherever a program has mounted both.
   const response = await fetch(`../${path}`, { ...options, headers, cache: "no-store" });
   if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => ({})));
@@ -71,4 +72,19 @@ export async function call(path, method = "GET", body) {
   // The offset ignores the jitter of the network, so that a countdown never steps back.
   if (Math.abs(result.now - now()) > 500) clockOffsetMs = result.now - Date.now();
   return result;
+}
+
+/**
+ * Sends a request that changes keys. Returns the JSON of its response. If the keys belong to settings, it
+ * also returns the path at which the server tells whether their replicas have applied the edit.
+ * @param {string} target @param {string} method @param {object} [body]
+ */
+export async function write(target, method, body) {
+  const headers = { "x-spinney-verdict": "ask" };
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const response = await send(target, { method, headers, body: JSON.stringify(body), signal });
+  // Behind a proxy, the member can be of an earlier version, which sends no such header.
+  const query = response.headers.get("x-spinney-verdict") ?? "none";
+  const verdictPath = query === "none" ? undefined : `${path("verdict", "/")}?${query}`;
+  return { result: await response.json(), verdictPath };
 }

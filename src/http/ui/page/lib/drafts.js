@@ -28,6 +28,21 @@ export function discard(list) {
   redraw();
 }
 
+/**
+ * Updates the drafts of a save that was taken back. Their keys have the old values again, but new indexes, so
+ * the next save would otherwise report a conflict with the user's own edit.
+ * @param {Draft[]} saved @param {Written} restored
+ */
+export function rebase(saved, restored) {
+  const indexes = new Map(restored.changes.map(({ node }) => [node.key, node.modifiedIndex]));
+  for (const { key } of saved) {
+    const draft = drafts.get(key);
+    if (!draft?.base) continue;
+    draft.base = { ...draft.base, modified: indexes.get(key) ?? draft.base.modified };
+    draft.index = restored.index;
+  }
+}
+
 /** Chooses a form that an editor keeps. @param {Content} content @returns {Pick<Draft, "text" | "format">} */
 function editable(content) {
   const { value = "", base64 } = content;

@@ -2,15 +2,16 @@
 
 import {
   CODE, asApiError, cached, call, change, count, discard, drafts, duration, h, href, live, mistakeIn,
-  newContent, newTtl, path, pendingDrafts, transactionOf,
+  newContent, newTtl, path, pendingDrafts, rebase, transactionOf,
 } from "../lib/index.js";
 import {
   announce, badge, button, changeCard, closeDialog, difference, field, inline, notice, openDialog,
 } from "../parts/index.js";
+import { Refused, writeAndVerify } from "./verdict.js";
 
 /**
  * @typedef {{index: number, node?: KeyNode}} Stored A key as it is now. Without a node, it is gone.
- * @typedef {{isPassed?: boolean, error?: ApiError, conflicts?: Map<string, Stored>}} Verdict Of a dry run.
+ * @typedef {{isPassed?: boolean, error?: ApiError, conflicts?: Map<string, Stored>}} DryRun Its result.
  */
 
 const TXN = path("txn", "", { keys: "stored" });
@@ -25,40 +26,50 @@ export function unsavedBar() {
 
 /** Opens the review of all unsaved edits. */
 export function review() {
-  const state = { verdict: /** @type {Verdict} */ ({}), checkedAt: 0 };
+  const state = { result: /** @type {DryRun} */ ({}), checkedAt: 0, isRefused: false };
 
-  /** Starts a dry run. It fills a verdict of its own, so a late one cannot pass newer edits. */
+  /** Starts a dry run. It fills a result of its own, so a late one cannot pass newer edits. */
   async function check() {
-    const [list, verdict] = [pendingDrafts(), {}];
+    const [list, result] = [pendingDrafts(), {}];
     if (list.length === 0) return closeDialog();
-    change(state, { verdict, checkedAt: performance.now() });
-    if (!list.some(mistakeIn)) change(verdict, await dryRun(list));
+    change(state, { result, checkedAt: performance.now(), isRefused: false });
+    if (!list.some(mistakeIn)) change(result, await dryRun(list));
   }
 
   /** @param {Record<string, string>} fields */
   async function submit({ note }) {
     const list = pendingDrafts().map((draft) => ({ ...draft }));
+    let verdict;
     try {
-      await call(TXN, "POST", { ...transactionOf(list), note: note || undefined });
+      verdict = await writeAndVerify(TXN, "POST", { ...transactionOf(list), note: note || undefined });
     } catch (error) {
+      if (error instanceof Refused) {
+        // The drafts stay, so that the user can correct them.
+        state.isRefused = true;
+        if (error.restored) rebase(list, error.restored);
+      }
       if (asApiError(error).code !== CODE.changed) throw error;
       await check();
       return false;
     }
     // During a slow save, the user can close the dialog and type on.
     discard(list.filter((saved) => JSON.stringify(saved) === JSON.stringify(drafts.get(saved.key))));
-    announce(`Saved ${count(list.length, "edit")}.`);
+    announce(`Saved ${count(list.length, "edit")}. ${verdict}`.trim());
   }
 
   openDialog(() => {
-    const [list, { verdict }] = [pendingDrafts(), state];
-    if (verdict.error?.isTemporary && performance.now() > state.checkedAt + RETRY_MS) check();
+    const [list, { result }] = [pendingDrafts(), state];
+    if (result.error?.isTemporary && performance.now() > state.checkedAt + RETRY_MS) check();
     return {
       title: `Review ${count(list.length, "edit")}`,
-      body: [summary(list, verdict, check), list.map((draft) => card(draft, verdict, check))],
+      body: [
+        // After a refusal by the replicas, it would be misleading to say that the dry run has passed.
+        !state.isRefused && summary(list, result, check),
+        list.map((draft) => card(draft, result, check)),
+      ],
       footer: noteField(),
       action: "Save",
-      isBlocked: !verdict.isPassed,
+      isBlocked: !result.isPassed,
       isWide: true,
       submit,
     };
@@ -70,7 +81,7 @@ export function review() {
 export const noteField = () =>
   field("Note", { name: "note", maxlength: 256, placeholder: "Why, for the history", autofocus: true });
 
-/** @param {Draft[]} list @returns {Promise<Verdict>} */
+/** @param {Draft[]} list @returns {Promise<DryRun>} */
 async function dryRun(list) {
   const attempt = (/** @type {object} */ txn) =>
     call(TXN, "POST", { ...txn, dry_run: true }).then(() => undefined, asApiError);
@@ -86,7 +97,7 @@ async function dryRun(list) {
   return { isPassed: !error, error, conflicts };
 }
 
-/** @param {Draft[]} list @param {Verdict} verdict @param {() => void} check */
+/** @param {Draft[]} list @param {DryRun} result @param {() => void} check */
 function summary(list, { isPassed, error, conflicts }, check) {
   if (isPassed) return notice("good", "The dry run has passed.", "All edits are written, or none.");
   if (conflicts?.size) {
@@ -100,7 +111,7 @@ function summary(list, { isPassed, error, conflicts }, check) {
   return notice("bad", title, inline(error.message), button("Check again", check));
 }
 
-/** @param {Draft} draft @param {Verdict} verdict @param {() => void} check */
+/** @param {Draft} draft @param {DryRun} result @param {() => void} check */
 function card(draft, { conflicts }, check) {
   const { key, base, kind } = draft;
   const [stored, mistake, ttl] = [conflicts?.get(key), mistakeIn(draft), newTtl(draft)];

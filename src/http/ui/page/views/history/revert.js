@@ -3,6 +3,7 @@
 import { CODE, asApiError, call, change, count, h, isRelated, path, whole } from "../../lib/index.js";
 import { Mistake, announce, inline, keyText, loaded, notice, openDialog } from "../../parts/index.js";
 import { noteField } from "../saving.js";
+import { Refused, writeAndVerify } from "../verdict.js";
 import { changeList } from "./changes.js";
 
 /** @typedef {{changes: Change[], others: number, since: number}} Preview */
@@ -32,14 +33,18 @@ export function previewRevert(key, { index, previous, changes: edited }) {
   /** @param {Record<string, string>} fields */
   async function submit({ note }) {
     const target = { index: previous, unchanged_since: preview.data?.since };
+    const request = path("revert", whole(key), { ...target, note: note || `Revert edit ${index}` });
+    let verdict;
     try {
-      await call(path("revert", whole(key), { ...target, note: note || `Revert edit ${index}` }), "POST");
+      verdict = await writeAndVerify(request, "POST");
     } catch (error) {
+      // The refused revert was an edit, too, so the preview's index is out of date.
+      if (error instanceof Refused) await load();
       if (asApiError(error).code !== CODE.changed) throw error;
       await load();
       throw new Mistake("The keys changed meanwhile, so nothing was written. This is the new preview.");
     }
-    announce("Reverted ", keyText(key), ".");
+    announce("Reverted ", keyText(key), `. ${verdict}`.trim());
   }
 
   const show = (/** @type {Preview} */ { changes, others, since }) => [

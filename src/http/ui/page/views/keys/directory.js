@@ -7,6 +7,7 @@ import {
 import {
   Mistake, announce, button, countdown, empty, field, keyText, openDialog, pager, preview, table, typed,
 } from "../../parts/index.js";
+import { writeAndVerify } from "../verdict.js";
 import { PAGE, nodeLabel } from "./listing.js";
 
 /** @param {string} key */
@@ -70,8 +71,8 @@ function askForTtl(key) {
     async submit({ ttl }) {
       // The request has no condition, and would empty a file that has replaced the directory.
       if (!(await call(path("nodes", key))).node.dir) throw new Mistake("This key is no longer a directory.");
-      await call(path("keys", key, { dir: true, prevExist: true, ttl }), "PUT");
-      announce(ttl ? "The TTL is set." : "The directory has no TTL now.");
+      const verdict = await writeAndVerify(path("keys", key, { dir: true, prevExist: true, ttl }), "PUT");
+      announce(ttl ? "The TTL is set." : "The directory has no TTL now.", verdict && ` ${verdict}`);
     },
   }));
 }

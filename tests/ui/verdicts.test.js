@@ -1,0 +1,126 @@
+// The verdict of replicas on a save, a deletion and a revert. The replica is a mirror: `examples/service`.
+
+import assert from "node:assert/strict";
+import { after, beforeEach, test } from "node:test";
+import { eventually, example, start } from "./support/cluster.js";
+import { suite } from "./support/suite.js";
+import { assertAccessible, button, edit, save, see } from "./support/tab.js";
+
+// The TTLs of `examples/service` need a short election timeout. A member alone loses no election by it.
+const { cluster, open, store } = await suite({ members: 1, electionMs: 300 });
+const KEY = "/app/job_seconds";
+const REASON = "job_seconds is 0, but the job needs a pause";
+await store.set({ [KEY]: "7" });
+after(start(example("service"), [cluster.urls[0]]).kill);
+
+/** Writes a value, and waits until the replica has reported on it. @param {string} value */
+async function setAndWait(value) {
+  const { index } = await store.set({ [KEY]: value, "/app/greeting": "Hello" });
+  await eventually(async () => {
+    const [verdict] = (await store.call("GET", `spinney/v1/verdict/app?index=${index}`)).verdicts;
+    assert.equal(verdict.applied + verdict.refusing, 1);
+  });
+}
+
+beforeEach(() => setAndWait("7"));
+
+/**
+ * Opens a tab whose requests for a verdict are held until that is final. On a busy machine, the replica could
+ * otherwise count as silent.
+ * @param {import("node:test").TestContext} t
+ */
+async function openPatiently(t, view = "keys") {
+  const page = await open(t, view);
+  await page.route(/\/v1\/verdict/, async (route) => {
+    await eventually(async () => {
+      const { verdicts } = await (await fetch(route.request().url())).json();
+      assert.ok(verdicts[0].is_final);
+    });
+    await route.continue();
+  });
+  return page;
+}
+
+/** Saves a value that the replica refuses. @param {import("./support/tab.js").Page} page */
+async function saveBadValue(page) {
+  await edit(page, KEY, "0");
+  await button(page, "Review").click();
+  await button(page, "Save").click();
+}
+
+test("a refused edit is taken back, and its draft can be corrected and saved", async (t) => {
+  const page = await openPatiently(t);
+  await saveBadValue(page);
+  await see(page.getByRole("dialog"), "1 of 1 replica refused the edit. It was taken back.");
+  await see(page.getByRole("dialog"), REASON);
+  assert.equal(await store.get(KEY), "7");
+  await assertAccessible(page);
+
+  await button(page, "Cancel").click();
+  assert.equal(await page.locator("textarea").inputValue(), "0");
+  await page.locator("textarea").fill("9");
+  await save(page);
+  await see(page, "Saved 1 edit. Applied by 1 of 1 replica.");
+  assert.equal(await store.get(KEY), "9");
+  assert.equal(await page.getByText(REASON).count(), 0);
+});
+
+test("a deletion shows its verdict", async (t) => {
+  const page = await openPatiently(t, `keys${KEY}`);
+  await button(page, "Delete").click();
+  await save(page);
+  await see(page, "Applied by 1 of 1 replica.");
+});
+
+test("a revert to a refused state is taken back", async (t) => {
+  await setAndWait("0");
+  await setAndWait("8");
+  const page = await openPatiently(t, `history${KEY}`);
+  await button(page, "Revert…").first().click();
+  await button(page, "Revert").click();
+  await see(page.getByRole("dialog"), "It was taken back.");
+  assert.equal(await store.get(KEY), "8");
+});
+
+test("an edit behind an older bad one stays, with a warning until it is dismissed", async (t) => {
+  await setAndWait("many");
+  const page = await openPatiently(t);
+  await edit(page, "/app/greeting", "Hi");
+  await save(page);
+  await see(page, /not active on 1 of 1 replica.*job_seconds.*An earlier edit has caused this/);
+  assert.equal(await store.get("/app/greeting"), "Hi");
+  await assertAccessible(page);
+  await button(page, "Dismiss").click();
+  await page.getByText("needs your attention").waitFor({ state: "detached" });
+});
+
+test("taking back never removes the edit of another client", async (t) => {
+  const page = await openPatiently(t);
+  await page.route(/\/v1\/revert/, async (route) => {
+    await store.set({ "/app/greeting": "Theirs" });
+    await route.continue();
+  });
+  await saveBadValue(page);
+  await see(page.getByRole("dialog"), "It was not taken back, because another edit has followed it.");
+  assert.equal(await store.get("/app/greeting"), "Theirs");
+});
+
+test("a revert without a response is not called a success", async (t) => {
+  const page = await openPatiently(t);
+  await page.route(/\/v1\/revert/, (route) => route.abort());
+  await saveBadValue(page);
+  await see(page.getByRole("dialog"), "It may or may not have been taken back");
+});
+
+test("a missing verdict is reported, but only for settings", async (t) => {
+  await store.set({ "/other": "1" });
+  const page = await open(t, "keys");
+  await page.route(/\/v1\/verdict/, (route) => route.abort());
+  await edit(page, "/other", "2");
+  await save(page);
+  assert.equal(await button(page, "Dismiss").count(), 0);
+
+  await edit(page, KEY, "9");
+  await save(page);
+  await see(page, "it is unknown whether the replicas have applied it");
+});
