@@ -19,6 +19,8 @@
 
 mod bare;
 #[cfg(feature = "cli")]
+mod command;
+#[cfg(feature = "cli")]
 mod fleet;
 #[path = "../store/machine.rs"]
 mod machine;
@@ -159,6 +161,7 @@ fn measure(options: &Options) -> Result<()> {
     {
         served::measure(options, scratch.path(), &mut table)?;
         fleet::measure(options, scratch.path(), &mut table)?;
+        command::measure(options, &mut table)?;
     }
     #[cfg(not(feature = "cli"))]
     eprintln!("rows about processes want --features cli");

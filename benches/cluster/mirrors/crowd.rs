@@ -15,7 +15,7 @@ use spinney::internals::mirror::{
     Request, ToMember, ToMirror, UPGRADE,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
-use spinney::{Key, Timestamp};
+use spinney::{Index, Key, Timestamp};
 
 use crate::Result;
 
@@ -115,11 +115,21 @@ impl Crowd {
 
     /// Reports the last edit as active in each mirror, and waits until `Live::applied` would return.
     pub(super) fn report_edit(&mut self) -> Result<()> {
-        self.mirrors.iter_mut().try_for_each(Mirror::report)?;
-        let indexes = self.mirrors.iter().filter_map(|mirror| mirror.position?.newest);
-        let index = indexes.map(|newest| newest.index).min().ok_or("there is no edit")?;
+        self.report()?;
+        let index = self.last_edit()?;
         self.mirrors[0].ask(Ask::Applied(Key::parse(SETTINGS)?, index))?;
         self.run_until(|seen| seen.answers == 1).map(drop)
+    }
+
+    /// Reports the last edit as active in each mirror.
+    pub(super) fn report(&mut self) -> Result<()> {
+        self.mirrors.iter_mut().try_for_each(Mirror::report)
+    }
+
+    /// Returns the index of the last edit that all mirrors have received.
+    pub(super) fn last_edit(&self) -> Result<Index> {
+        let indexes = self.mirrors.iter().filter_map(|mirror| mirror.position?.newest);
+        Ok(indexes.map(|newest| newest.index).min().ok_or("there is no edit")?)
     }
 
     /// Waits until each mirror has lost its member, and is up to date at another one.

@@ -2,6 +2,7 @@
 
 pub(crate) mod broadcast;
 mod crowd;
+mod verdict;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,6 +19,7 @@ use crate::turns::{Series, in_turns};
 use crate::{Options, Result};
 use broadcast::Broadcast;
 use crowd::{Crowd, SETTINGS};
+use verdict::PendingVerdict;
 
 const MIRRORS: [usize; 2] = [1_000, 10_000];
 
@@ -147,30 +149,37 @@ impl Mirrored {
         let bare = || {
             let mut broadcast = Broadcast::start(count, frame)?;
             let edit = median_of_edits(|| milliseconds(|| broadcast.send()))?;
-            Ok([f64::NAN, edit, f64::NAN, f64::NAN])
+            Ok([f64::NAN, edit, f64::NAN, f64::NAN, f64::NAN])
         };
-        let [[start, edit, applied, moved], [_, bare, ..]] =
+        let [[start, edit, applied, verdict, moved], [_, bare, ..]] =
             in_turns(rounds, [Box::new(|| self.turn()), Box::new(bare)])?;
         let mut add = |what, spinney, limit, reach| {
             table.add(self.row(what, Unit::Milliseconds, spinney, limit, reach));
         };
         add("all start at once, until the last has its image", start, None, Reach::ToCompare);
-        add("an edit, until the last has it; a bare loop", edit, Some(bare), Reach::TimesAtMost(2.0));
+        add("an edit, until the last has it; a bare loop", edit.clone(), Some(bare), Reach::TimesAtMost(2.0));
         add("an edit, until `applied` returns", applied, None, Reach::ToCompare);
+        add(
+            "an edit, until its verdict; until the last has it",
+            verdict,
+            Some(edit),
+            Reach::TimesAtMost(3.0),
+        );
         add("the member is killed, until all have moved", moved, None, Reach::AtMost(count as f64));
         Ok(())
     }
 
-    fn turn(&mut self) -> Result<[f64; 4]> {
+    fn turn(&mut self) -> Result<[f64; 5]> {
         let began = Instant::now();
         let mut crowd = self.connect()?;
         let start = began.elapsed().as_secs_f64() * 1e3;
         let edit = median_of_edits(|| self.edit(|| crowd.wait_for_edit().map(drop)))?;
         let applied = self.edit(|| crowd.wait_for_edit().and_then(|_| crowd.report_edit()))?;
+        let verdict = median_of_edits(|| self.edit_with_verdict(&mut crowd))?;
         let moved = milliseconds(|| self.trio.kill(self.member).and_then(|()| crowd.wait_for_move()))?;
         drop(crowd);
         self.trio.restart(self.member)?;
-        Ok([start, edit, applied, moved])
+        Ok([start, edit, applied, verdict, moved])
     }
 
     /// Returns the milliseconds from the request of an edit until `wait` returns.
@@ -178,6 +187,20 @@ impl Mirrored {
         let took = milliseconds(|| self.editor.send(&edit_request(0)).and_then(|()| wait()))?;
         self.editor.answer()?;
         Ok(took)
+    }
+
+    /// Returns the milliseconds from the request of an edit until the leader answers that all mirrors have applied it.
+    fn edit_with_verdict(&mut self, crowd: &mut Crowd) -> Result<f64> {
+        let leader = self.trio.addresses()[self.trio.leader()?];
+        let count = self.count;
+        // A person's edits are seconds apart, so the member has finished with the reports on the previous one.
+        std::thread::sleep(REST);
+        self.edit(|| {
+            crowd.wait_for_edit()?;
+            let verdict = PendingVerdict::request(leader, crowd.last_edit()?)?;
+            crowd.report()?;
+            verdict.expect_applied(count)
+        })
     }
 
     fn row(&self, what: &str, unit: Unit, spinney: Series, limit: Option<Series>, reach: Reach) -> Row {
