@@ -323,13 +323,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     fn publish(&self, store: &Store, progress: &Progress) -> RecordWrite {
         let current = self.current.load();
         let has_guard = self.guard.is_some();
-        let mut problem = progress.any_problem();
-        if progress.problem.is_none()
-            && let Some(file_problem) = &mut problem
-        {
-            // With a later index, a bad file would look like the refusal of an edit in the store.
-            file_problem.index = current.version.0;
-        }
+        let problem = progress.any_problem();
 
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
@@ -400,7 +394,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         #[cfg(feature = "tracing")]
         report_problem(&problem);
         let mut progress = self.progress.lock();
-        progress.file_problem = Some(problem);
+        // With a later index than that of the active value, this would look like the refusal of an edit in the store.
+        progress.file_problem = Some(Problem { index: self.current.load().version.0, ..problem });
         let recorded = self.publish(&store, &progress);
         drop(progress);
         self.retry_record(recorded);

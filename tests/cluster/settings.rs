@@ -96,6 +96,27 @@ fn a_bad_value_changes_no_member_even_if_all_restart_and_one_is_wiped() {
     wait_until("the old record is deleted", || records() == 3);
 }
 
+#[test]
+fn a_member_that_returns_does_not_start_with_its_own_old_values() {
+    let cluster = start_cluster(3, |builder| builder);
+    cluster.store(0).set("/workers", 4).unwrap();
+    let [live, killed] = [0, 2].map(|member| workers(&cluster.store(member)).unwrap());
+    cluster.kill(2);
+    drop(killed);
+    wait_until("there is a leader", || cluster.store(0).set("/workers", 400).is_ok());
+    wait_until("the edit is active", || *live.load() == 400);
+    let edit = live.load().index();
+    wait_until("it is recorded", || live.members().unwrap().iter().any(|member| member.index >= edit));
+
+    // A new version cannot read what the others run with, but could read the member's own record.
+    let returned = cluster.restart(2, false).unwrap();
+    wait_until("it has caught up", || returned.latest().wait().is_ok());
+    assert!(matches!(returned.settings::<u8>("/workers").start().wait(), Err(Error::Unreadable { .. })));
+
+    wait_until("the typo is written", || returned.set("/workers", "4OO").is_ok());
+    assert_eq!(*workers(&returned).unwrap().load(), 400);
+}
+
 /// Its record stays for the next start, but is no state of the settings.
 #[test]
 fn a_member_that_has_dropped_its_settings_is_not_awaited() {

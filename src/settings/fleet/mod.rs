@@ -148,7 +148,8 @@ impl Fleet {
     pub(super) fn delete_unused_copies(&self, store: &Store, dir: &Key) {
         let floor = self.applied_indexes().max().unwrap_or_default();
         for copy in copies::list(&store.view(), dir) {
-            let mut groups = self.groups_that_are(&[Presence::Running, Presence::Unknown]);
+            // The record of a dead member stays for ever, and must not keep old secrets on disk for as long.
+            let mut groups = self.groups_that_are(&[Presence::Running]);
             let is_kept = groups.any(|group| copy.contains(group.standing.active));
             if floor > copy.until && !is_kept {
                 copies::delete(store, dir, copy.until);

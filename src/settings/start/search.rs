@@ -66,7 +66,7 @@ impl<T> Search<'_, T> {
             }
             // An edit that has arrived meanwhile may be the repair, and may have raised the floor beyond `index`.
             if self.current_content().0 == content || retries == RETRIES_MAX {
-                return Err(self.failure(problem, plan.floor));
+                return Err(failure(problem, plan.floor));
             }
             retries += 1;
         }
@@ -77,7 +77,7 @@ impl<T> Search<'_, T> {
         (directory::find(view.root(), self.dir), view.index())
     }
 
-    pub(in crate::settings) fn question(&self, problem: Problem) -> FallbackQuestion {
+    fn question(&self, problem: Problem) -> FallbackQuestion {
         let cached = self.cached.iter().map(|(standing, _)| standing.clone()).collect();
         FallbackQuestion { directory: self.dir.clone(), problem, cached }
     }
@@ -141,17 +141,15 @@ impl<T> Search<'_, T> {
             }
         }
     }
+}
 
-    /// Returns the error of a start that has found no values.
-    fn failure(&self, Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -> Error {
-        if let Some(floor) = floor {
-            reason += &format!(
-                "; a replica has already used these settings as of index {floor}, and this one must not start with \
-                 older values: correct {key}, or run a version of the program that accepts it"
-            );
-        } else if self.store.engine().is_mirror() {
-            reason += &format!("; there are no earlier values to start with: correct {key}");
-        }
-        Error::Unreadable { key, reason }
+/// Returns the error of a start that has found no values.
+fn failure(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -> Error {
+    if let Some(floor) = floor {
+        reason += &format!(
+            "; a replica has already used these settings as of index {floor}, and this one must not start with older \
+             values: correct {key}, or run a version of the program that accepts it"
+        );
     }
+    Error::Unreadable { key, reason }
 }

@@ -1,5 +1,6 @@
 //! The API on a mirror: the other tests of this program once more, and what only a mirror has to get right.
 
+mod floor;
 mod locks;
 mod settings;
 

@@ -124,7 +124,7 @@ fn a_mirror_has_its_own_value_when_applied_returns() {
 }
 
 #[test]
-fn reports_cause_few_writes_and_leave_nothing_behind() {
+fn reports_cause_few_writes_and_leave_no_summary_behind() {
     let (member, started) = (Member::start(), now());
     let before = member.store.index();
     let stores: Vec<_> = (0..10).map(|_| member.mirror("/app")).collect();
@@ -132,8 +132,9 @@ fn reports_cause_few_writes_and_leave_nothing_behind() {
     let last = (0..100).map(|port| member.store.set("/app/port", port).unwrap().index()).max().unwrap();
     wait_until("all are counted", || mirrors(&apps[0]) == 10);
     apps[0].applied(last).wait().unwrap();
-    let summaries = member.store.index().get() - before.get() - 100;
-    assert!(u128::from(summaries) <= 1 + (now() - started).as_millis() / 200, "{summaries} writes");
+    // Each round writes the summary, the counts and the mark.
+    let writes = member.store.index().get() - before.get() - 100;
+    assert!(u128::from(writes) <= 3 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
 
     drop(stores);
     wait_until("nothing is left", || member.store.list("/_spinney/settings").unwrap().is_empty());
@@ -191,7 +192,8 @@ fn a_new_mirror_does_not_start_with_the_defaults_if_no_edit_was_good() {
 
 #[test]
 fn the_cache_keeps_the_last_good_value_when_the_history_has_lost_it() {
-    let (member, directory) = (Member::serve(Store::builder().history(3).open().unwrap()), directory());
+    let (member, directory) =
+        (Member::serve(Store::builder().edits(0).history(3).open().unwrap()), directory());
     let connect =
         || member.connector().mirror("/app").cache(directory.path().join("cache")).connect().unwrap();
     edit(&member.store, "80", 4);
@@ -210,7 +212,7 @@ fn the_cache_keeps_the_last_good_value_when_the_history_has_lost_it() {
 
 #[test]
 fn a_new_mirror_does_not_undo_the_rest_of_a_transaction_that_the_history_has_cut() {
-    let member = Member::serve(Store::builder().history(3).open().unwrap());
+    let member = Member::serve(Store::builder().edits(0).history(3).open().unwrap());
     edit(&member.store, "80", 4);
     edit(&member.store, "http", 8);
     (0..2).for_each(|n| drop(member.store.set("/other", n).unwrap()));
@@ -228,7 +230,11 @@ fn a_cache_without_the_directory_or_of_another_cluster_is_no_last_good_value() {
             |member: &Member| member.connector().cache(directory.path().join("cache")).connect().unwrap();
         edit(&other.store, "80", 4);
         let first = connect(if is_foreign { &other } else { &member });
-        drop((start(&first), first));
+        let app = start(&first);
+        wait_until("it is counted", || mirrors(&app) == 1);
+        drop((app, first));
+        // A mirror that still runs with the defaults could be joined.
+        wait_until("it has left", || member.store.list("/_spinney/settings").unwrap_or_default().is_empty());
         edit(&member.store, "http", 8);
         assert!(matches!(
             connect(&member).settings::<App>("/app").start().wait(),
@@ -262,7 +268,8 @@ fn the_summaries_of_many_directories_take_turns() {
         member.store.list("/_spinney/settings").is_ok_and(|dirs| dirs.len() == 30)
     });
     let writes = member.store.index().get() - before.get();
-    assert!(u128::from(writes) <= 8 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
+    // Each round writes the summaries and the counts of eight directories.
+    assert!(u128::from(writes) <= 2 * 8 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Typed settings: reading directories as Rust types, following them, and guards.
 
+mod bad_keys;
 #[cfg(feature = "settings-file")]
 mod file_writers;
 #[cfg(feature = "settings-file")]

@@ -113,27 +113,41 @@ fn a_file_that_is_no_cache_is_never_replaced() {
 }
 
 #[test]
-fn a_bad_edit_never_reaches_the_cache() {
+fn the_cache_keeps_the_active_values_beside_a_bad_edit() {
+    let (member, directory) = (Member::start(), directory());
+    let path = directory.path().join("cache");
+    // Without a history, only the cached state can supply the good value.
+    let connector = || with_cache(&member, &path).history(0);
+    member.store.set("/app/port", 80).unwrap();
+    let mirror = connector().connect().unwrap();
+    let port = mirror.settings::<u16>("/app/port").start().wait().unwrap();
+    member.store.set("/app/port", "http").unwrap();
+    member.store.set("/app/name", "web").unwrap();
+    wait_for_text(&mirror, "/app/name", "web");
+    drop((port, mirror));
+
+    // The next process may end before its settings have started.
+    drop(connector().connect().unwrap());
+
+    member.link.cut();
+    let mirror = offline(connector()).unwrap();
+    assert_eq!(text(&mirror, "/app/name").unwrap(), "web");
+    let port = mirror.settings::<u16>("/app/port").start().wait().unwrap();
+    assert_eq!((*port.load(), port.problem().unwrap().key.as_str()), (80, "/app/port"));
+}
+
+#[test]
+fn a_cache_of_version_0_3_is_a_floor_for_its_settings() {
     let (member, directory) = (Member::start(), directory());
     let path = directory.path().join("cache");
     member.store.set("/app/port", 80).unwrap();
-    let mirror = with_cache(&member, &path).connect().unwrap();
-    let port = mirror.settings::<u16>("/app/port").start().wait().unwrap();
-    let has_settings = || Some(!Cache::decode(&fs::read(&path).ok()?)?.header.settings.is_empty());
-    wait_until("the cache names the settings", || has_settings() == Some(true));
-    member.store.set("/app/port", "http").unwrap();
-    wait_for_text(&mirror, "/app/port", "http");
-    drop((port, mirror));
-    assert_eq!(cached_port(&path).unwrap(), "80");
-
-    // The next process may end before its settings have started.
-    drop(with_cache(&member, &path).connect().unwrap());
-    assert_eq!(cached_port(&path).unwrap(), "80");
+    with_cache(&member, &path).connect().unwrap().set("/app/port", 8080).unwrap();
+    let mut cache = Cache::decode(&fs::read(&path).unwrap()).unwrap();
+    cache.header.settings = vec![spinney::Key::parse("/app/port").unwrap()];
+    cache.encode(&mut fs::File::create(&path).unwrap()).unwrap();
 
     let mirror = with_cache(&member, &path).connect().unwrap();
-    let _port = mirror.settings::<u16>("/app/port").start().wait().unwrap();
-    member.store.set("/app/port", 81).unwrap();
-    wait_until("the cache has the good edit", || cached_port(&path).as_deref() == Some("81"));
+    assert!(matches!(mirror.settings::<u8>("/app/port").start().wait(), Err(Error::Unreadable { .. })));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The bytes of version 1 of the protocol, and of the cache. Members and mirrors of other versions rely on them.
+//! The bytes of the protocol, and of the cache. Members and mirrors of other versions rely on them.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -7,9 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spinney::internals::codec;
 use spinney::internals::mirror::{
-    self, Answer, Ask, Cache, CacheHeader, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed,
-    Hello, Image, MemberState, Position, Prefixes, Reply, Report, Request, SentEdit, Stamp, ToMember,
-    ToMirror, Welcome,
+    self, Answer, Ask, Cache, CacheHeader, CachedSettings, Candidate, Changes, ConnectionId, FRAME_BYTES_MAX,
+    Failure, FallbackPlan, FallbackQuestion, Fence, Followed, Hello, Image, MemberState, Position, Prefixes,
+    Reply, Report, Request, SavedState, SentEdit, SentNode, Stamp, Standing, StateSource, ToMember, ToMirror,
+    Welcome,
 };
 use spinney::internals::tree::{Command, EditLimits, EditLog, Put, PutMode, Signature, Tree, Value};
 use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
@@ -143,4 +144,40 @@ fn frames_and_the_cache_keep_their_bytes() {
     assert_eq!(Cache::decode(&bytes), Some(cache));
     lines += &line(&bytes);
     assert!(lines == include_str!("golden.txt"), "the bytes are now:\n{lines}");
+}
+
+#[test]
+fn the_additions_of_version_2_keep_their_bytes() {
+    let (key, index, time) = (Key::parse("/a").unwrap(), Index::new(1), Timestamp::new(7));
+    let problem: spinney::Problem = codec::decode(&codec::encode(&(&key, Index::new(2), "r"))).unwrap();
+    let standing = Standing { active: index, problem: Some(problem.clone()) };
+    let saved = SavedState { index, record: Some("m".to_owned()) };
+
+    let mut lines = String::new();
+    let question = FallbackQuestion { directory: key.clone(), problem, cached: vec![standing.clone()] };
+    for ask in [Ask::Fallback(question), Ask::SavedState(key.clone(), saved.clone())] {
+        lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
+    }
+    let sources = [StateSource::History, StateSource::Cache(4), StateSource::Saved(saved)];
+    let candidates = sources.map(|source| Candidate { index, source, may_be_missing: false }).to_vec();
+    let plan = FallbackPlan { floor: Some(index), awaits_reports: true, candidates };
+    lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(Reply::Fallback(plan)) }));
+
+    let mut tree = Tree::new();
+    let value = Value::new(*b"v");
+    let put = Put { key: key.clone(), mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+    tree.apply(time, Command::Put(put), &mut Vec::new()).unwrap();
+    let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
+    let position = Position { cluster: ClusterId::new(5), index, newest: None };
+    let content = tree.root().children().next().cloned().map(SentNode);
+    let cache = Cache {
+        image: Image::new(&prefixes, tree.root(), Vec::new(), index, position, time),
+        header: CacheHeader { user: None, prefixes, settings: vec![key.clone()] },
+        states: vec![CachedSettings { directory: key, number: 6, standing, content }],
+    };
+    let mut bytes = Vec::new();
+    cache.encode(&mut bytes).unwrap();
+    assert_eq!(Cache::decode(&bytes), Some(cache));
+    lines += &line(&bytes);
+    assert!(lines == include_str!("golden-2.txt"), "the bytes are now:\n{lines}");
 }

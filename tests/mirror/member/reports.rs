@@ -56,3 +56,14 @@ fn a_long_problem_is_cut_between_characters() {
         follow(&mut wire, "/app", Followed { problem, ..Followed::default() }).state.problem.unwrap();
     assert_eq!((problem.key, problem.reason.matches('€').count()), (key("/app"), 1_024 / 3));
 }
+
+#[test]
+fn a_report_of_an_index_that_the_store_has_not_reached_raises_no_mark() {
+    let member = Member::start();
+    let first = member.store.set("/app/port", 80).unwrap().index();
+    member.store.set("/app/port", 81).unwrap();
+    let mut wire = Wire::mirror(member.address, &["/app"]);
+    report(&mut wire, "/app", Some(Followed { index: Index::new(u64::MAX), ..Followed::default() }));
+    follow(&mut wire, "/app", Followed { index: first, ..Followed::default() });
+    assert_eq!(member.store.get("/_spinney/applied/%2Fapp").unwrap().parse(), Some(first.get()));
+}

@@ -316,7 +316,7 @@ fn settings_are_applied_up_to_a_change_of_another_key() {
 }
 
 #[test]
-fn a_record_that_is_too_large_is_not_awaited() {
+fn values_that_are_too_large_for_a_record_still_count_for_the_floor() {
     let store = Store::builder().value_bytes(1_000).open().unwrap();
     store.set("/app/greeting", "hello").unwrap();
     let app = start(&store).unwrap();
@@ -324,7 +324,14 @@ fn a_record_that_is_too_large_is_not_awaited() {
     let txn = (0..100).fold(store.txn(), |txn, n| txn.set(format!("/app/limits/{n}"), 1));
     let index = txn.commit().unwrap()[99].index();
     assert_eq!(app.applied(index).wait_timeout(Duration::from_secs(30)).unwrap(), Some(()));
-    assert!(app.members().unwrap().is_empty());
+    assert!(app.members().unwrap()[0].index >= index);
+
+    drop(app);
+    let check =
+        |app: &App| if app.limits.is_empty() { Ok(()) } else { Err("limits are no longer supported") };
+    assert!(store.settings("/app").check(check).start().wait().is_err());
+    store.set("/app/limits/0", "many").unwrap();
+    assert_eq!(start(&store).unwrap().load().limits.len(), 100);
 }
 
 /// The variables are those of a process of its own.

@@ -1,0 +1,58 @@
+//! The bytes of marks, copies and counts, which later versions have to read, and the limits of copies.
+
+use crate::model::ids::Index;
+use crate::model::key::Key;
+use crate::model::settings_fallback::Standing;
+use crate::settings::Problem;
+use crate::settings::fleet::counts::Counts;
+use crate::settings::fleet::timeline::Timeline;
+use crate::settings::fleet::{ReplicaGroup, copies, mark};
+use crate::store::Store;
+
+fn dir() -> Key {
+    Key::parse("/a").unwrap()
+}
+
+/// Writes `value`, replaces it by a typo, and asks for a copy of the state in between. Returns the index of that state.
+fn save_copy_of(store: &Store, value: &str) -> Index {
+    let kept = store.set("/a/b", value).unwrap().index();
+    let typo = store.set("/a/b", "typo").unwrap().index();
+    copies::save(store, &dir(), &Timeline::read(store, &dir(), kept, typo), kept).unwrap();
+    kept
+}
+
+#[test]
+fn marks_and_copies_keep_their_bytes() {
+    let store = Store::in_memory();
+    store.txn().advance_index(8).commit().unwrap();
+    let kept = save_copy_of(&store, "v");
+    mark::submit(&store, &dir(), kept).unwrap().wait().unwrap();
+
+    assert_eq!(store.get("/_spinney/applied/%2Fa").unwrap().value(), b"9");
+    assert_eq!(
+        store.get("/_spinney/copies/%2Fa/9").unwrap().value(),
+        b"\x01\x09\x09\x02\x02/a\x00\x04/a/b\x01\x01v"
+    );
+}
+
+#[test]
+fn counts_keep_their_bytes_and_leave_out_the_groups_that_do_not_fit() {
+    let problem = Some(Problem { key: dir(), index: Index::new(9), reason: "x".to_owned() });
+    let group =
+        ReplicaGroup { count: 2, standing: Standing { active: Index::new(7), problem }, has_guard: true };
+    let counts = Counts { groups: vec![group], others: 3 };
+    assert_eq!(counts.clone().encode(100), b"\x06\x01\x02\x07\x01\x02/a\x09\x01x\x01\x03");
+    assert_eq!(counts.encode(10), b"\x06\x00\x05");
+}
+
+#[test]
+fn a_directory_has_three_copies_at_most_and_none_that_is_larger_than_a_value() {
+    let store = Store::builder().value_bytes(100).open().unwrap();
+    save_copy_of(&store, &"v".repeat(100));
+    assert!(copies::list(&store.view(), &dir()).is_empty());
+
+    for value in ["1", "2", "3", "4"] {
+        save_copy_of(&store, value);
+    }
+    assert_eq!(copies::list(&store.view(), &dir()).len(), 3);
+}

@@ -1,0 +1,185 @@
+//! The edits that people make, and invariants 7 to 9.
+
+use super::programs::{HOST_OF_THE_FILE, Version};
+use super::world::{Process, REPLICAS, SERVERS, World, dir};
+use crate::model::ids::Index;
+use crate::node::Node;
+use crate::settings::fleet::ReplicaGroup;
+use crate::settings::verdict::Verdict;
+use crate::settings::{directory, judge};
+use crate::store::Transaction;
+
+/// One transaction: paths below the directory, each with its new value or with `None` to delete it.
+type Edit = Vec<(&'static str, Option<String>)>;
+
+impl World<'_> {
+    fn any_edit(&mut self) -> Edit {
+        let set = |path, value: &str| (path, Some(value.to_owned()));
+        let database = set("database", &format!("db-{}", self.states.len()));
+        let mut edit = match self.below(16) {
+            0 | 1 => vec![set("pool", "20")],
+            2 => vec![set("pool", "80")],
+            3 => vec![set("pool", "2O")],
+            4 => vec![set("workers", "4")],
+            5 => vec![database.clone(), set("workers", "many")],
+            6 => vec![set("timeout", "30")],
+            7 => vec![set("timeout", "30s")],
+            8 => vec![("timeout", None)],
+            9 => vec![("pool", None)],
+            10 | 11 => vec![set("hosts/0", "a"), set("hosts/1", "b")],
+            12 | 13 => vec![("hosts/0", None)],
+            _ => Vec::new(),
+        };
+        edit.retain(|(path, value)| value.is_some() || self.content().descendant(path).is_some());
+        if edit.is_empty() { vec![database] } else { edit }
+    }
+
+    fn transaction(&self, edit: &Edit) -> Transaction<'_> {
+        edit.iter().fold(self.store.txn(), |transaction, (path, value)| match value {
+            Some(value) => transaction.set(format!("/app/{path}"), value),
+            None => transaction.delete(format!("/app/{path}")),
+        })
+    }
+
+    fn write(&mut self, edit: &Edit) -> Index {
+        // Without an edit log, only their times tell two edits apart.
+        let before = self.store.now();
+        while !self.has_edit_log && self.store.now() == before {
+            std::thread::yield_now();
+        }
+        self.transaction(edit).commit().unwrap();
+        self.add_state(&format!("{edit:?}"));
+        self.store.index()
+    }
+
+    fn add_state(&mut self, cause: &str) {
+        self.states.push((self.store.index(), self.content()));
+        self.note(format!("state {}: {cause}", self.current_state()));
+    }
+
+    /// Makes an edit that no guard checks, and asks for no verdict.
+    pub(super) fn edit_with_curl(&mut self) {
+        let edit = self.any_edit();
+        self.write(&edit);
+    }
+
+    /// Writes content that all versions accept.
+    pub(super) fn repair(&mut self) {
+        let mut edit = vec![("pool", Some("20".to_owned())), ("workers", Some("4".to_owned()))];
+        if self.content().child("timeout").is_some() {
+            edit.push(("timeout", None));
+        }
+        self.write(&edit);
+    }
+
+    pub(super) fn edit_through_guard(&mut self, replica: usize) {
+        let Some(Process { version, active, .. }) = self.replicas[replica].process.clone() else { return };
+        let program = self.programs.of(version);
+        let edit = self.any_edit();
+        let before = self.content();
+        let after = directory::find(&self.transaction(&edit).preview_operations().unwrap().1, &dir());
+        let is_accepted = program.guard_accepts(&before, &after, &active.content);
+        self.note(format!("the guard of {version:?} accepts {edit:?}: {is_accepted}"));
+
+        assert!(program.guard_accepts(&before, &active.content, &active.content), "the way back is refused");
+        let bad_before = version.bad_keys(&before);
+        let bad_after = version.bad_keys(&after);
+        if bad_after.iter().any(|key| !bad_before.contains(key)) {
+            assert!(!is_accepted, "the guard lets a good key become bad");
+            if !bad_before.is_empty() {
+                self.reached.insert("a guard refuses a typo while another key is bad");
+            }
+        } else if bad_after.len() < bad_before.len() && version != Version::Strict {
+            assert!(is_accepted, "the guard refuses a repair");
+            if !bad_after.is_empty() {
+                self.reached.insert("a guard accepts one step of a repair");
+            }
+        }
+        if !is_accepted {
+            return;
+        }
+
+        assert!(
+            program.accepts(&after) || !program.accepts(&before),
+            "the guard lets good content become bad"
+        );
+        let is_way_back = directory::entries(&after) == directory::entries(&active.content);
+        if before.descendant("hosts/0").is_some()
+            && !is_way_back
+            && let Ok(result) = program.load(&after, Index::default())
+        {
+            assert!(
+                result.hosts.iter().all(|host| host != HOST_OF_THE_FILE),
+                "the list has an item of the file"
+            );
+        }
+        self.write(&edit);
+    }
+
+    /// Makes an edit as `spinney set --verify` does. Some replicas are slow, and another writer may interfere.
+    pub(super) fn edit_with_verdict(&mut self) {
+        let before = self.content();
+        let edit = self.any_edit();
+        let index = self.write(&edit);
+        if self.below(5) == 0 {
+            self.edit_with_curl();
+        }
+        for replica in 0..REPLICAS {
+            if self.below(5) > 0 {
+                self.follow(replica);
+                self.deliver_report(replica);
+            }
+        }
+        for server in 0..SERVERS {
+            if self.below(5) > 0 {
+                self.write_summary(server);
+            }
+        }
+
+        let verdict = judge::verdicts_with(&self.store, &dir(), None, index, |_| self.fleet(None)).pop();
+        self.note(format!("{verdict:?}"));
+        let Some(verdict) = verdict else {
+            assert!(self.floor <= Some(0), "there is no verdict, although replicas have used the directory");
+            return;
+        };
+        self.check_verdict(&verdict, index);
+        if verdict.take_back {
+            self.take_back(&verdict, &before);
+        }
+    }
+
+    fn check_verdict(&self, verdict: &Verdict, index: Index) {
+        let reports = self.replicas.iter().filter_map(|replica| replica.committed.as_ref());
+        let (applied, others): (Vec<_>, Vec<_>) = reports.partition(|report| report.standing.active >= index);
+        let (refusing, silent): (Vec<&ReplicaGroup>, Vec<_>) = others
+            .iter()
+            .partition(|report| report.standing.problem.as_ref().is_some_and(|one| one.index >= index));
+        let expected = [applied.len(), refusing.len(), silent.len()].map(|count| count as u64);
+        assert_eq!(
+            [verdict.applied, verdict.refusing, verdict.silent],
+            expected,
+            "applied, refusing and silent"
+        );
+
+        let state = self.state_at(index);
+        let may_take_back = state == self.current_state() && applied.iter().all(|report| !report.has_guard);
+        let mut guards = refusing.iter().filter(|report| report.has_guard);
+        if verdict.take_back {
+            assert!(may_take_back && guards.count() > 0, "an edit is taken back that has to stay");
+        } else if may_take_back && self.has_edit_log {
+            let was_up_to_date = guards.any(|report| self.state_at(report.standing.active) == state - 1);
+            assert!(!was_up_to_date, "an edit stays that the guards refuse");
+        }
+    }
+
+    fn take_back(&mut self, verdict: &Verdict, before: &Node) {
+        if !self.store.revert(&verdict.directory, verdict.previous).wait().unwrap().is_empty() {
+            self.add_state("taken back");
+        }
+        assert!(
+            directory::entries(&self.content()) == directory::entries(before),
+            "another state is restored"
+        );
+        self.reached.insert("an edit is taken back");
+    }
+}

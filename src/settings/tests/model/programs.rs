@@ -1,0 +1,144 @@
+//! The versions of the program that the replicas of the model run.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::world::dir;
+use crate::model::ids::Index;
+use crate::model::settings_fallback::{FallbackPlan, Standing};
+use crate::node::Node;
+use crate::settings::environment::Environment;
+use crate::settings::guard::rules;
+use crate::settings::reader::{Reader, Snapshot};
+use crate::settings::record::Record;
+use crate::settings::start::search::Search;
+use crate::settings::{Problem, SettingsBuilder};
+use crate::store::{Store, block_on};
+
+/// The only item of the list `hosts` in the settings file.
+pub(super) const HOST_OF_THE_FILE: &str = "localhost";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Version {
+    /// Reads `timeout` as a number.
+    Old,
+    /// Reads `timeout` as a duration.
+    New,
+    /// The old type, with a check of `pool`.
+    Strict,
+    /// A tool that reads each value as text.
+    Lax,
+    /// The old type, with a variable that hides `pool`.
+    WithVariable,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, bound = "Pool: Default + DeserializeOwned, Timeout: Default + DeserializeOwned")]
+struct App<Pool, Timeout> {
+    database: String,
+    hosts: Vec<String>,
+    pool: Pool,
+    timeout: Timeout,
+    workers: Pool,
+}
+
+/// The values that a replica has read.
+#[derive(Clone)]
+pub(super) struct Active {
+    pub(super) index: Index,
+    pub(super) content: Node,
+    pub(super) hosts: Vec<String>,
+    /// The record of these values, without a problem.
+    pub(super) record: Record,
+}
+
+impl<Pool, Timeout> From<Snapshot<App<Pool, Timeout>>> for Active {
+    fn from(snapshot: Snapshot<App<Pool, Timeout>>) -> Self {
+        let record = snapshot.record(None, false);
+        Self { index: snapshot.version.0, content: snapshot.node, hosts: snapshot.value.hosts, record }
+    }
+}
+
+/// A [`Reader`] of any of the types.
+pub(super) trait Program {
+    fn load(&self, content: &Node, index: Index) -> Result<Active, Problem>;
+
+    fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active>;
+
+    fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool;
+
+    fn accepts(&self, content: &Node) -> bool {
+        self.load(content, Index::default()).is_ok()
+    }
+}
+
+impl<Pool, Timeout> Program for Reader<App<Pool, Timeout>> {
+    fn load(&self, content: &Node, index: Index) -> Result<Active, Problem> {
+        self.snapshot(content.clone(), index).map(Active::from)
+    }
+
+    fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active> {
+        let search = Search { store, dir: &dir(), reader: self, cached, has_leader: true };
+        let mut found = std::pin::pin!(search.first_readable(plan));
+        block_on(|context| found.as_mut().poll(context)).unwrap().map(Active::from)
+    }
+
+    fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool {
+        rules::check_edit(self, before, after, active).is_ok()
+    }
+}
+
+pub(super) struct Programs {
+    old: Reader<App<u32, u32>>,
+    new: Reader<App<u32, Duration>>,
+    strict: Reader<App<u32, u32>>,
+    lax: Reader<App<String, String>>,
+    with_variable: Reader<App<u32, u32>>,
+}
+
+impl Programs {
+    pub(super) fn new() -> Self {
+        fn reader<T: Send + Sync + 'static>(builder: SettingsBuilder<T>) -> Reader<T> {
+            builder.prepare().unwrap().reader
+        }
+        let store = Store::in_memory();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let parse = |_: &str| Ok::<_, String>(serde_json::json!({ "hosts": [HOST_OF_THE_FILE] }));
+        let check = |app: &App<u32, u32>| if app.pool <= 50 { Ok(()) } else { Err("the pool is too large") };
+
+        let mut with_variable = reader(store.settings(dir()));
+        let variables = [("APP__POOL".into(), "5".into())];
+        with_variable.environment = Environment::read(&dir(), "APP", variables.into_iter());
+        Self {
+            old: reader(store.settings(dir()).file(file.path(), parse)),
+            new: reader(store.settings(dir())),
+            strict: reader(store.settings(dir()).check(check)),
+            lax: reader(store.settings(dir())),
+            with_variable,
+        }
+    }
+
+    pub(super) fn of(&self, version: Version) -> &dyn Program {
+        match version {
+            Version::Old => &self.old,
+            Version::New => &self.new,
+            Version::Strict => &self.strict,
+            Version::Lax => &self.lax,
+            Version::WithVariable => &self.with_variable,
+        }
+    }
+}
+
+impl Version {
+    /// Returns the names of the values in `content` that this version cannot read. This does not use the code under test.
+    pub(super) fn bad_keys(self, content: &Node) -> Vec<&str> {
+        let is_bad = |node: &&Node| match (self, node.name()) {
+            (Self::Lax, _) | (Self::WithVariable, "pool") | (_, "database" | "hosts") => false,
+            (Self::New, "timeout") => !node.value().ends_with(b"0s"),
+            _ => node.parse::<u32>().is_none(),
+        };
+        content.children().filter(is_bad).map(Node::name).collect()
+    }
+}

@@ -1,0 +1,162 @@
+//! Starts of replicas, and invariants 1 to 4 and 6.
+
+use super::programs::{Active, Version};
+use super::world::{Process, World, dir};
+use crate::model::settings_fallback::{FallbackQuestion, Standing};
+use crate::node::Node;
+use crate::settings::fleet::mark;
+use crate::settings::start::plan::Starter;
+use crate::settings::start::{newer_recorded_index, on_member, on_mirror};
+use crate::settings::{Problem, directory};
+
+impl World<'_> {
+    /// Replaces a replica by one of any version, as a deploy or a rollback does.
+    pub(super) fn restart(&mut self, replica: usize) {
+        self.stop(replica);
+        let version = self.any_version();
+        self.start(replica, version);
+    }
+
+    /// Does the same after all reports have arrived. The start must succeed if the same version runs elsewhere.
+    pub(super) fn restart_in_settled_fleet(&mut self, replica: usize) {
+        self.stop(replica);
+        self.settle();
+        let version = self.any_version();
+        let Some(problem) = self.start(replica, version) else { return };
+
+        // A replica that has the same problem and keeps a newer state sets the floor, even if it runs another version.
+        let floor = self.states_kept_for(replica, &problem).into_iter().max();
+        for other in &self.replicas {
+            let Some(twin) = other.process.as_ref().filter(|process| process.version == version) else {
+                continue;
+            };
+            let kept = self.state_at(twin.active.index);
+            let is_saved = other.server.is_none() || other.copied == Some(kept) || self.is_in_history(kept);
+            assert!(
+                !is_saved || Some(kept) < floor,
+                "the start fails, but the same version runs with state {kept}"
+            );
+        }
+    }
+
+    /// Starts a mirror from its cache alone, with the version that has written it.
+    pub(super) fn start_without_member(&mut self, replica: usize) {
+        let Some(cache) = &self.replicas[replica].cache else { return };
+        let Some(problem) = &cache.problem else { return };
+        let (question, cached) = self.question(replica, problem);
+        let plan = on_mirror::plan_without_member(&self.store, &question);
+        let active = self.programs.of(cache.version).go_back(&self.store, cached, &plan);
+        assert!(active.is_some_and(|active| active.index >= cache.active.index), "the cache is of no use");
+        self.reached.insert("a mirror goes back without a member");
+    }
+
+    fn any_version(&mut self) -> Version {
+        let choice = self.below(self.versions.len());
+        self.versions[choice]
+    }
+
+    /// Starts a replica. Returns its problem if that fails.
+    fn start(&mut self, replica: usize, version: Version) -> Option<Problem> {
+        let (active, problem) = match self.programs.of(version).load(&self.content(), self.store.index()) {
+            Ok(active) => (active, None),
+            Err(problem) => match self.go_back(replica, version, &problem) {
+                Some(active) => (active, Some(problem)),
+                None => return Some(problem),
+            },
+        };
+        self.note(format!("replica {replica} starts as {version:?} with index {}", active.index));
+
+        let lost = newer_recorded_index(&self.store, &Self::record_key(replica), active.index);
+        if let Some(write) = lost.and_then(|lost| mark::submit(&self.store, &dir(), lost)) {
+            write.wait().unwrap();
+        }
+        let has_guard = self.below(3) > 0;
+        self.replicas[replica].process = Some(Process { version, has_guard, active, problem });
+        if self.replicas[replica].server.is_none() {
+            // The start of a member waits for its record.
+            self.deliver_report(replica);
+        }
+        None
+    }
+
+    fn question(&self, replica: usize, problem: &Problem) -> (FallbackQuestion, Vec<(Standing, Node)>) {
+        let cache = self.replicas[replica].cache.iter();
+        let cached = cache.clone().map(Process::standing).collect();
+        let contents = cache.map(|cache| (cache.standing(), cache.active.content.clone())).collect();
+        (FallbackQuestion { directory: dir(), problem: problem.clone(), cached }, contents)
+    }
+
+    /// Looks for an earlier state with the real code, and checks the result.
+    fn go_back(&mut self, replica: usize, version: Version, problem: &Problem) -> Option<Active> {
+        let program = self.programs.of(version);
+        let starter = if self.replicas[replica].server.is_some() { Starter::Mirror } else { Starter::Member };
+        let (question, cached) = self.question(replica, problem);
+        let plan = on_member::plan_with(&self.store, &question, starter, &self.fleet(Some(replica)));
+        self.note(format!("replica {replica} cannot read as {version:?}: {problem}; {plan:?}"));
+        let active = program.go_back(&self.store, cached, &plan);
+
+        let floor = question.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
+        // State 0 is the missing directory, which need not count.
+        let newest_readable = (1..self.current_state())
+            .rfind(|state| self.is_in_history(*state) && program.accepts(&self.states[*state].1));
+
+        let Some(active) = active else {
+            if newest_readable.is_some() && floor > Some(0) {
+                assert!(newest_readable < floor, "the start fails, but may take state {newest_readable:?}");
+                self.reached.insert("a start fails although an older state is readable");
+            }
+            return None;
+        };
+
+        let taken = self.state_at(active.index);
+        self.reached.insert("a start goes back");
+        self.check_content(&active, taken);
+        assert!(Some(taken) >= newest_readable, "the start takes state {taken}, and not {newest_readable:?}");
+        if Some(taken) < floor {
+            let joins_another = self.states_kept_for(replica, problem).iter().any(|kept| *kept <= taken);
+            assert!(joins_another, "the start takes state {taken}, behind the floor {floor:?}");
+            self.reached.insert("a start joins replicas behind the floor");
+        }
+        assert!(taken > 0 || floor.is_some(), "defaults take the place of a bad first edit");
+        Some(active)
+    }
+
+    /// Checks that `active` has the content of the state whose index it claims.
+    fn check_content(&mut self, active: &Active, state: usize) {
+        let mut expected = directory::entries(&self.states[state].1);
+        let mut actual = directory::entries(&active.content);
+        if !self.is_in_history(state) {
+            self.reached.insert("a start takes a state that the history has lost");
+            // A record leaves out the value that a variable hides.
+            if self.versions.contains(&Version::WithVariable) {
+                expected.retain(|(key, _)| key.name() != "pool");
+                actual.retain(|(key, _)| key.name() != "pool");
+            }
+        }
+        assert!(actual == expected, "the directory never had the content {actual:?}");
+    }
+
+    /// Returns the states of the replicas that the `starting` one may join, because they have its `problem`.
+    fn states_kept_for(&self, starting: usize, problem: &Problem) -> Vec<usize> {
+        let mut standings = Vec::from_iter(self.replicas[starting].cache.iter().map(Process::standing));
+        for (number, replica) in self.replicas.iter().enumerate() {
+            // A mirror counts as running until its server has written that it has left.
+            if replica.process.is_some() || replica.server.is_some() || number == starting {
+                standings.extend(replica.committed.iter().map(|report| report.standing.clone()));
+            }
+        }
+
+        // If the history has lost all edits, a refusal counts as current unless a key was written after it.
+        let content = self.content();
+        let last_change = if self.is_in_history(self.current_state() - 1) {
+            self.states[self.current_state()].0
+        } else {
+            content.descendants().map(Node::modified).max().unwrap_or_default()
+        };
+        let is_same = |other: &Problem| {
+            other.key == problem.key && other.reason == problem.reason && other.index >= last_change
+        };
+        standings.retain(|standing| standing.problem.as_ref().is_some_and(is_same));
+        standings.iter().map(|standing| self.state_at(standing.active)).collect()
+    }
+}

@@ -1,0 +1,311 @@
+//! [`World`]: the store, the replicas, and the way of their reports.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::programs::{Active, Programs, Version};
+use crate::model::ids::{Index, MemberId};
+use crate::model::key::Key;
+use crate::model::random::Random;
+use crate::model::settings_fallback::Standing;
+use crate::node::Node;
+use crate::settings::fleet::{Fleet, Presence, ReplicaGroup, copies, mark};
+use crate::settings::mirror_writes::{self, MirrorWrites};
+use crate::settings::record::{self, StoredRecord};
+use crate::settings::tally::{State, Tally};
+use crate::settings::{Problem, directory};
+use crate::store::Store;
+
+pub(super) const REPLICAS: usize = 5;
+
+/// Number of the members that serve mirrors.
+pub(super) const SERVERS: usize = 2;
+
+/// Length of the edit log.
+const EDITS: usize = 8;
+
+pub(super) fn dir() -> Key {
+    Key::from_canonical("/app")
+}
+
+pub(super) struct World<'a> {
+    random: Random,
+    pub(super) programs: &'a Programs,
+    /// The versions that people deploy in this run.
+    pub(super) versions: Vec<Version>,
+    pub(super) store: Store,
+    pub(super) has_edit_log: bool,
+    /// Each state that the directory has had, with the index at which it began. The model refers to them by position.
+    pub(super) states: Vec<(Index, Node)>,
+    /// The newest state whose report was committed.
+    pub(super) floor: Option<usize>,
+    pub(super) replicas: Vec<Replica>,
+    servers: Vec<Server>,
+    last_mark: Option<Index>,
+    pub(super) log: Vec<String>,
+    pub(super) reached: BTreeSet<&'static str>,
+}
+
+#[derive(Default)]
+pub(super) struct Replica {
+    /// The server of a mirror. `None` for a member.
+    pub(super) server: Option<usize>,
+    pub(super) process: Option<Process>,
+    /// A mirror's process as it was when it last wrote its cache.
+    pub(super) cache: Option<Process>,
+    /// The report that a mirror's server has in memory.
+    delivered: Option<ReplicaGroup>,
+    /// The report that is in the store.
+    pub(super) committed: Option<ReplicaGroup>,
+    /// The state that a mirror has reported as kept, at a time when its server was able to copy it.
+    pub(super) copied: Option<usize>,
+}
+
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) version: Version,
+    pub(super) has_guard: bool,
+    pub(super) active: Active,
+    pub(super) problem: Option<Problem>,
+}
+
+impl Process {
+    pub(super) fn standing(&self) -> Standing {
+        Standing { active: self.active.index, problem: self.problem.clone() }
+    }
+}
+
+#[derive(Default)]
+struct Server {
+    tally: Tally,
+    /// The newest state that a mirror has reported to this server, even if that mirror has left since.
+    newest_applied: Option<usize>,
+    now: Duration,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn new(seed: u64, programs: &'a Programs) -> Self {
+        let mut random = Random::new(seed);
+        let has_edit_log = random.between(0, 9) > 0;
+        let (edits, history) = if has_edit_log { (EDITS, 1) } else { (0, 10_000) };
+
+        let mut versions = vec![Version::Old, Version::Old];
+        for version in [Version::New, Version::Strict, Version::Lax, Version::WithVariable] {
+            if random.between(0, 1) == 0 {
+                versions.push(version);
+            }
+        }
+
+        // A fleet consists of mirrors, of members, or of both.
+        let members = [0, 2, REPLICAS][random.between(0, 2) as usize];
+        let replica = |n| Replica { server: (n >= members).then_some(n % SERVERS), ..Replica::default() };
+        Self {
+            random,
+            programs,
+            versions,
+            store: Store::builder().edits(edits).history(history).open().unwrap(),
+            has_edit_log,
+            states: vec![(Index::default(), directory::empty(&dir()))],
+            floor: None,
+            replicas: (0..REPLICAS).map(replica).collect(),
+            servers: (0..SERVERS).map(|_| Server::default()).collect(),
+            last_mark: None,
+            log: vec![format!("{members} members, edit log: {has_edit_log}")],
+            reached: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn below(&mut self, bound: usize) -> usize {
+        self.random.between(0, bound as u32 - 1) as usize
+    }
+
+    pub(super) fn note(&mut self, text: String) {
+        self.log.push(format!("index {}: {text}", self.store.index()));
+    }
+
+    pub(super) fn current_state(&self) -> usize {
+        self.states.len() - 1
+    }
+
+    pub(super) fn content(&self) -> Node {
+        directory::find(self.store.view().root(), &dir())
+    }
+
+    pub(super) fn state_at(&self, index: Index) -> usize {
+        self.states.partition_point(|(began, _)| *began <= index) - 1
+    }
+
+    /// Whether the store still knows the edit that has ended the earlier `state`.
+    pub(super) fn is_in_history(&self, state: usize) -> bool {
+        !self.has_edit_log || self.store.engine().state().edits().oldest() < self.states[state + 1].0
+    }
+
+    pub(super) fn record_key(replica: usize) -> String {
+        format!("{}/{}", record::directory_of(&dir()), MemberId::new(replica as u64))
+    }
+
+    /// Reads the reports in the store, for the replica that is `starting` or for any other reader.
+    pub(super) fn fleet(&self, starting: Option<usize>) -> Fleet {
+        let of_record = |stored: &StoredRecord| match stored.member.get() as usize {
+            replica if starting == Some(replica) => Presence::Predecessor,
+            replica if self.replicas[replica].process.is_some() => Presence::Running,
+            _ => Presence::Unknown,
+        };
+        Fleet::from_view(&self.store.view(), &dir(), of_record, |_| Presence::Running)
+    }
+
+    /// Lets a replica read the current content. It may have skipped any number of edits.
+    pub(super) fn follow(&mut self, replica: usize) {
+        let (began, content) = &self.states[self.current_state()];
+        let Some(process) = &mut self.replicas[replica].process else { return };
+        if process.standing().has_read(*began) {
+            return;
+        }
+        match self.programs.of(process.version).load(content, self.store.index()) {
+            Ok(active) => {
+                process.active = active;
+                process.problem = None;
+            }
+            Err(problem) => process.problem = Some(problem),
+        }
+        let text = format!("replica {replica} follows: {:?}", process.standing());
+        self.note(text);
+    }
+
+    /// Lets a member write its record, or a mirror write its cache and report to its server.
+    pub(super) fn deliver_report(&mut self, replica: usize) {
+        let Some(process) = self.replicas[replica].process.clone() else { return };
+        let report =
+            Some(ReplicaGroup { count: 1, standing: process.standing(), has_guard: process.has_guard });
+        if self.replicas[replica].delivered == report {
+            return;
+        }
+        self.note(format!("replica {replica} reports"));
+        self.replicas[replica].delivered.clone_from(&report);
+        let applied = Some(self.state_at(process.active.index));
+
+        let Process { has_guard, active, problem, .. } = process.clone();
+        if let Some(server) = self.replicas[replica].server {
+            self.replicas[replica].cache = Some(process);
+            let server = &mut self.servers[server];
+            let state =
+                State { name: "web".into(), index: active.index, problem, has_guard, keys: [].into() };
+            server.tally.report(server.now, replica as u64, Some(state));
+            server.newest_applied = server.newest_applied.max(applied);
+        } else {
+            let mut record = active.record;
+            record.problem = problem;
+            record.has_guard = has_guard;
+            record.submit(&self.store, &dir(), &Self::record_key(replica), &[]).wait().unwrap();
+            self.replicas[replica].committed = report;
+            self.floor = self.floor.max(applied);
+            self.clean_up_copies();
+        }
+    }
+
+    /// Lets a server write what its mirrors have reported.
+    pub(super) fn write_summary(&mut self, number: usize) {
+        let server = &mut self.servers[number];
+        let writes = MirrorWrites::prepare(&self.store, &dir(), &mut server.tally, server.now);
+        writes
+            .run(&self.store, &dir(), MemberId::new(number as u64))
+            .record_in(&mut server.tally, server.now);
+        self.floor = self.floor.max(server.newest_applied);
+        self.note(format!("server {number} has written"));
+
+        let has_space = copies::list(&self.store.view(), &dir()).len() < 3;
+        for replica in self.mirrors_of(number) {
+            let report = self.replicas[replica].delivered.clone();
+            if let Some(ReplicaGroup { standing: Standing { active, problem: Some(_) }, .. }) = &report
+                && has_space
+                && self.is_in_history(self.state_at(*active))
+            {
+                self.replicas[replica].copied = Some(self.state_at(*active));
+            }
+            self.replicas[replica].committed = report;
+        }
+        self.clean_up_copies();
+    }
+
+    fn mirrors_of(&self, server: usize) -> Vec<usize> {
+        (0..REPLICAS).filter(|replica| self.replicas[*replica].server == Some(server)).collect()
+    }
+
+    fn clean_up_copies(&self) {
+        self.fleet(None).delete_unused_copies(&self.store, &dir());
+        // Submitted writes keep their order, so the deletions are done when this one has failed.
+        self.store.remove("/none").submit().wait().unwrap_err();
+    }
+
+    /// Lets all replicas read the current content, and commits all reports.
+    pub(super) fn settle(&mut self) {
+        for replica in 0..REPLICAS {
+            self.follow(replica);
+            self.deliver_report(replica);
+        }
+        for server in 0..SERVERS {
+            self.write_summary(server);
+        }
+    }
+
+    /// Kills a replica. What it has not reported is lost, and a mirror may lose its cache, too.
+    pub(super) fn stop(&mut self, number: usize) {
+        let loses_cache = self.below(2) == 0;
+        let replica = &mut self.replicas[number];
+        if replica.process.take().is_none() {
+            return;
+        }
+        replica.delivered = None;
+        replica.copied = None;
+        if loses_cache {
+            replica.cache = None;
+        }
+        if let Some(server) = replica.server {
+            let server = &mut self.servers[server];
+            server.tally.report(server.now, number as u64, None);
+        }
+        self.note(format!("replica {number} stops, loses its cache: {loses_cache}"));
+    }
+
+    /// Lets a server forget its mirrors, and its summary expire. The mirrors report again later.
+    pub(super) fn crash_server(&mut self, server: usize) {
+        self.note(format!("server {server} crashes"));
+        self.servers[server] = Server::default();
+        let _ = mirror_writes::delete_summary(&self.store, &dir(), MemberId::new(server as u64)).wait();
+        for replica in self.mirrors_of(server) {
+            let replica = &mut self.replicas[replica];
+            replica.delivered = None;
+            replica.committed = None;
+            replica.copied = None;
+        }
+    }
+
+    /// Edits other keys, so that the edit log drops some or all edits of the settings.
+    pub(super) fn shorten_history(&mut self) {
+        for _ in 0..self.below(2 * EDITS) {
+            self.store.set("/other", 1).unwrap();
+        }
+        let oldest = self.store.engine().state().edits().oldest();
+        self.note(format!("the edits reach back to {oldest}"));
+    }
+
+    pub(super) fn check_mark(&mut self) {
+        let mark = mark::read(&self.store.view(), &dir());
+        assert!(mark >= self.last_mark, "the mark has decreased");
+        self.last_mark = mark;
+    }
+
+    /// Checks a fleet in which all replicas have applied and reported the current content.
+    pub(super) fn check_idle_fleet(&mut self) {
+        assert!(copies::list(&self.store.view(), &dir()).is_empty(), "a copy has outlasted the repair");
+
+        // Watchers get all changes but renewals.
+        let writes = self.store.watch("/_spinney").recursive().start().unwrap();
+        for _ in 0..3 {
+            self.shorten_history();
+            self.servers.iter_mut().for_each(|server| server.now += Duration::from_secs(6));
+            self.settle();
+        }
+        assert_eq!(writes.try_iter().count(), 0, "an idle fleet writes");
+    }
+}

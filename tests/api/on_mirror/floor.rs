@@ -1,0 +1,155 @@
+//! Mirrors that start while they cannot read their settings: after a typo, in a deploy, and in a rollback.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use spinney::settings::Live;
+use spinney::{Error, Store};
+
+use super::Member;
+use crate::support::{directory, wait_until};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, bound = "Timeout: Default + DeserializeOwned")]
+struct App<Timeout> {
+    database: String,
+    timeout: Timeout,
+}
+
+type Old = App<u32>;
+type New = App<Duration>;
+
+/// Settings with the mirror that they run on.
+#[derive(Debug)]
+struct Replica<T> {
+    app: Live<T>,
+    _mirror: Store,
+}
+
+fn start_on<T: DeserializeOwned + Send + Sync + 'static>(mirror: Store) -> Result<Replica<T>, Error> {
+    Ok(Replica { app: mirror.settings("/app").start().wait()?, _mirror: mirror })
+}
+
+fn start<T: DeserializeOwned + Send + Sync + 'static>(member: &Member) -> Result<Replica<T>, Error> {
+    start_on(member.mirror("/app"))
+}
+
+impl<T: Send + Sync + 'static> Replica<T> {
+    /// Waits until the store shows that many mirrors, and whether one of them has a problem.
+    fn wait_for_reports(&self, mirrors: u64, has_problem: bool) {
+        wait_until("the reports are written", || {
+            let rows = self.app.members().unwrap();
+            rows.iter().any(|row| row.mirrors == mirrors && row.problem.is_some() == has_problem)
+        });
+    }
+}
+
+/// Starts a member that forgets its edits after [`forget_edits`].
+fn forgetful_member() -> Member {
+    let member = Member::serve(Store::builder().edits(5).history(5).open().unwrap());
+    member.store.set("/app/database", "retired").unwrap();
+    member.store.txn().set("/app/database", "current").set("/app/timeout", 30).commit().unwrap();
+    member
+}
+
+fn forget_edits(member: &Member) {
+    for n in 0..10 {
+        member.store.set("/other", n).unwrap();
+    }
+}
+
+fn wait_until_no_mirror_runs(member: &Member) {
+    wait_until("the summary is deleted", || member.store.list("/_spinney/settings").unwrap().is_empty());
+}
+
+#[test]
+fn a_new_version_fails_to_start_even_after_all_old_mirrors_have_stopped() {
+    let member = forgetful_member();
+    let edit = member.store.index();
+    let old = start::<Old>(&member).unwrap();
+    old.wait_for_reports(1, false);
+    assert!(matches!(start::<New>(&member), Err(Error::Unreadable { key, .. }) if key == "/app/timeout"));
+
+    drop(old);
+    wait_until_no_mirror_runs(&member);
+    let error = start::<New>(&member).unwrap_err().to_string();
+    assert!(error.contains(&format!("index {edit},")) && error.contains("correct /app/timeout"), "{error}");
+}
+
+#[test]
+fn a_mirror_starts_from_the_copy_when_the_edits_are_gone_and_the_repair_deletes_it() {
+    let member = forgetful_member();
+    let running = start::<Old>(&member).unwrap();
+    forget_edits(&member);
+    member.store.set("/app/timeout", "3O").unwrap();
+    running.wait_for_reports(1, true);
+    forget_edits(&member);
+
+    let late = start::<Old>(&member).unwrap();
+    assert_eq!((late.app.load().database.as_str(), late.app.load().timeout), ("current", 30));
+    assert_eq!(late.app.problem().unwrap().key, "/app/timeout");
+
+    member.store.set("/app/timeout", 31).unwrap();
+    wait_until("the copy is deleted", || member.store.list("/_spinney/copies").unwrap().is_empty());
+}
+
+#[test]
+fn a_mirror_starts_from_the_record_of_a_member() {
+    let member = forgetful_member();
+    drop(start_on::<Old>(member.store.clone()).unwrap());
+    member.store.set("/app/timeout", "3O").unwrap();
+    forget_edits(&member);
+    assert_eq!(start::<Old>(&member).unwrap().app.load().timeout, 30);
+}
+
+#[test]
+fn the_state_at_the_floor_is_found_behind_any_number_of_edits() {
+    let member = Member::start();
+    member.store.set("/app/timeout", 30).unwrap();
+    start::<Old>(&member).unwrap().wait_for_reports(1, false);
+    wait_until_no_mirror_runs(&member);
+
+    member.store.set("/app/timeout", "3O").unwrap();
+    for n in 0..120 {
+        member.store.set("/app/database", n).unwrap();
+    }
+    assert_eq!(start::<Old>(&member).unwrap().app.load().timeout, 30);
+}
+
+#[test]
+fn a_tool_that_accepts_a_typo_stops_only_the_mirrors_that_know_of_no_refusal() {
+    let (member, directory) = (forgetful_member(), directory());
+    let with_cache = || start_on::<Old>(member.connector().cache(directory.path().join("cache")).connect()?);
+    let running = with_cache().unwrap();
+    member.store.set("/app/timeout", "3O").unwrap();
+    let tool = start::<BTreeMap<String, String>>(&member).unwrap();
+    tool.wait_for_reports(2, true);
+    let joined = start::<Old>(&member).unwrap();
+    assert_eq!(joined.app.load().timeout, 30);
+    tool.wait_for_reports(3, true);
+
+    drop((running, joined));
+    tool.wait_for_reports(1, false);
+    forget_edits(&member);
+    assert!(matches!(start::<Old>(&member), Err(Error::Unreadable { .. })));
+    assert_eq!(with_cache().unwrap().app.load().timeout, 30);
+}
+
+#[test]
+fn a_bad_value_with_a_ttl_is_undone_although_it_is_no_edit() {
+    let member = Member::start();
+    let good = member.store.set("/app/database", "current").unwrap();
+    wait_until("the time has advanced", || member.store.now() > good.time);
+    member.store.put("/app/timeout").value("3O").ttl(10 * super::TIMEOUT).send().unwrap();
+    assert_eq!(start::<Old>(&member).unwrap().app.load().database, "current");
+}
+
+#[test]
+fn without_a_floor_a_mirror_undoes_no_edit_of_another_key() {
+    let member = forgetful_member();
+    member.store.set("/app/timeout", "3O").unwrap();
+    member.store.set("/app/database", "next").unwrap();
+    assert!(matches!(start::<Old>(&member), Err(Error::Unreadable { .. })));
+}
