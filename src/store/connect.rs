@@ -159,8 +159,8 @@ impl Connector {
         self
     }
 
-    /// Path of a file that keeps the last content with good settings, so that the program can start while no member
-    /// answers. Each process needs its own. Default: none.
+    /// Path of a file that keeps the last content and the active values of settings, so that the program can start while
+    /// no member answers. Each process needs its own. Default: none.
     ///
     /// The file is replaced at most once a second, and only its owner can read it. If it is damaged, or is that of
     /// another user or other prefixes, it is ignored, and [`Status::warnings`](super::Status::warnings) says so.
