@@ -204,29 +204,23 @@ pub(crate) fn watch_reports(store: &Store) -> Result<Watch, Error> {
     store.watch(RECORDS).recursive().start()
 }
 
-/// Numbers of the running replicas of one directory, in the whole cluster.
+/// Numbers of the running replicas in the whole cluster. A replica counts once for each directory that it follows.
+#[derive(Default)]
 pub(crate) struct ReplicaCounts {
-    pub(crate) directory: Key,
     pub(crate) following: u64,
     /// Replicas that refuse the content of the store, or an edit of their file.
     pub(crate) refusing: u64,
 }
 
-/// Counts the running replicas of each directory that has any.
-pub(crate) fn replica_counts(store: &Store) -> Vec<ReplicaCounts> {
-    let mut all = Vec::new();
+pub(crate) fn replica_counts(store: &Store) -> ReplicaCounts {
+    let mut counts = ReplicaCounts::default();
     for directory in directories_near(store, &Key::root()) {
-        let fleet = Fleet::read(store, &directory, None);
-        let mut counts = ReplicaCounts { directory, following: 0, refusing: 0 };
-        for group in fleet.groups_that_are(&[Presence::Running]) {
+        for group in Fleet::read(store, &directory, None).groups_that_are(&[Presence::Running]) {
             counts.following += group.count;
             if group.standing.problem.is_some() {
                 counts.refusing += group.count;
             }
         }
-        if counts.following > 0 {
-            all.push(counts);
-        }
     }
-    all
+    counts
 }

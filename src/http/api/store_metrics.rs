@@ -107,15 +107,13 @@ fn write_members(text: &mut MetricsText, Membership { members, leader, .. }: &Me
 /// There is no label for the directory. `/metrics` requires no permission, so it must not reveal the names of keys,
 /// and any client that follows many directories could otherwise create as many time series.
 async fn write_settings(text: &mut MetricsText, context: &ApiContext) {
-    let directories = context.read_state(settings::replica_counts).await;
+    let replicas = context.read_state(settings::replica_counts).await;
 
-    let following: u64 = directories.iter().map(|counts| counts.following).sum();
     let help = "Replicas in the cluster that follow settings, counted once per directory.";
-    text.gauge("spinney_settings_replicas", help, following);
+    text.gauge("spinney_settings_replicas", help, replicas.following);
 
-    let refusing: u64 = directories.iter().map(|counts| counts.refusing).sum();
     let help = "Replicas in the cluster that refuse their current settings, and keep earlier values.";
-    text.gauge("spinney_settings_replicas_refusing", help, refusing);
+    text.gauge("spinney_settings_replicas_refusing", help, replicas.refusing);
 }
 
 /// Writes the dates of the certificates: those of the listeners, and that for members.

@@ -58,8 +58,10 @@ impl Footprint {
 
     /// Whether nothing is left since `before`. Memory is not compared: the allocator keeps what the peak has needed.
     pub(super) fn is_as(&self, before: &Self) -> bool {
-        let counts = |of: &Self| [of.mirrors, of.watchers, of.files, of.ttl_keys];
+        let counts = |of: &Self| [of.mirrors, of.watchers, of.ttl_keys];
         counts(self) == counts(before)
+            // The mark of the settings is meant to outlast the mirrors.
+            && self.files == before.files + 1
             && self.threads <= before.threads
             && self.descriptors <= before.descriptors
             && self.tree_bytes <= before.tree_bytes + SHARED_TREE_BYTES_MAX
