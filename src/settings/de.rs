@@ -31,6 +31,7 @@ impl Node {
     /// | type | node |
     /// | --- | --- |
     /// | number, `bool`, unit variant of an enum | value; spaces and line ends around it are ignored |
+    /// | `bool` | `true`, `yes`, `on` or `1`, and `false`, `no`, `off` or `0`, in any case; in an untagged enum only `true` and `false` |
     /// | `String`, `char`, address, path | value, unchanged |
     /// | `Duration` | value with units, such as `30s`, `250ms` or `1h30m` |
     /// | `Option` | `None` if the node does not exist; an empty value is `Some` |
@@ -162,7 +163,10 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 
     fn text(self, text: &'de str) -> Scalar<'de> {
-        Scalar { text: Cow::Borrowed(text), is_typed: self.hints.choice(text) == Some(Choice::Typed) }
+        match self.hints.choice(text) {
+            Some(Choice::Bool(truth)) => Scalar { text: truth.to_string().into(), is_typed: true },
+            choice => Scalar { text: Cow::Borrowed(text), is_typed: choice == Some(Choice::Typed) },
+        }
     }
 
     /// Returns access to `children` of the directory.

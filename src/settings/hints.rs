@@ -39,6 +39,8 @@ pub(super) enum Choice {
     Plain,
     /// Number, duration and so on, or a list.
     Typed,
+    /// The bool that a spelling such as `yes` or `0` stands for.
+    Bool(bool),
     /// Directory whose variant is that of the highest layer.
     Variant,
     /// Name of a variable, as the type spells it.
@@ -131,7 +133,7 @@ impl<'de> Hints<'de> {
             if is_part && result.is_ok() && refusals.is_empty() && search.steps.is_empty() {
                 return result;
             }
-            let step = self.next_step(&refusals, probes);
+            let step = self.next_step(&refusals, probes, result.as_ref().err());
             self.probes.borrow_mut().truncate(probes);
             match (step, result) {
                 (Some(step), _) => search.steps.push(step),
@@ -168,11 +170,12 @@ impl<'de> Hints<'de> {
     }
 
     /// Returns the step for the first refusal that allows one, or else for the probes from the number `first` on.
-    fn next_step(&self, refusals: &[Refusal], first: usize) -> Option<Step> {
+    /// `error` is the error that ended the pass, if it failed.
+    fn next_step(&self, refusals: &[Refusal], first: usize, error: Option<&ReadError>) -> Option<Step> {
         let probes = self.probes.borrow();
         let step = refusals.iter().find_map(|refusal| {
             let (address, choices) = match *refusal {
-                Refusal::Text(address, needed) => (address, self.choices_for_text(address, needed)?),
+                Refusal::Text(address, needed) => (address, self.choices_for_text(address, needed, error)?),
                 Refusal::Name(address, known) => (address, self.choices_for_name(address, known)?),
                 Refusal::Probe(number, _) => match probes.get(number).filter(|_| number >= first)? {
                     (address, Some(choice)) => (*address, vec![choice.clone()]),
@@ -191,9 +194,21 @@ impl<'de> Hints<'de> {
         })
     }
 
-    fn choices_for_text(&self, at: usize, needed: Needed) -> Option<Vec<Choice>> {
+    fn choices_for_text(&self, at: usize, needed: Needed, error: Option<&ReadError>) -> Option<Vec<Choice>> {
         let node = self.open_node(at)?;
         let text = if at == address(content(node)) { content(node) } else { node.name() };
+
+        // If the refusal has ended the pass, the type accepts nothing but a bool here. An untagged enum, in
+        // contrast, drops the error and tries its next variant, which must still get `1` or `no` as it is.
+        let place = error.and_then(|error| error.place.as_ref());
+        let has_ended_pass = matches!(place, Some(Place::Address(refused)) if *refused == at);
+        if needed == Needed::Bool
+            && has_ended_pass
+            && let Some(truth) = scalar::parse_bool(text)
+        {
+            return Some(vec![Choice::Bool(truth), Choice::Plain]);
+        }
+
         scalar::may_fit(text, needed).then(|| vec![Choice::Typed, Choice::Plain])
     }
 
@@ -250,7 +265,7 @@ fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) 
             Needed::Struct if !is_empty => None,
             Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
             Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),
-            Needed::Unit | Needed::SmallFloat | Needed::Other => None,
+            Needed::Unit | Needed::Bool | Needed::SmallFloat | Needed::Other => None,
         },
         _ => None,
     });

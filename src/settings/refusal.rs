@@ -44,6 +44,7 @@ impl Refusal {
 pub(super) enum Needed {
     /// Type or variant without content.
     Unit,
+    Bool,
     /// `f32`, to which serde converts any number.
     SmallFloat,
     List,
@@ -58,6 +59,7 @@ impl Needed {
     /// Classifies the description of a visitor: serde has no other account of a type.
     pub(super) fn new(expected: &dyn Expected) -> Self {
         match expected.to_string().as_str() {
+            "a boolean" => Self::Bool,
             "f32" => Self::SmallFloat,
             "string or map" => Self::Variant,
             text if text.starts_with("unit") => Self::Unit,

@@ -84,6 +84,17 @@ pub(super) fn may_fit(text: &str, needed: Needed) -> bool {
     }
 }
 
+/// Parses the usual spellings of a bool, in upper or lower case.
+///
+/// Use this only where the type accepts nothing but a bool. Elsewhere, `1` is a number and `no` is text.
+pub(super) fn parse_bool(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Some(true),
+        "false" | "no" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 /// Parses a number. `None` also if it is too large for `F`, which would make it infinite.
 fn float<F: FromStr + Into<f64> + Copy>(text: &str) -> Option<F> {
     let has_digits = text.contains(|c: char| c.is_ascii_digit());
@@ -142,9 +153,9 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.text.trim().parse() {
-            Ok(truth) => visitor.visit_bool(truth),
-            Err(_) => self.is_not("true or false"),
+        match parse_bool(&self.text) {
+            Some(truth) => visitor.visit_bool(truth),
+            None => self.is_not("true or false"),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Typed settings: reading directories as Rust types, following them, and guards.
 
 mod bad_keys;
+mod bools;
 #[cfg(feature = "settings-file")]
 mod file_writers;
 #[cfg(feature = "settings-file")]

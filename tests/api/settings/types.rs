@@ -345,7 +345,7 @@ fn errors_name_key_and_reason() {
         "/hosts: the value starts with [, but is not valid JSON at byte 4",
     );
     refused::<App>(&[port, ("pin", "hunter2")], "/pin: the secret has another type, or is redacted");
-    refused::<App>(&[port, ("is_on", "yes")], "/is_on: \"yes\" is not true or false");
+    refused::<App>(&[port, ("is_on", "maybe")], "/is_on: \"maybe\" is not true or false");
     refused::<App>(
         &[port, ("timeout", "30")],
         "/timeout: \"30\" is not a duration such as 30s, 250ms or 1h30m",
