@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 #[cfg(feature = "settings-file")]
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 #[cfg(feature = "settings-file")]
 use serde::Serialize;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::environment::Environment;
 #[cfg(feature = "settings-file")]
-use super::file::{FileLayer, Parse};
+use super::file::{FileLayer, FileOptions};
 use super::reader::Reader;
 #[cfg(feature = "settings-file")]
 use super::ser;
@@ -30,7 +30,7 @@ pub struct SettingsBuilder<T> {
     environment: Option<String>,
     has_guard: bool,
     #[cfg(feature = "settings-file")]
-    file: Option<(PathBuf, Box<Parse>)>,
+    file: Option<FileOptions>,
 }
 
 impl Store {
@@ -151,8 +151,26 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let content = ser::content_of_file(&value).map_err(|error| error.to_string())?;
             if content.existing().is_some() { Ok(content) } else { Err("the file has no content".to_owned()) }
         };
-        self.file = Some((path.as_ref().to_owned(), Box::new(parse)));
+        self.file =
+            Some(FileOptions { path: path.as_ref().to_owned(), parse: Box::new(parse), is_optional: false });
         self
+    }
+
+    /// Adds a file as [`SettingsBuilder::file`] does, except that the file may be missing.
+    ///
+    /// Its values become active when the file appears, and are dropped when it is deleted. A file that exists
+    /// but cannot be read or parsed is still an error. Settings have one file, so the last call counts.
+    #[cfg(feature = "settings-file")]
+    pub fn optional_file<V: Serialize, E: Display>(
+        self,
+        path: impl AsRef<Path>,
+        parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
+    ) -> Self {
+        let mut builder = self.file(path, parse);
+        if let Some(file) = &mut builder.file {
+            file.is_optional = true;
+        }
+        builder
     }
 
     /// Reads the environment and the file, and returns all that is needed to read the directory.
@@ -165,8 +183,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
         }
         #[cfg(feature = "settings-file")]
-        if let Some((path, parse)) = self.file {
-            reader.file = Some(FileLayer::read(path, parse)?);
+        if let Some(file) = self.file {
+            reader.file = Some(FileLayer::read(file)?);
         }
         Ok(Prepared { store: self.store, dir, reader, has_guard: self.has_guard })
     }

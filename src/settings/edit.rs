@@ -56,7 +56,7 @@ impl Edit<'_> {
         let empty = Content::Directory(Children::new());
         let top = Place {
             stored: self.stored.existing().or(is_directory.then_some(&empty)),
-            file: self.file.as_ref().map(|(content, _)| *content),
+            file: self.file.as_ref().and_then(|(content, _)| content.existing()),
             before: self.before.existing(),
             after: self.after.existing(),
             needs_defaults: false,

@@ -1,5 +1,6 @@
 //! A file as a layer below the store's values.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,18 +17,27 @@ use crate::node::Node;
 /// Function that turns the text of the file into content.
 pub(super) type Parse = dyn Fn(&str) -> Result<Content, String> + Send + Sync;
 
+/// A file that the program has named, before it is read.
+pub(super) struct FileOptions {
+    pub(super) path: PathBuf,
+    pub(super) parse: Box<Parse>,
+    /// Whether a missing file counts as a file without values. Otherwise, it is an error.
+    pub(super) is_optional: bool,
+}
+
 pub(super) struct FileLayer {
     /// Path as the program gave it, for messages.
     pub(super) path: PathBuf,
     /// Absolute path. It stays right if the program changes its working directory.
     pub(super) absolute: PathBuf,
     parse: Box<Parse>,
+    is_optional: bool,
     state: Mutex<State>,
 }
 
 struct State {
-    /// Text of the last read, or the reason why there was none.
-    text: Result<String, String>,
+    /// Text of the last read, or the reason why it failed. `Ok(None)` if an optional file was missing.
+    text: Result<Option<String>, String>,
     /// Active content.
     content: Arc<Content>,
     /// Content of a newer text, until it becomes active. It can be parsed, but may not fit the type.
@@ -43,27 +53,47 @@ pub(super) enum Reload {
 }
 
 impl FileLayer {
-    pub(super) fn read(path: PathBuf, parse: Box<Parse>) -> Result<Self, Error> {
+    pub(super) fn read(options: FileOptions) -> Result<Self, Error> {
+        let FileOptions { path, parse, is_optional } = options;
         let invalid = |reason| Error::InvalidSetting {
             setting: "file",
             reason: format!("{}: {reason}", path.display()),
         };
         let absolute = std::path::absolute(&path).map_err(|error| invalid(error.to_string()))?;
-        let text = read_text(&absolute).map_err(|error| invalid(error.to_string()))?;
-        let content = Arc::new(parse(&text).map_err(invalid)?);
-        let state = Mutex::new(State { text: Ok(text), content, edited: None });
-        Ok(Self { state, path, absolute, parse })
+
+        let text = match read_text(&absolute) {
+            Ok(text) => Some(text),
+            Err(error) if is_optional && error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(invalid(error.to_string())),
+        };
+        let content = match &text {
+            Some(text) => parse(text).map_err(invalid)?,
+            None => Content::Missing(0),
+        };
+
+        let state = Mutex::new(State { text: Ok(text), content: Arc::new(content), edited: None });
+        Ok(Self { state, path, absolute, parse, is_optional })
     }
 
     /// Takes the current `text` of the file, or the reason why there is none.
     pub(super) fn reload(&self, text: Result<String, String>) -> Reload {
+        // A deleted optional file takes its values with it. Otherwise, a running replica would differ from one
+        // that restarts. The watcher reports a missing file only after a delay, so replacing the file is safe.
+        let text = match text {
+            Err(_) if self.is_optional && matches!(self.absolute.try_exists(), Ok(false)) => Ok(None),
+            text => text.map(Some),
+        };
         if self.state.lock().text == text {
             return Reload::Unchanged;
         }
-        let parsed = text.as_ref().map_err(String::clone).and_then(|text| {
-            let parsed = catch_unwind(AssertUnwindSafe(|| (self.parse)(text)));
-            parsed.unwrap_or_else(|_| Err("the parser panicked".to_owned()))
-        });
+
+        let parsed = match &text {
+            Ok(Some(text)) => catch_unwind(AssertUnwindSafe(|| (self.parse)(text)))
+                .unwrap_or_else(|_| Err("the parser panicked".to_owned())),
+            Ok(None) => Ok(Content::Missing(0)),
+            Err(reason) => Err(reason.clone()),
+        };
+
         let mut state = self.state.lock();
         state.text = text;
         match parsed {

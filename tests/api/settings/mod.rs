@@ -12,6 +12,8 @@ mod history;
 mod keys;
 mod laws;
 mod live;
+#[cfg(feature = "settings-file")]
+mod optional_file;
 mod round_trip;
 mod types;
 mod variables;
