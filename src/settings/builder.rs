@@ -26,8 +26,10 @@ pub struct SettingsBuilder<T> {
     store: Store,
     dir: Result<Key, Error>,
     reader: Reader<T>,
-    /// Prefix of the variables.
+    /// Prefix of the variables above the store.
     environment: Option<String>,
+    /// Prefix of the variables below the store.
+    environment_defaults: Option<String>,
     has_guard: bool,
     #[cfg(feature = "settings-file")]
     file: Option<FileOptions>,
@@ -63,6 +65,7 @@ impl Store {
             trace: shape::trace::<T>,
             checks: Vec::new(),
             environment: None,
+            environment_defaults: None,
             #[cfg(feature = "settings-file")]
             file: None,
         };
@@ -71,6 +74,7 @@ impl Store {
             dir,
             reader,
             environment: None,
+            environment_defaults: None,
             has_guard: false,
             #[cfg(feature = "settings-file")]
             file: None,
@@ -110,6 +114,16 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Names match without regard to case, and `_` also stands for `-`.
     pub fn environment(mut self, prefix: &str) -> Self {
         self.environment = Some(prefix.to_owned());
+        self
+    }
+
+    /// Adds environment variables as a layer below the store and above the file. Such a variable is a default
+    /// that can be edited while the program runs: it counts only while the store does not contain its key.
+    ///
+    /// The variables are named and read as for [`SettingsBuilder::environment`]. A program can use both, with
+    /// different prefixes. If the store contains a list, all variables for that list are ignored.
+    pub fn environment_defaults(mut self, prefix: &str) -> Self {
+        self.environment_defaults = Some(prefix.to_owned());
         self
     }
 
@@ -181,6 +195,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         let mut reader = self.reader;
         if let Some(prefix) = self.environment {
             reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
+        }
+        if let Some(prefix) = self.environment_defaults {
+            reader.environment_defaults = Environment::read(&dir, &prefix, std::env::vars_os());
         }
         #[cfg(feature = "settings-file")]
         if let Some(file) = self.file {

@@ -74,7 +74,8 @@ impl Node {
 }
 
 pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error> {
-    read_layers(Layers { content: node, stored: None, variables: None }).map(|reading| reading.value)
+    read_layers(Layers { content: node, stored: None, variables: None, defaults: None })
+        .map(|reading| reading.value)
 }
 
 /// Value, with the keys that its type does not use.
@@ -91,7 +92,7 @@ pub(super) struct Reading<T> {
 
 /// Reads `layers` as `T`. Names of variables match without regard to case, and `_` matches `-`.
 pub(super) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>, Error> {
-    let hints = Hints::new(layers.content, layers.variables);
+    let hints = Hints::new(layers);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
     let result = hints.search(false, || {
         hints.secrets.take();
@@ -188,7 +189,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// Returns access to `children` for a type that can be a struct, but does not name its fields. A variable that no
     /// lower layer has is there in each spelling, until the type has refused the probe of one.
     fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
-        if self.source.layer() != Layer::Environment {
+        if !self.source.has_variables() {
             return self.access(children);
         }
         let mut entries = Vec::with_capacity(children.len());
@@ -335,7 +336,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if directory::is_missing(self.node()) && self.source.layer() != Layer::Environment {
+        if directory::is_missing(self.node()) && !self.source.has_variables() {
             return visitor.visit_none();
         }
         visitor.visit_some(self)

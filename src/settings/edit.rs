@@ -34,6 +34,7 @@ pub(super) struct Edit<'a> {
     /// Content of the file, and its path for messages.
     pub(super) file: Option<(&'a Content, String)>,
     pub(super) environment: Option<&'a Environment>,
+    pub(super) environment_defaults: Option<&'a Environment>,
     /// Returns the value that the type reads if the store has this content. The error is [`Error::Refused`].
     pub(super) read: &'a dyn Fn(&Content) -> Result<Content, Error>,
 }
@@ -57,6 +58,7 @@ impl Edit<'_> {
         let top = Place {
             stored: self.stored.existing().or(is_directory.then_some(&empty)),
             file: self.file.as_ref().and_then(|(content, _)| content.existing()),
+            variables: self.environment_defaults.map(|environment| &environment.node),
             before: self.before.existing(),
             after: self.after.existing(),
             needs_defaults: false,
@@ -85,13 +87,15 @@ impl Edit<'_> {
 
     /// Checks that the type reads `planned` as the edited value.
     fn read_back(&self, planned: &Content) -> Result<(), Error> {
-        let is_left_in_file = |path: &str| {
-            !has(&self.after, path) && self.file.as_ref().is_some_and(|(file, _)| has(file, path))
+        let default_variable = |key: &Key| self.environment_defaults?.variable_for_whole(key);
+        let is_left_in_lower_layer = |key: &Key, path: &str| {
+            let is_in_file = self.file.as_ref().is_some_and(|(file, _)| has(file, path));
+            !has(&self.after, path) && (is_in_file || default_variable(key).is_some())
         };
         let path = match (self.read)(planned) {
             Ok(read) => self.after.difference(&read),
             Err(Error::Refused { key, reason }) => match key::below(&key, self.dir) {
-                Some(path) if is_left_in_file(path) => Some(path.to_owned()),
+                Some(path) if is_left_in_lower_layer(&key, path) => Some(path.to_owned()),
                 _ => return Err(Error::Refused { key, reason }),
             },
             Err(error) => return Err(error),
@@ -100,6 +104,12 @@ impl Edit<'_> {
         let key = content::below(self.dir, &path)?;
         if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
             return Err(replaced_by_variable(&key, name));
+        }
+        if !has(&self.after, &path)
+            && let Some(name) = default_variable(&key)
+        {
+            let reason = format!("this value cannot be removed while the environment variable {name} is set");
+            return Err(Error::Refused { key, reason });
         }
         let reason = match &self.file {
             _ if has(&self.after, &path) => READS_DIFFERENTLY.to_owned(),
@@ -112,15 +122,19 @@ impl Edit<'_> {
 
     /// Checks that `planned` has no secret that only the file or the environment had. All members can read the store.
     fn check_secrets(&self, planned: &Content) -> Result<(), Error> {
-        let variables = self.environment.map(|environment| Content::of(&environment.node));
-        let file = self.file.as_ref().map(|(content, name)| (*content, format!("the file {name}")));
-        let layers = [file, variables.as_ref().map(|content| (content, "the environment".to_owned()))];
+        let environments = self.environment.iter().chain(&self.environment_defaults);
+        let variables: Vec<_> = environments.map(|environment| Content::of(&environment.node)).collect();
+        let mut layers = Vec::new();
+        if let Some((content, name)) = &self.file {
+            layers.push((*content, format!("the file {name}")));
+        }
+        layers.extend(variables.iter().map(|content| (content, "the environment".to_owned())));
+
         let secrets =
             |content| Content::leaves(content).filter(|(_, leaf)| leaf.is_secret && !leaf.bytes.is_empty());
         for (path, leaf) in secrets(planned) {
             // Text is read as it is. Another type may have had another spelling.
-            let Some((_, layer)) =
-                layers.iter().flatten().find(|(layer, _)| leaf.kind != TEXT || holds(layer, leaf))
+            let Some((_, layer)) = layers.iter().find(|(layer, _)| leaf.kind != TEXT || holds(layer, leaf))
             else {
                 continue;
             };

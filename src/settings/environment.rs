@@ -1,4 +1,4 @@
-//! Environment variables as a layer above the store's values.
+//! Environment variables as a layer above or below the store's values.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -129,7 +129,12 @@ mod tests {
         ])
         .unwrap();
         let node = store.get("/app").unwrap();
-        let layers = Layers { content: &node, stored: Some(&node), variables: Some(&environment.node) };
+        let layers = Layers {
+            content: &node,
+            stored: Some(&node),
+            variables: Some(&environment.node),
+            defaults: None,
+        };
         let reading = de::read_layers::<App>(layers).unwrap();
         let limits = [("Free", 10), ("new", 3), ("paid", 2)].map(|(name, limit)| (name.to_owned(), limit));
         let expected = App {

@@ -24,7 +24,7 @@ use super::probe::Probe;
 use super::read_error::{Place, ReadError};
 use super::refusal::{Needed, Refusal};
 use super::scalar;
-use super::source::is_variable_for;
+use super::source::{Layers, is_variable_for};
 use crate::model::key::Key;
 use crate::node::Node;
 
@@ -49,8 +49,8 @@ pub(super) enum Choice {
 
 /// Choices that the passes over one directory have made.
 pub(super) struct Hints<'de> {
-    /// Directories that are read: the settings, and the variables above them.
-    roots: [Option<&'de Node>; 2],
+    /// Directories that are read: the settings, followed by the two layers of variables.
+    roots: [Option<&'de Node>; 3],
     /// Nodes by the address of their content and of their name. Not set until a type refuses something.
     nodes: OnceCell<HashMap<usize, &'de Node>>,
     /// Choices by the address of the content or name.
@@ -90,9 +90,9 @@ struct Search {
 }
 
 impl<'de> Hints<'de> {
-    pub(super) fn new(node: &'de Node, variables: Option<&'de Node>) -> Self {
+    pub(super) fn new(layers: Layers<'de>) -> Self {
         Self {
-            roots: [Some(node), variables],
+            roots: [Some(layers.content), layers.variables, layers.defaults],
             nodes: OnceCell::new(),
             choices: RefCell::default(),
             probes: RefCell::default(),
@@ -214,7 +214,8 @@ impl<'de> Hints<'de> {
 
     fn choices_for_name(&self, at: usize, known: &[&'static str]) -> Option<Vec<Choice>> {
         let node = self.open_node(at).filter(|node| at == address(node.name()))?;
-        let is_variable = self.roots[1]?.descendants().any(|variable| variable.is_same(node));
+        let mut variables = self.roots[1..].iter().flatten().flat_map(|root| root.descendants());
+        let is_variable = variables.any(|variable| variable.is_same(node));
         let name = known.iter().find(|name| is_variable && is_variable_for(node.name(), name))?;
         Some(vec![Choice::Named(Cow::Borrowed(name)), Choice::Plain])
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reader::{Reader, Snapshot};
 use super::shape::{Kind, Shape};
-use super::source::{Layer, Layers, Source};
+use super::source::{Layer, Source};
 use super::{directory, names};
 use crate::model::codec;
 use crate::model::key::Key;
@@ -87,9 +87,10 @@ struct Walk<'a, T> {
 
 impl<'a, T> Walk<'a, T> {
     fn run(reader: &Reader<T>, active: &Snapshot<T>, node: &Node) -> KeyReport {
-        let (content, variables) = (reader.with_file(node), reader.environment.as_ref().map(|all| &all.node));
-        let source = Source::new(Layers { content: &content, stored: Some(node), variables });
-        let source = Some(source).filter(|_| variables.is_some() || !directory::is_missing(&content));
+        let content = reader.with_file(node);
+        let source = Source::new(reader.layers(node, &content));
+        let exists = source.has_variables() || !directory::is_missing(&content);
+        let source = exists.then_some(source);
         let (path, visitors, report) = Default::default();
         let mut walk = Walk { reader, active, path, visitors, report, listed_bytes: [0; 2], traces: 0 };
         walk.visit(Some(node.key()), node.key(), (reader.trace)(&[]), source);
@@ -131,6 +132,7 @@ impl<'a, T> Walk<'a, T> {
             let origin = source.map_or("default", |source| match source.layer() {
                 Layer::Environment => "environment",
                 Layer::Store => "store",
+                Layer::EnvironmentDefault => "environment-default",
                 Layer::File => "file",
             });
             self.report.origins.insert(key.clone(), origin.to_owned());
@@ -139,16 +141,14 @@ impl<'a, T> Walk<'a, T> {
 
     /// Visits the children that exist, and then those that could. Returns whether one of them is listed.
     fn descend(&mut self, key: Option<&Key>, pattern: &Key, kind: Kind, source: Option<Source<'a>>) -> bool {
-        let (known, existing) = match kind {
+        let known = match kind {
             Kind::Value => return false,
-            Kind::Struct(fields) => (fields, source.map(|source| source.children(fields))),
-            Kind::Enum(variants) => (variants, source.map(|source| source.variants(variants))),
+            Kind::Struct(names) | Kind::Enum(names) => names,
             // Maps with text or numbers as keys accept this name.
-            Kind::Map => (&["0"][..], source.map(|source| source.children(&[]))),
-            Kind::List => (&["0"][..], source.map(Source::items)),
-            _ if source.is_some_and(Source::has_list_names) => (&[][..], source.map(Source::items)),
-            _ => (&[][..], source.map(|source| source.children(&[]))),
+            Kind::Map | Kind::List => &["0"],
+            _ => &[],
         };
+        let existing = source.map(|source| source.entries(kind));
         let (is_collection, is_struct) =
             (matches!(kind, Kind::Map | Kind::List), matches!(kind, Kind::Struct(_)));
         let existing = existing.into_iter().flatten().map(|(name, source)| (name, Some(source)));

@@ -8,10 +8,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::content::{self, Children, Content};
 use super::environment::Environment;
-use super::source::sort_items;
+use super::source::{find_variable, is_variable_for, sort_items};
 use super::{json, names};
 use crate::error::Error;
 use crate::model::key::Key;
+use crate::node::Node;
 
 /// Rules for one attempt to store an edit.
 pub(super) struct Plan<'a> {
@@ -31,6 +32,8 @@ pub(super) struct Plan<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
     pub(super) stored: Option<&'a Content>,
+    /// Environment variables below the store.
+    pub(super) variables: Option<&'a Node>,
     pub(super) file: Option<&'a Content>,
     pub(super) before: Option<&'a Content>,
     pub(super) after: Option<&'a Content>,
@@ -48,7 +51,9 @@ impl Plan<'_> {
         if is_unchanged && !place.needs_defaults {
             return Ok(place.stored.cloned());
         }
-        let has_layer = place.stored.or(place.file).is_some() || self.variable(key).is_some();
+        let has_layer = place.stored.or(place.file).is_some()
+            || place.variables.is_some()
+            || self.variable(key).is_some();
         match (place.before, place.after) {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
@@ -74,7 +79,8 @@ impl Plan<'_> {
         after: &Children,
     ) -> Result<Option<Content>, Error> {
         let [stored, file] = [place.stored, place.file].map(|layer| layer.and_then(Content::as_directory));
-        let needs_defaults = place.needs_defaults || stored.or(file).is_none();
+        let is_in_lower_layer = file.is_some() || place.variables.is_some_and(Node::is_dir);
+        let needs_defaults = place.needs_defaults || (stored.is_none() && !is_in_lower_layer);
         let mut children = stored.cloned().unwrap_or_default();
         // Keys that the type does not know, or has under another name.
         let mut others: Vec<_> = stored.into_iter().flat_map(Children::keys).collect();
@@ -92,7 +98,9 @@ impl Plan<'_> {
             }
             let former = place.stored.and_then(|directory| self.stored_name(directory, name, &others));
             let stored = stored.and_then(|stored| stored.get(former.unwrap_or(name)));
-            let planned = self.content(&key, Place { stored, file, before, after, needs_defaults })?;
+            let variables = find_variable(place.variables, name);
+            let planned =
+                self.content(&key, Place { stored, variables, file, before, after, needs_defaults })?;
             if planned.as_ref() != stored {
                 children.remove(former.unwrap_or(name));
                 // A new value gets the current name. A directory stays, with its hidden keys and TTLs.
@@ -100,7 +108,7 @@ impl Plan<'_> {
                 children.extend(planned.map(|content| (name.to_owned(), content)));
             }
         }
-        let is_elsewhere = file.is_some() || self.variable(key).is_some();
+        let is_elsewhere = is_in_lower_layer || self.variable(key).is_some();
         Ok((stored.is_some() || !children.is_empty() || !is_elsewhere)
             .then_some(Content::Directory(children)))
     }
@@ -125,7 +133,7 @@ impl Plan<'_> {
         encoded.or_else(|| others.find(|other| is_alias(other)))
     }
 
-    /// Returns a whole list, which replaces the one of the file. Each item keeps its stored keys, also if it moves.
+    /// Returns a whole list, which replaces the one of a lower layer. Each item keeps its stored keys, also if it moves.
     fn list(
         &self,
         key: &Key,
@@ -144,7 +152,9 @@ impl Plan<'_> {
         let in_file = if let Some(Content::List(items)) = place.file { items.len() } else { 0 };
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
         let positions = former_positions(before, after);
-        if let (false, Some(Content::List(items))) = (is_whole, place.file) {
+        if let (None, Some(variables)) = (place.stored, place.variables) {
+            check_variables_are_kept(key, variables, before, &positions)?;
+        } else if let (false, Some(Content::List(items))) = (is_whole, place.file) {
             let kept = positions.iter().flatten().filter_map(|at| Some((at, items.get(*at)?)));
             for (at, item) in kept {
                 let in_store = children.and_then(|children| children.get(&at.to_string()));
@@ -166,8 +176,14 @@ impl Plan<'_> {
                 false => children?.get(&at.to_string()),
             });
             let (before, after) = (former.map(|at| &before[at]), Some(after));
-            let place =
-                Place { stored, file: None, before, after, needs_defaults: !is_whole || stored.is_none() };
+            let place = Place {
+                stored,
+                variables: None,
+                file: None,
+                before,
+                after,
+                needs_defaults: !is_whole || stored.is_none(),
+            };
             items.extend(self.content(&content::below(key, &n.to_string())?, place)?);
         }
         if !is_whole || after.len() != before.len() || stored.len() < before.len() {
@@ -196,6 +212,34 @@ pub(super) fn are_single_items<'a>(names: impl Iterator<Item = &'a str>, in_file
     let Some(numbers) = names.map(number).collect::<Option<BTreeSet<_>>>() else { return false };
     let Some(&last) = numbers.last() else { return false };
     last >= numbers.len() && (in_file..last).all(|number| numbers.contains(&number))
+}
+
+/// Refuses to copy the list at `key` from `variables` to the store if that would lose a value, such as a field
+/// with `skip_serializing`. `before` are the serialized items, and `positions` names those that the edit keeps.
+fn check_variables_are_kept(
+    key: &Key,
+    variables: &Node,
+    before: &[Content],
+    positions: &[Option<usize>],
+) -> Result<(), Error> {
+    let list = Content::of(variables);
+    let list = json::list_in(&list).unwrap_or(list);
+    let Some(children) = list.as_directory() else { return Ok(()) };
+    let mut items: Vec<_> = children.iter().map(|(name, item)| (name.as_str(), item)).collect();
+    sort_items(&mut items);
+
+    for &at in positions.iter().flatten() {
+        let Some((name, item)) = items.get(at) else { continue };
+        for (path, _) in item.leaves() {
+            if !before[at].parts().any(|(written, _)| is_variable_for(&path, &written)) {
+                let reason = "the list would replace the one of the environment without this value, which the \
+                              type does not write: change the variables instead";
+                let key = content::below(key, &format!("/{name}{path}"))?;
+                return Err(Error::Refused { key, reason: reason.to_owned() });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the path of a value of an item `in_file` that neither the `serialized` item nor the `stored` one has.

@@ -1,4 +1,4 @@
-//! Reads and checks settings: the values of the environment, the store and the file, in this order.
+//! Reads and checks settings: the values of the store, together with those of the environment and the file.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use super::environment::Environment;
 use super::file::{self, FileLayer};
 use super::record::Record;
 use super::shape::Shape;
-use super::source::Layers;
+use super::source::{Layer, Layers, Source, is_variable_for};
 use crate::engine::Refusal;
 use crate::error::Error;
 use crate::model::ids::Index;
@@ -29,7 +29,7 @@ pub enum Origin {
     File(std::path::PathBuf),
     /// The store, with the index of the change.
     Store(Index),
-    /// The environment variable with this name.
+    /// The environment variable with this name, above or below the store.
     Environment(String),
 }
 
@@ -50,7 +50,10 @@ pub(super) struct Reader<T> {
     pub(super) read: Read<T>,
     pub(super) trace: fn(&[&str]) -> Shape,
     pub(super) checks: Vec<Box<Check<T>>>,
+    /// Variables above the store.
     pub(super) environment: Option<Environment>,
+    /// Variables below the store and above the file.
+    pub(super) environment_defaults: Option<Environment>,
     #[cfg(feature = "settings-file")]
     pub(super) file: Option<FileLayer>,
 }
@@ -116,8 +119,7 @@ impl<T> Reader<T> {
 
     /// Reads `content`, which is `node` with the values of the file, but does not check it.
     pub(super) fn read(&self, node: &Node, content: &Node) -> Result<Reading<T>, Refusal> {
-        let variables = self.environment.as_ref().map(|environment| &environment.node);
-        let read = || (self.read)(Layers { content, stored: Some(node), variables });
+        let read = || (self.read)(self.layers(node, content));
         let (key, reason) = match catch_unwind(AssertUnwindSafe(read)) {
             Ok(Ok(reading)) => return Ok(reading),
             Ok(Err(Error::Unreadable { key, reason })) => {
@@ -134,6 +136,21 @@ impl<T> Reader<T> {
         Err(Refusal { key, reason })
     }
 
+    /// Returns all layers. `node` is the directory in the store, and `content` is `node` with the values of the file.
+    pub(super) fn layers<'a>(&'a self, node: &'a Node, content: &'a Node) -> Layers<'a> {
+        Layers {
+            content,
+            stored: Some(node),
+            variables: self.environment.as_ref().map(|environment| &environment.node),
+            defaults: self.environment_defaults.as_ref().map(|environment| &environment.node),
+        }
+    }
+
+    /// Returns the layers of variables, the higher one first.
+    pub(super) fn environments(&self) -> impl Iterator<Item = &Environment> {
+        self.environment.iter().chain(&self.environment_defaults)
+    }
+
     /// Returns `node` with the values of the file that it does not have.
     pub(super) fn with_file(&self, node: &Node) -> Node {
         #[cfg(feature = "settings-file")]
@@ -145,7 +162,6 @@ impl<T> Reader<T> {
 
     /// Returns the source of the value at `key`. `node` is the directory in the store, and `content` is
     /// `node` with the values of the file.
-    #[cfg_attr(not(feature = "settings-file"), allow(unused_variables))]
     pub(super) fn origin(&self, node: &Node, content: &Node, key: &Key) -> Origin {
         if let Some(name) = self.variable(key) {
             return Origin::Environment(name.to_owned());
@@ -153,6 +169,9 @@ impl<T> Reader<T> {
         let path = key::below(key, node.key()).unwrap_or_default();
         if let Some(stored) = node.descendant(path) {
             return Origin::Store(stored.modified());
+        }
+        if let Some(name) = self.default_variable(node, content, key) {
+            return Origin::Environment(name.to_owned());
         }
         #[cfg(feature = "settings-file")]
         if let Some(file) = &self.file
@@ -168,8 +187,30 @@ impl<T> Reader<T> {
     fn only_variable(&self, content: &Node, key: &Key) -> Option<&str> {
         let directory = key.parent()?;
         let path = key::below(&directory, content.key())?;
-        let environment = self.environment.as_ref().filter(|_| content.descendant(path).is_none())?;
-        environment.variable_below(&directory)
+        if content.descendant(path).is_some() {
+            return None;
+        }
+        self.environments().find_map(|environment| environment.variable_below(&directory))
+    }
+
+    /// Returns the name of the variable below the store that provides the value at `key`.
+    fn default_variable(&self, node: &Node, content: &Node, key: &Key) -> Option<&str> {
+        let variable = self.environment_defaults.as_ref()?.variable(key)?;
+
+        // A higher layer can hide the variable without containing its key: with a shorter list, or with another
+        // variant of an enum. So follow the path in the way that the type reads it.
+        let mut source = Source::new(self.layers(node, content));
+        let mut path = Vec::new();
+        for part in key::parts(key::below(key, node.key())?) {
+            if !source.node.is_dir() {
+                break; // The rest of the path is inside a list in JSON.
+            }
+            let entries = source.entries((self.trace)(&path).kind);
+            let (name, child) = entries.into_iter().find(|(name, _)| is_variable_for(part, name))?;
+            path.push(name);
+            source = child;
+        }
+        (source.layer() == Layer::EnvironmentDefault).then_some(variable)
     }
 
     /// Returns the name of the environment variable that replaces the value at `key`.

@@ -1,5 +1,7 @@
 //! [`Source`]: the content at one key, from all layers.
 
+use super::directory;
+use super::shape::Kind;
 use crate::node::Node;
 
 /// Directories that settings are read from.
@@ -9,7 +11,10 @@ pub(super) struct Layers<'de> {
     pub(super) content: &'de Node,
     /// Values of the store alone. `None` if the caller does not report unknown keys.
     pub(super) stored: Option<&'de Node>,
+    /// Environment variables above the store.
     pub(super) variables: Option<&'de Node>,
+    /// Environment variables below the store and above the file.
+    pub(super) defaults: Option<&'de Node>,
 }
 
 /// Highest layer that has something at or below a key. Higher layers sort first.
@@ -17,6 +22,7 @@ pub(super) struct Layers<'de> {
 pub(super) enum Layer {
     Environment,
     Store,
+    EnvironmentDefault,
     File,
 }
 
@@ -28,49 +34,113 @@ pub(super) struct Source<'de> {
     pub(super) is_variable: bool,
     /// Node at this key in the store alone.
     pub(super) stored: Option<&'de Node>,
-    /// Variables that replace values in the directory.
+    /// Variables at this key that lie above the store.
     variables: Option<&'de Node>,
+    /// Variables at this key that lie below the store, unless a higher layer hides them.
+    defaults: Option<&'de Node>,
 }
 
 impl<'de> Source<'de> {
-    pub(super) fn new(Layers { content, stored, variables }: Layers<'de>) -> Self {
-        match variables {
-            Some(above) if !(content.is_dir() && above.is_dir()) => Self::variable(above),
-            _ => Self { node: content, is_variable: false, stored, variables },
+    /// Stacks the layers. Two directories are merged. In any other case, the higher node hides the lower one.
+    pub(super) fn new(Layers { content, stored, variables, defaults }: Layers<'de>) -> Self {
+        let source = Self { node: content, is_variable: false, stored, variables: None, defaults: None };
+        source.with_defaults(defaults).with_variables(variables)
+    }
+
+    fn only_variables(node: &'de Node) -> Self {
+        Self { node, is_variable: true, stored: None, variables: Some(node), defaults: None }
+    }
+
+    fn only_defaults(node: &'de Node) -> Self {
+        Self { node, is_variable: true, stored: None, variables: None, defaults: Some(node) }
+    }
+
+    /// Inserts `defaults` between the store and the file.
+    fn with_defaults(self, defaults: Option<&'de Node>) -> Self {
+        let Some(defaults) = defaults else { return self };
+        let stored = self.stored.filter(|stored| !directory::is_missing(stored));
+        if self.node.is_dir() && defaults.is_dir() {
+            Self { stored, defaults: Some(defaults), ..self }
+        } else if stored.is_some() {
+            self
+        } else {
+            Self::only_defaults(defaults)
         }
     }
 
-    fn variable(node: &'de Node) -> Self {
-        Self { node, is_variable: true, stored: None, variables: None }
+    /// Puts `variables` on top of all other layers.
+    fn with_variables(self, variables: Option<&'de Node>) -> Self {
+        match variables {
+            Some(above) if !(self.node.is_dir() && above.is_dir()) => Self::only_variables(above),
+            _ => Self { variables, ..self },
+        }
     }
 
     pub(super) fn layer(self) -> Layer {
-        match self.stored {
-            _ if self.is_variable || self.variables.is_some() => Layer::Environment,
-            Some(_) => Layer::Store,
-            None => Layer::File,
+        if self.variables.is_some() {
+            Layer::Environment
+        } else if self.stored.is_some() {
+            Layer::Store
+        } else if self.defaults.is_some() {
+            Layer::EnvironmentDefault
+        } else {
+            Layer::File
         }
+    }
+
+    /// Whether a variable of either layer is at or below this key.
+    pub(super) fn has_variables(self) -> bool {
+        self.variables.is_some() || self.defaults.is_some()
     }
 
     /// Returns the visible children with their names. `known` are the names that the type uses.
     pub(super) fn children(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
-        let named = |variable: &'de Node| {
-            let known = known.iter().find(|name| is_variable_for(variable.name(), name));
-            (known.copied().unwrap_or(variable.name()), Self::variable(variable))
-        };
-        if self.is_variable {
-            return self.node.children().map(named).collect();
+        // The store and the file come first, because they know how a name is spelt.
+        let mut children = Vec::new();
+        if !self.is_variable {
+            for content in self.node.children() {
+                let name = content.name();
+                let stored = self.stored.and_then(|stored| stored.child(name));
+                let variables = find_variable(self.variables, name);
+                let defaults = find_variable(self.defaults, name);
+                children.push((name, Self::new(Layers { content, stored, variables, defaults })));
+            }
         }
-        let variables = || self.variables.into_iter().flat_map(Node::children);
-        let lower = self.node.children().map(|content| {
-            let stored = self.stored.and_then(|stored| stored.child(content.name()));
-            let variables = variables().find(|variable| is_variable_for(variable.name(), content.name()));
-            (content.name(), Self::new(Layers { content, stored, variables }))
-        });
-        let is_new = |variable: &&Node| {
-            !self.node.children().any(|node| is_variable_for(variable.name(), node.name()))
+
+        // The remaining keys exist only as variables, and take their spelling from the type.
+        let is_in_content = |variable: &Node| {
+            !self.is_variable
+                && self.node.children().any(|node| is_variable_for(variable.name(), node.name()))
         };
-        lower.chain(variables().filter(is_new).map(named)).collect()
+        let named = |source: Self| {
+            let known = known.iter().find(|name| is_variable_for(source.node.name(), name));
+            (known.copied().unwrap_or(source.node.name()), source)
+        };
+        for default in self.defaults.into_iter().flat_map(Node::children) {
+            if !is_in_content(default) {
+                let variables = find_variable(self.variables, default.name());
+                children.push(named(Self::only_defaults(default).with_variables(variables)));
+            }
+        }
+        for variable in self.variables.into_iter().flat_map(Node::children) {
+            if !is_in_content(variable) && find_variable(self.defaults, variable.name()).is_none() {
+                children.push(named(Self::only_variables(variable)));
+            }
+        }
+        children
+    }
+
+    /// Returns the children that a type of this `kind` reads.
+    pub(super) fn entries(self, kind: Kind) -> Vec<(&'de str, Self)> {
+        match kind {
+            Kind::Struct(fields) => self.children(fields),
+            Kind::Enum(variants) => self.variants(variants),
+            Kind::Map => self.children(&[]),
+            Kind::List => self.items(),
+            // The type does not say what it needs, so the names decide.
+            _ if self.has_list_names() => self.items(),
+            _ => self.children(&[]),
+        }
     }
 
     /// Returns the children of the highest layer that has any. So a layer can choose another variant of an enum, or
@@ -82,26 +152,42 @@ impl<'de> Source<'de> {
         children
     }
 
-    /// Returns the children in the order of a list. Variables replace the whole list.
+    /// Returns the children in the order of a list. Variables provide the whole list or nothing of it. Otherwise,
+    /// removing an item from the store would bring in the item of a variable.
     pub(super) fn items(self) -> Vec<(&'de str, Self)> {
-        let mut items = self.variables.map_or(self, Self::variable).children(&[]);
+        let list = match (self.variables, self.stored, self.defaults) {
+            (Some(variables), _, _) => Self::only_variables(variables),
+            (None, None, Some(defaults)) => Self::only_defaults(defaults),
+            (None, _, _) => Self { defaults: None, ..self },
+        };
+        let mut items = list.children(&[]);
         sort_items(&mut items);
         items
     }
 
     /// Whether the names are those of a list, in all layers. A variable with another name makes it a map.
     pub(super) fn has_list_names(self) -> bool {
-        has_list_names(self.node) && self.variables.is_none_or(has_list_names)
+        has_list_names(self.node)
+            && self.variables.is_none_or(has_list_names)
+            && self.defaults.is_none_or(has_list_names)
     }
 
     /// Whether the directory may have other entries as an enum than as a map.
     pub(super) fn may_choose_variant(self) -> bool {
         let has_one_child = |node: &Node| node.children().take(2).count() == 1;
-        match self.variables.or(self.is_variable.then_some(self.node)) {
-            Some(variables) => has_one_child(variables),
-            None => self.stored.is_some_and(has_one_child) && !has_one_child(self.node),
+        if let Some(variables) = self.variables {
+            return has_one_child(variables);
         }
+        if self.stored.is_some_and(has_one_child) {
+            return self.defaults.is_some() || !has_one_child(self.node);
+        }
+        self.defaults.is_some_and(has_one_child)
     }
+}
+
+/// Returns the child of a directory of `variables` that stands for the key `name`.
+pub(super) fn find_variable<'a>(variables: Option<&'a Node>, name: &str) -> Option<&'a Node> {
+    variables?.children().find(|variable| is_variable_for(variable.name(), name))
 }
 
 /// Whether the names are those of a list: `0`, `1`, `2` and so on, or from 1, or of keys created in order.

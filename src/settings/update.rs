@@ -144,7 +144,9 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let file = file.as_ref().map(|(content, path)| (&**content, path.clone()));
         let stored = view.root().descendant(dir).map_or(Content::Missing(0), Content::of);
         let environment = reader.environment.as_ref();
-        let planned = Edit { dir, before, after, stored, file, environment, read: &read }.content()?;
+        let environment_defaults = reader.environment_defaults.as_ref();
+        let edit = Edit { dir, before, after, stored, file, environment, environment_defaults, read: &read };
+        let planned = edit.content()?;
         let checked = reader.snapshot(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
         let changes = Changes::new(store, dir, view.root(), &planned)?;

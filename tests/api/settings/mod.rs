@@ -2,6 +2,7 @@
 
 mod bad_keys;
 mod bools;
+mod environment_defaults;
 #[cfg(feature = "settings-file")]
 mod file_writers;
 #[cfg(feature = "settings-file")]

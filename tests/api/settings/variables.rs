@@ -9,7 +9,7 @@ use crate::any_store;
 use crate::support::run::Run as _;
 
 /// Whether the variables are set. If not, runs the calling test again in a process that has them.
-fn has_variables(variables: &[(&str, &str)]) -> bool {
+pub(super) fn has_variables(variables: &[(&str, &str)]) -> bool {
     if std::env::var_os(variables[0].0).is_some() {
         return true;
     }

@@ -93,14 +93,17 @@ fn decoded(name: &str) -> String {
     name.replace("%2F", "/").replace("%25", "%")
 }
 
-/// Content of the three layers.
+/// Content of the four layers.
 #[derive(Debug, Default)]
 pub(super) struct Layers {
     pub(super) file: Option<Value>,
     /// The same as `file`.
     pub(super) in_file: Files,
     pub(super) stored: Files,
+    /// Variables above the store.
     pub(super) variables: Files,
+    /// Variables below the store.
+    pub(super) defaults: Files,
 }
 
 impl Layers {
@@ -111,7 +114,8 @@ impl Layers {
         }
         let (has_file, has_variables) =
             (cfg!(feature = "settings-file") && random.one_in(2), random.one_in(2));
-        let mut spread = Spread { layers: Self::default(), has_file, has_variables, random };
+        let has_defaults = random.one_in(2);
+        let mut spread = Spread { layers: Self::default(), has_file, has_variables, has_defaults, random };
         let file = spread.place("", &keys);
         let mut layers = spread.layers;
         layers.in_file = file.iter().flat_map(|keys| keys.files("")).collect();
@@ -125,7 +129,7 @@ impl Layers {
         for (name, former) in FORMER_NAMES {
             let has_name = |path: &String| path.split('/').any(|part| part == name);
             // serde refuses a field that is there under two names.
-            if random.one_in(2) && !self.in_file.keys().chain(self.variables.keys()).any(has_name) {
+            if random.one_in(2) && !self.outside_store().map(|(path, _)| path).any(has_name) {
                 let stored = std::mem::take(&mut self.stored).into_iter();
                 self.stored = stored.map(|(path, value)| (renamed(&path, name, former), value)).collect();
             }
@@ -136,11 +140,21 @@ impl Layers {
         self.stored.extend(self.stored.iter().filter_map(newer).collect::<Vec<_>>());
     }
 
-    /// Returns the variables with their names.
-    pub(super) fn environment(&self, prefix: &str) -> impl Iterator<Item = (String, String)> {
-        let name =
-            move |path: &str| format!("{prefix}{}", path.replace('/', "__").replace('-', "_").to_uppercase());
-        self.variables.iter().map(move |(path, value)| (name(path), value.clone().unwrap()))
+    /// Returns the content of the file and of all variables.
+    pub(super) fn outside_store(&self) -> impl Iterator<Item = (&String, &Option<String>)> {
+        self.in_file.iter().chain(&self.variables).chain(&self.defaults)
+    }
+
+    /// Returns the variables with their names. Those below the store have `_DEFAULT` after the prefix.
+    pub(super) fn environment(&self, prefix: &str) -> Vec<(String, String)> {
+        let mut environment = Vec::new();
+        for (suffix, files) in [("", &self.variables), ("_DEFAULT", &self.defaults)] {
+            for (path, value) in files {
+                let name = path.replace('/', "__").replace('-', "_").to_uppercase();
+                environment.push((format!("{prefix}{suffix}{name}"), value.clone().unwrap()));
+            }
+        }
+        environment
     }
 }
 
@@ -154,6 +168,7 @@ struct Spread<'a> {
     layers: Layers,
     has_file: bool,
     has_variables: bool,
+    has_defaults: bool,
     random: &'a mut Random,
 }
 
@@ -171,19 +186,34 @@ impl Spread<'_> {
             return (!in_file.is_empty()).then_some(Keys::Map(in_file));
         }
         let files = keys.files(path);
-        let fits_variable = |(path, value): (&String, &Option<String>)| {
-            !path.contains('%') && value.as_ref().is_some_and(|value| !value.is_empty())
-        };
-        if self.has_variables && self.random.one_in(5) && files.iter().all(fits_variable) {
+        if self.has_variables && self.random.one_in(5) && fit_variables(&files) {
             self.layers.variables.extend(files);
+            self.add_hidden_defaults(path, keys);
+        } else if self.has_defaults && self.random.one_in(3) && fit_variables(&files) {
+            self.layers.defaults.extend(files);
         } else if self.has_file && self.random.one_in(2) {
             return Some(self.in_file(path, keys));
         } else if matches!(path, "/origins" | "/tags") && self.random.one_in(3) {
             self.layers.stored.insert(path.to_owned(), Some(keys.json().to_string()));
+            self.add_hidden_defaults(path, keys);
         } else {
             self.layers.stored.extend(files);
+            self.add_hidden_defaults(path, keys);
         }
         if self.has_file && self.random.one_in(3) { hidden_by(path, keys) } else { None }
+    }
+
+    /// Sometimes adds variables below the store that must have no effect, because a higher layer contains `keys`.
+    fn add_hidden_defaults(&mut self, path: &str, keys: &Keys) {
+        if self.has_defaults
+            && self.random.one_in(3)
+            && let Some(hidden) = hidden_by(path, keys)
+        {
+            let files = hidden.files(path);
+            if fit_variables(&files) {
+                self.layers.defaults.extend(files);
+            }
+        }
     }
 
     /// Returns the part of `keys` for the file. The store can have one item of a list.
@@ -199,6 +229,13 @@ impl Spread<'_> {
         }
         keys
     }
+}
+
+/// Whether variables can express these names and values.
+fn fit_variables(files: &Files) -> bool {
+    files
+        .iter()
+        .all(|(path, value)| !path.contains('%') && value.as_ref().is_some_and(|value| !value.is_empty()))
 }
 
 /// Returns other content for a lower layer, which has no effect below `keys` at `path`.

@@ -103,6 +103,7 @@ fn check<T: Settings>(seed: u64) {
     let (value, layers) = case::<T>(random);
     let store = store_with(&layers.stored);
     let settings = store.settings::<T>(DIR).environment(&prefix(seed));
+    let settings = settings.environment_defaults(&format!("{}_DEFAULT", prefix(seed)));
     #[cfg(feature = "settings-file")]
     let directory = crate::support::directory();
     #[cfg(feature = "settings-file")]
@@ -150,7 +151,7 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
     let mut named = Vec::new();
     Keys::of(&before).differences(&Keys::of(&after), "", &mut named);
     let is_named = |path: &String| named.iter().any(|name| are_nested(name, &current_names(path)));
-    let elsewhere: BTreeSet<_> = layers.in_file.keys().chain(layers.variables.keys()).collect();
+    let elsewhere: BTreeSet<_> = layers.outside_store().map(|(path, _)| path).collect();
     if result.is_err() {
         return assert!(
             elsewhere.into_iter().any(is_named),
@@ -177,7 +178,7 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
 fn check_secrets(store: &Store, layers: &Layers, shown: &str) {
     assert!(!shown.contains(SECRET), "law 4: a secret is shown: {shown}");
     let stored: BTreeSet<_> = layers.stored.values().flatten().collect();
-    let elsewhere = layers.in_file.values().chain(layers.variables.values()).flatten();
+    let elsewhere = layers.outside_store().flat_map(|(_, value)| value);
     let secrets: Vec<_> =
         elsewhere.filter(|text| text.starts_with(SECRET) && !stored.contains(text)).collect();
     for node in store.view().root().descendants_with_hidden() {

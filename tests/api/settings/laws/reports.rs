@@ -28,8 +28,13 @@ pub(super) fn check<T: Settings>(
     let closed = |(path, value): (&String, &Option<String>)| {
         format!("{path}{}", if value.is_some() { "" } else { "/." })
     };
-    let layers_in_order = [("environment", &layers.variables), ("store", &stored), ("file", &layers.in_file)]
-        .map(|(name, layer)| (name, plain_paths(layer.iter().map(closed))));
+    let layers_in_order = [
+        ("environment", &layers.variables),
+        ("store", &stored),
+        ("environment-default", &layers.defaults),
+        ("file", &layers.in_file),
+    ]
+    .map(|(name, layer)| (name, plain_paths(layer.iter().map(closed))));
     let origin =
         |path: &str| layers_in_order.iter().find(|(_, layer)| has(layer, path)).map(|(name, _)| *name);
     let value = Keys::of(&*live.load()).files("");
@@ -41,9 +46,10 @@ pub(super) fn check<T: Settings>(
         // A buffer also gets the keys of another variant in a lower layer.
         let is_in_buffer =
             is_buffered || ["/auth", "/retry", "/ports"].iter().any(|name| path.starts_with(name));
-        // The file can have a value in a list or variant that a higher layer replaces.
-        let is_replaced =
-            reported == ["default"] && origin(&path) == Some("file") && path.split('/').count() > 2;
+        // A lower layer can have a value in a list or variant that a higher layer replaces.
+        let is_replaced = reported == ["default"]
+            && matches!(origin(&path), Some("file" | "environment-default"))
+            && path.split('/').count() > 2;
         assert!(
             reported == [origin(&path).unwrap_or("default")] || is_replaced,
             "law 5: {path}\n{}",

@@ -73,7 +73,7 @@ function origins({ keys, is_truncated }) {
     return { key, cells: [keyLink(key), lines] };
   });
   return rows.length > 0 && section("Origins",
-    ["The environment wins over the store, then come the file and the default.",
+    ["The first of these layers wins: environment, store, environment-default, file, default.",
       is_truncated && " The type has more keys than replicas report."],
     paged(["Key", "Value comes from.wide"], rows));
 }
