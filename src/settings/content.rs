@@ -6,7 +6,7 @@ use super::de::DEPTH_MAX;
 use super::directory;
 use crate::error::Error;
 use crate::model::ids::Index;
-use crate::model::key::Key;
+use crate::model::key::{self, Key};
 use crate::node::Node;
 use crate::tree::Value;
 
@@ -78,6 +78,16 @@ impl Content {
     /// Returns the content if it has a node.
     pub(super) fn existing(&self) -> Option<&Self> {
         (!matches!(self, Self::Missing(_))).then_some(self)
+    }
+
+    /// Whether there is a node at `path`.
+    pub(super) fn contains(&self, path: &str) -> bool {
+        let found = key::parts(path).try_fold(self, |content, name| match content {
+            Self::Directory(children) => children.get(name),
+            Self::List(items) => items.get(name.parse::<usize>().ok()?),
+            Self::Missing(_) | Self::Value(_) | Self::TooDeep => None,
+        });
+        found.and_then(Self::existing).is_some()
     }
 
     pub(super) fn as_directory(&self) -> Option<&Children> {

@@ -81,7 +81,7 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error
 /// Value, with the keys that its type does not use.
 pub(super) struct Reading<T> {
     pub(super) value: T,
-    /// Keys in the store that the type has ignored.
+    /// Keys of all layers that the type has ignored.
     pub(super) unknown: Vec<Key>,
     /// Keys in the store that the type has read as a single value, except each [`Secret`](super::Secret). Only
     /// their values may be recorded.
@@ -231,8 +231,10 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 
     /// Notes that the type does not use the key.
     fn ignore(self) {
-        if !self.source.is_variable {
-            self.hints.unknown.borrow_mut().push(self.node().key().clone());
+        // The names inside a secret are a part of it, and must not leave the file or the environment.
+        let key = self.node().key();
+        if self.source.stored.is_some() || !secret::locate() {
+            self.hints.unknown.borrow_mut().push(key.clone());
         }
     }
 }

@@ -89,8 +89,8 @@ impl Edit<'_> {
     fn read_back(&self, planned: &Content) -> Result<(), Error> {
         let default_variable = |key: &Key| self.environment_defaults?.variable_for_whole(key);
         let is_left_in_lower_layer = |key: &Key, path: &str| {
-            let is_in_file = self.file.as_ref().is_some_and(|(file, _)| has(file, path));
-            !has(&self.after, path) && (is_in_file || default_variable(key).is_some())
+            let is_in_file = self.file.as_ref().is_some_and(|(file, _)| file.contains(path));
+            !self.after.contains(path) && (is_in_file || default_variable(key).is_some())
         };
         let path = match (self.read)(planned) {
             Ok(read) => self.after.difference(&read),
@@ -105,15 +105,15 @@ impl Edit<'_> {
         if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
             return Err(replaced_by_variable(&key, name));
         }
-        if !has(&self.after, &path)
+        if !self.after.contains(&path)
             && let Some(name) = default_variable(&key)
         {
             let reason = format!("this value cannot be removed while the environment variable {name} is set");
             return Err(Error::Refused { key, reason });
         }
         let reason = match &self.file {
-            _ if has(&self.after, &path) => READS_DIFFERENTLY.to_owned(),
-            Some((file, name)) if has(file, &path) => format!("delete this value in the file {name}"),
+            _ if self.after.contains(&path) => READS_DIFFERENTLY.to_owned(),
+            Some((file, name)) if file.contains(&path) => format!("delete this value in the file {name}"),
             _ => "this value cannot be removed, because the type would read its default for a missing key"
                 .to_owned(),
         };
@@ -147,13 +147,6 @@ impl Edit<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether `content` has a node at `path`.
-fn has(content: &Content, path: &str) -> bool {
-    key::parts(path)
-        .try_fold(content, |content, name| content.children()?.remove(name))
-        .is_some_and(|found| found.existing().is_some())
 }
 
 /// Whether `layer` has the value of `leaf` at some key, or in a list in JSON.

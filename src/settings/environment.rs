@@ -55,11 +55,15 @@ impl Environment {
 
     /// Returns the name of a variable for a value below `key`.
     pub(super) fn variable_below(&self, key: &Key) -> Option<&str> {
-        let is_below = |variable: &Key| {
-            let mut parts = variable.parts();
-            key.parts().all(|name| parts.next().is_some_and(|part| is_variable_for(part, name)))
-        };
-        self.names.iter().find(|(variable, _)| is_below(variable)).map(|(_, name)| name.as_str())
+        self.variables_below(key).next()
+    }
+
+    /// Returns the names of all variables for values at or below `key`.
+    pub(super) fn variables_below(&self, key: &Key) -> impl Iterator<Item = &str> {
+        self.names
+            .iter()
+            .filter(move |(variable, _)| stands_for(key, variable))
+            .map(|(_, name)| name.as_str())
     }
 }
 
@@ -71,7 +75,7 @@ pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
 }
 
 /// Whether `variable`, the key of a variable, stands for `key` or for a directory above it.
-fn stands_for(variable: &Key, key: &Key) -> bool {
+pub(super) fn stands_for(variable: &Key, key: &Key) -> bool {
     let mut names = key.parts();
     variable.parts().all(|part| names.next().is_some_and(|name| is_variable_for(part, name)))
 }
@@ -145,7 +149,7 @@ mod tests {
             log_level: "debug".to_owned(),
         };
         assert_eq!(reading.value, expected);
-        assert_eq!(reading.unknown, ["/app/typo"]);
+        assert_eq!(reading.unknown, ["/app/typo", "/app/other"]);
         let variable = |key| environment.variable(&Key::parse(key).unwrap());
         assert_eq!(variable("/app/limits/Free"), Some("APP__LIMITS__FREE"));
         assert_eq!(variable("/app/hosts/0"), Some("APP__HOSTS"));

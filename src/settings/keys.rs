@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::reader::{Reader, Snapshot};
 use super::shape::{Kind, Shape};
 use super::source::{Layer, Source};
+use super::unknown::LocalKey;
 use super::{directory, names};
 use crate::model::codec;
-use crate::model::key::Key;
+use crate::model::key::{self, Key};
 use crate::node::Node;
 
 /// Version of the encoding, and its first byte. 1 and 2 are those of the record around it.
@@ -20,6 +21,10 @@ const FORMAT: u8 = 3;
 
 /// Maximum length of the keys in each list of a report, since a member writes them after each edit.
 const LISTED_BYTES_MAX: usize = 16 << 10;
+
+/// Maximum length of the unknown keys of the file and the environment. They have a limit of their own, so that a
+/// large file which several programs share cannot crowd out a typo in the store.
+const LOCAL_BYTES_MAX: usize = 4 << 10;
 
 /// Maximum number of paths that are traced for a report.
 const TRACES_MAX: usize = 10_000;
@@ -36,6 +41,10 @@ pub(super) struct KeyReport {
     pub(super) origins: BTreeMap<Key, String>,
     /// Keys of the store that the type ignores, with the nearest that it knows.
     pub(super) unknown: BTreeMap<Key, Option<Key>>,
+    /// The same for the file and the environment. In the encoding, these are a part of `unknown`: see
+    /// [`LocalKey::encode`].
+    #[serde(skip)]
+    pub(super) unknown_local: BTreeMap<LocalKey, Option<Key>>,
     /// Patterns of the keys that are or would be read as a [`Secret`](super::Secret).
     pub(super) secrets: BTreeSet<Key>,
     pub(super) is_truncated: bool,
@@ -49,7 +58,36 @@ impl KeyReport {
         if !newest.is_same(&active.node) {
             report.unknown = Walk::run(reader, active, newest).unknown;
         }
+        report.pack_local_keys();
         codec::encode(&(FORMAT, report))
+    }
+
+    /// Moves `unknown_local` into `unknown`, as far as it fits.
+    fn pack_local_keys(&mut self) {
+        // Variables come first, because a file can have far more keys that are meant for other programs.
+        let mut local_keys = Vec::from_iter(std::mem::take(&mut self.unknown_local));
+        local_keys.sort_by_key(|(local, _)| local.variable.is_none());
+
+        let mut bytes = 0;
+        for (local, nearest) in local_keys {
+            let Some(encoded) = local.encode() else { continue };
+            bytes += encoded.len();
+            if bytes > LOCAL_BYTES_MAX {
+                self.is_truncated = true;
+                return;
+            }
+            self.unknown.insert(encoded, nearest);
+        }
+    }
+
+    /// Reverses [`KeyReport::pack_local_keys`].
+    fn unpack_local_keys(&mut self) {
+        for (key, nearest) in std::mem::take(&mut self.unknown) {
+            match LocalKey::decode(&key) {
+                Some(local) => self.unknown_local.insert(local, nearest),
+                None => self.unknown.insert(key, nearest),
+            };
+        }
     }
 
     /// Returns an encoded report that has only `secrets`.
@@ -60,8 +98,10 @@ impl KeyReport {
     /// Decodes reports that follow each other, up to one of a later format.
     pub(super) fn decode_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
         std::iter::from_fn(move || {
-            let (report, length) = codec::decode_prefix(bytes.strip_prefix(&[FORMAT])?).ok()?;
+            let (mut report, length): (Self, _) =
+                codec::decode_prefix(bytes.strip_prefix(&[FORMAT])?).ok()?;
             bytes = &bytes[1 + length..];
+            report.unpack_local_keys();
             Some(report)
         })
     }
@@ -76,6 +116,8 @@ impl KeyReport {
 struct Walk<'a, T> {
     reader: &'a Reader<T>,
     active: &'a Snapshot<T>,
+    /// The directory in the store.
+    stored: &'a Node,
     /// Names from the directory down to the current key, and the visitors of the keys above it.
     path: Vec<&'a str>,
     visitors: Vec<&'static str>,
@@ -92,14 +134,13 @@ impl<'a, T> Walk<'a, T> {
         let exists = source.has_variables() || !directory::is_missing(&content);
         let source = exists.then_some(source);
         let (path, visitors, report) = Default::default();
-        let mut walk = Walk { reader, active, path, visitors, report, listed_bytes: [0; 2], traces: 0 };
+        let mut walk =
+            Walk { reader, active, stored: node, path, visitors, report, listed_bytes: [0; 2], traces: 0 };
         walk.visit(Some(node.key()), node.key(), (reader.trace)(&[]), source);
         // The reading has found those in content that cannot be traced.
         for key in &active.unknown {
-            if !walk.report.unknown.contains_key(key) && walk.reserve(key, true) {
-                walk.report.origins.remove(key);
-                walk.report.unknown.insert(key.clone(), None);
-            }
+            walk.report.origins.remove(key);
+            walk.add_unknown(key, None);
         }
         // It is better to mask too much than to miss a secret.
         let has_secrets = !walk.report.secrets.is_empty() || !active.secrets.is_empty();
@@ -167,7 +208,6 @@ impl<'a, T> Walk<'a, T> {
             self.traces += 1;
             self.path.push(name);
             let (shape, child) = ((self.reader.trace)(&self.path), below(&node_name));
-            let is_stored = source.is_some_and(|source| source.stored.is_some());
             // With `deny_unknown_fields`, the trace fails at the name.
             let is_denied =
                 is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
@@ -178,12 +218,33 @@ impl<'a, T> Walk<'a, T> {
                 let child = child.filter(|_| source.is_some() || is_default);
                 has_listed |= child.is_some();
                 self.visit(child.as_ref(), &pattern, shape, source);
-            } else if let Some(child) = child.filter(|child| is_stored && self.reserve(child, true)) {
-                self.report.unknown.insert(child, nearest(name, known).and_then(below));
+            } else if let Some(child) = child
+                && source.is_some()
+            {
+                self.add_unknown(&child, nearest(name, known).and_then(below));
             }
             self.path.pop();
         }
         has_listed
+    }
+
+    /// Lists a key that the type ignores, once for each layer that contains it. An earlier entry is kept.
+    fn add_unknown(&mut self, key: &Key, nearest: Option<Key>) {
+        let dir = self.stored.key();
+        let is_stored = key::below(key, dir).is_some_and(|path| self.stored.descendant(path).is_some());
+        if is_stored && !self.report.unknown.contains_key(key) && self.reserve(key, true) {
+            self.report.unknown.insert(key.clone(), nearest.clone());
+        }
+
+        let listed = &mut self.report.unknown_local;
+        for local in LocalKey::find_all(self.reader, dir, key) {
+            // The key of a variable is found both in lower case and as the type spells it.
+            let is_listed =
+                local.variable.is_some() && listed.keys().any(|other| other.variable == local.variable);
+            if !is_listed {
+                listed.entry(local).or_insert_with(|| nearest.clone());
+            }
+        }
     }
 
     /// Counts a key that is to be listed. Returns whether there is space for it.

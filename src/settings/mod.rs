@@ -114,6 +114,7 @@ mod summary;
 mod tally;
 #[cfg(all(test, feature = "http"))]
 mod tests;
+mod unknown;
 mod update;
 #[cfg(any(feature = "http", feature = "client"))]
 mod verdict;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Applied;
+use super::unknown::LocalKey;
 use crate::model::key::Key;
 #[cfg(feature = "http")]
 use {
@@ -20,11 +21,24 @@ pub(crate) struct Overview {
     pub(crate) members: Vec<Applied>,
     /// Replicas by key, and by the origin of its value there.
     pub(crate) keys: BTreeMap<Key, BTreeMap<String, Vec<Replicas>>>,
-    /// Keys that no replica knows, with the nearest that one does.
+    /// Keys of the store that no replica knows, with the nearest that one does.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
+    /// Keys in files and environment variables that no replica knows. Version 0.3 does not send them.
+    pub(crate) unknown_local: Vec<UnknownLocalKey>,
     /// Replicas without a report. They may know any key.
     pub(crate) unreported: Vec<Replicas>,
     pub(crate) is_truncated: bool,
+}
+
+/// A key of a file or an environment variable that no replica knows.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UnknownLocalKey {
+    #[serde(flatten)]
+    pub(crate) local: LocalKey,
+    /// The most similar key that the type knows.
+    pub(crate) nearest: Option<Key>,
+    /// The replicas whose file or environment contains the key.
+    pub(crate) replicas: Vec<Replicas>,
 }
 
 /// A member, or some of its mirrors.
@@ -47,6 +61,7 @@ impl Overview {
             for (key, origin) in reports.iter().flat_map(|report| &report.origins).collect::<BTreeSet<_>>() {
                 replicas.add_to(all.keys.entry(key.clone()).or_default().entry(origin.clone()).or_default());
             }
+            all.add_unknown_local(&replicas, &reports);
             all.is_truncated |= reports.iter().any(|report| report.is_truncated);
             for (key, nearest) in reports.into_iter().flat_map(|report| report.unknown) {
                 let known = all.unknown.entry(key).or_default();
@@ -64,10 +79,37 @@ impl Overview {
                 let all_ignore =
                     |key: &Key| !reports.is_empty() && reports.iter().all(|report| ignores(report, key));
                 all.unknown.retain(|key, _| !Outline::are_nested(key, &other) || all_ignore(key));
+
+                // Several types, or several versions of one, can share a file or a prefix of variables.
+                for report in &reports {
+                    all.unknown_local
+                        .retain(|unknown| !report.origins.keys().any(|read| unknown.local.covers(read)));
+                }
             }
         }
         all.unknown.retain(|key, _| key.is_below(dir) && view.get(key).is_ok());
         all
+    }
+
+    /// Adds the unknown local keys in the `reports` of `replicas`, and keeps the list sorted.
+    fn add_unknown_local(&mut self, replicas: &Replicas, reports: &[KeyReport]) {
+        // Replicas count once for a key, even if several of their types report it.
+        let keys: BTreeSet<_> = reports.iter().flat_map(|report| report.unknown_local.keys()).collect();
+        for local in keys {
+            let nearest = reports.iter().find_map(|report| report.unknown_local.get(local)?.clone());
+            match self.unknown_local.binary_search_by(|listed| listed.local.cmp(local)) {
+                Ok(at) => {
+                    let listed = &mut self.unknown_local[at];
+                    listed.nearest = listed.nearest.take().or(nearest);
+                    replicas.add_to(&mut listed.replicas);
+                }
+                Err(at) => {
+                    let new =
+                        UnknownLocalKey { local: local.clone(), nearest, replicas: vec![replicas.clone()] };
+                    self.unknown_local.insert(at, new);
+                }
+            }
+        }
     }
 }
 

@@ -73,6 +73,7 @@ pub(super) struct Snapshot<T> {
     pub(super) version: Version,
     /// Directory that it was read from.
     pub(super) node: Node,
+    /// Keys of all layers that the type does not use.
     pub(super) unknown: Vec<Key>,
     /// Keys whose values may be recorded.
     plain: HashSet<Key>,
@@ -100,7 +101,7 @@ impl<T> Reader<T> {
         index: Index,
     ) -> Result<Snapshot<T>, Problem> {
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
-        let Reading { value, mut unknown, plain, secrets } =
+        let Reading { value, unknown, plain, secrets } =
             self.read(&node, content).map_err(|Refusal { key, reason }| problem(&key, reason))?;
         for check in &self.checks {
             match catch_unwind(AssertUnwindSafe(|| check(&value))) {
@@ -111,9 +112,6 @@ impl<T> Reader<T> {
                 }
             }
         }
-        let is_stored =
-            |key: &Key| key::below(key, node.key()).is_some_and(|path| node.descendant(path).is_some());
-        unknown.retain(is_stored);
         Ok(Snapshot { value, version: (index, 0), node, unknown, plain, secrets })
     }
 

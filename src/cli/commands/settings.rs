@@ -7,6 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
+use crate::model::key::Key;
 use crate::settings::Overview;
 
 pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), Failure> {
@@ -57,8 +58,16 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
         writeln!(out)?;
     }
     for (key, nearest) in &found.unknown {
-        let hint = nearest.as_ref().map(|nearest| format!(": did you mean {}?", terminal::name(nearest)));
-        writeln!(out, "no replica knows {}{}", terminal::name(key), hint.unwrap_or_default())?;
+        writeln!(out, "no replica knows {}{}", terminal::name(key), hint(nearest.as_ref()))?;
+    }
+    for unknown in &found.unknown_local {
+        let what = match &unknown.local.variable {
+            Some(name) => format!("the environment variable {}", terminal::name(name)),
+            None => format!("{} in the file", terminal::name(&unknown.local.key)),
+        };
+        let names: Vec<_> =
+            unknown.replicas.iter().map(|some| replicas(&some.member, some.mirrors)).collect();
+        writeln!(out, "no replica knows {what} ({}){}", names.join(", "), hint(unknown.nearest.as_ref()))?;
     }
     for some in &found.unreported {
         let name = replicas(&some.member, some.mirrors);
@@ -68,6 +77,14 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
         writeln!(out, "further keys are left out: the list has reached its limit")?;
     }
     Ok(())
+}
+
+/// Returns the end of the line about an unknown key, which suggests the `nearest` known one.
+fn hint(nearest: Option<&Key>) -> String {
+    match nearest {
+        Some(nearest) => format!(": did you mean {}?", terminal::name(nearest)),
+        None => String::new(),
+    }
 }
 
 /// Returns the name of a member, or of that many of its mirrors.

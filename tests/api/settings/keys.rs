@@ -50,7 +50,7 @@ impl Api {
     }
 
     #[cfg(feature = "connect")]
-    fn mirror(&self) -> Store {
+    pub(super) fn mirror(&self) -> Store {
         let connector = Store::connector([format!("http://{}", self.0.addresses()[0])]);
         connector.request_timeout(Duration::from_secs(60)).connect().unwrap()
     }

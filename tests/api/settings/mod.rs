@@ -17,5 +17,7 @@ mod live;
 mod optional_file;
 mod round_trip;
 mod types;
+#[cfg(all(feature = "connect", feature = "http", feature = "settings-file"))]
+mod unknown;
 mod variables;
 mod write;

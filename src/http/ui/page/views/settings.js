@@ -21,7 +21,8 @@ export function settingsView({ key }) {
   const settings = query(`settings ${dir}`, path("settings", whole(dir)), POLLED);
   const latest = path("history", whole(dir), { edits: true, recursive: true, limit: 1 });
   const edit = query(latest, latest, { follows: dir }).data?.edits[0];
-  const show = (/** @type {Settings} */ data) => [replicas(data, edit), unknownKeys(data), origins(data)];
+  const show = (/** @type {Settings} */ data) =>
+    [replicas(data, edit), unknownKeys(data), unknownLocalKeys(data), origins(data)];
   return [heading("settings", dir), loaded(settings, show)];
 }
 
@@ -61,6 +62,26 @@ function unknownKeys({ unknown, unreported }) {
     ({ key, cells: [keyLink(key), nearest ? ["Did you mean ", keyLink(nearest), "?"] : "No similar name"] }));
   return rows.length > 0 && section("Unknown keys", "No replica reads these keys, so they have no effect.",
     paged(["Name", "Nearest known name.wide"], rows));
+}
+
+/**
+ * A key that a variable sets on some replicas, or their file if `variable` is null.
+ * @typedef {{key: string, variable: string | null, nearest: string | null, replicas: Replica[]}} LocalKey
+ */
+
+/** @param {Settings & {unknown_local?: LocalKey[]}} settings */
+function unknownLocalKeys({ unknown_local = [] }) {
+  const rows = unknown_local.map((unknown) => {
+    const { key, variable, nearest } = unknown;
+    const source = h("p.origin",
+      badge("info", variable ? "environment" : "file"), h("span.muted", names(unknown.replicas)));
+    const hint = nearest ? ["Did you mean ", keyLink(nearest), "?"] : "No similar name";
+    // The name is not a link, because the store does not contain this key.
+    return { key: `${key} ${variable}`, cells: [h("code", inline(variable ?? key)), source, hint] };
+  });
+  return rows.length > 0 && section("Unknown keys in files and variables",
+    "No replica reads these, so they have no effect. Correct them where the replicas are deployed.",
+    paged(["Key or variable", "Set in", "Nearest known name.wide"], rows));
 }
 
 /** @param {Settings} settings */
