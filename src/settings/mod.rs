@@ -137,6 +137,8 @@ pub use members::Applied;
 pub(crate) use members::{applied, members};
 #[cfg(feature = "http")]
 pub(crate) use mirrored::{member_states, saved_state};
+#[cfg(feature = "client")]
+pub(crate) use names::{decode as decode_name, encode as encode_name};
 pub use reader::Origin;
 #[cfg(feature = "http")]
 pub(crate) use reports::MirrorReporter;

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 const EMPTY: &str = "%";
 
 /// Returns the map key for the name of a node. A name that is not percent-encoded is its own key.
-pub(super) fn decode(name: &str) -> Cow<'_, str> {
+pub(crate) fn decode(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);
     }
@@ -26,7 +26,7 @@ pub(super) fn decode(name: &str) -> Cow<'_, str> {
 }
 
 /// Returns the name of the node for a map key.
-pub(super) fn encode(key: &str) -> Cow<'_, str> {
+pub(crate) fn encode(key: &str) -> Cow<'_, str> {
     let is_dots = matches!(key, "." | "..");
     let is_plain =
         |(at, c): (usize, char)| !(matches!(c, '/' | '%' | '\0') || is_dots || (at == 0 && c == '_'));

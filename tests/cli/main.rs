@@ -32,6 +32,8 @@ mod servers;
 mod service;
 mod serving;
 mod session;
+#[cfg(feature = "settings-file")]
+mod settings_files;
 mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;

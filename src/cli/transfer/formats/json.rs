@@ -7,11 +7,15 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::metadata::{self, Metadata};
+use super::nested::{Converter, Parsed};
 use super::text_of;
-use crate::cli::transfer::document::{Children, Document, FormatError, check_level, children_of, levels};
+use crate::cli::transfer::document::{Children, Document, FormatError, check_level, levels};
 
 /// Parses a file without comments. A field `//` that the user wrote is ignored.
-pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatError> {
+pub(super) fn read(
+    text: &str,
+    converter: &mut Converter,
+) -> Result<(Document, Option<Metadata>), FormatError> {
     let whole: &RawValue = serde_json::from_str(text).map_err(|error| {
         let what = error.to_string();
         let hint = match text.trim_start().as_bytes().first() {
@@ -28,12 +32,12 @@ pub(super) fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatErr
     })?;
     check_level(nesting(text))?;
     if !whole.get().starts_with('{') {
-        return Ok((node(whole, 0)?, None));
+        return Ok((converter.document(node(whole, 0)?)?, None));
     }
     let Fields(mut fields) = parse(whole.get())?;
     let comments: Vec<_> = fields.extract_if(.., |(name, _)| name == metadata::FIELD).collect();
     let metadata = comments.iter().map(|(_, comment)| comment.get()).find(|comment| comment.starts_with('{'));
-    Ok((directory(fields, 0)?, metadata.map(metadata::parse).transpose()?))
+    Ok((converter.document(directory(fields, 0)?)?, metadata.map(metadata::parse).transpose()?))
 }
 
 /// Returns the maximum nesting of objects and lists in a valid text.
@@ -57,7 +61,7 @@ fn nesting(text: &str) -> usize {
 
 /// Reads a valid value. Its parts are parsed separately, so that numbers stay as typed and the parser's limit
 /// of depth does not apply.
-fn node(raw: &RawValue, level: usize) -> Result<Document, FormatError> {
+fn node(raw: &RawValue, level: usize) -> Result<Parsed, FormatError> {
     check_level(level)?;
     let text = raw.get();
     match text.as_bytes().first() {
@@ -67,20 +71,21 @@ fn node(raw: &RawValue, level: usize) -> Result<Document, FormatError> {
             let elements = elements.map(|(number, element)| {
                 node(element, level + 1).map_err(|error| error.below(&number.to_string()))
             });
-            Ok(Document::list(elements.collect::<Result<Vec<_>, _>>()?))
+            Ok(Parsed::List(elements.collect::<Result<Vec<_>, _>>()?))
         }
-        Some(b'"') => Ok(Document::text(parse::<String>(text)?)),
-        _ => Ok(Document::text(text)),
+        Some(b'"') => Ok(Parsed::Text(parse::<String>(text)?.into_bytes())),
+        _ if text == "null" => Ok(Parsed::Null),
+        _ => Ok(Parsed::Unquoted(text.to_owned())),
     }
 }
 
-fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<Document, FormatError> {
+fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<Parsed, FormatError> {
     let mut children = Vec::new();
     for (name, field) in fields {
         let child = node(field, level + levels(&name)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
-    children_of(children).map(Document::Directory)
+    Ok(Parsed::Map(children))
 }
 
 fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, FormatError> {
@@ -157,6 +162,10 @@ fn fields(children: &Children, lists: bool) -> Result<Map<String, Value>, Format
 mod tests {
     use super::*;
 
+    fn read(text: &str) -> Result<(Document, Option<Metadata>), FormatError> {
+        super::read(text, &mut Converter::default())
+    }
+
     fn values(text: &str) -> Vec<String> {
         let Document::Directory(children) = read(text).unwrap().0 else { panic!("{text}") };
         let text = |child| match child {
@@ -168,8 +177,7 @@ mod tests {
 
     #[test]
     fn scalars_are_as_typed() {
-        let typed =
-            ["1.10", "1e3", "-0", "0.30000000000000004", "12345678901234567890123", "1E+2", "true", "null"];
+        let typed = ["1.10", "1e3", "-0", "0.30000000000000004", "12345678901234567890123", "1E+2", "true"];
         assert_eq!(values(&format!("[{}]", typed.join(" , "))), typed);
         assert_eq!(values(r#"["\ud83d\ude00\u00e9\/", ""]"#), ["😀é/", ""]);
     }

@@ -5,6 +5,7 @@
 //!   export   Document ─► json, toml, yaml, env, properties
 //! ```
 //! Services read values as text. So numbers, dates and booleans stay as typed: `1.10`, `0o755`, `yes`.
+//! [`nested`] explains how this relates to the file layer of settings.
 
 mod dumps;
 mod encoding;
@@ -12,6 +13,7 @@ mod env;
 mod json;
 mod json_comments;
 mod metadata;
+mod nested;
 #[cfg(feature = "cli")]
 pub(crate) mod plain;
 mod properties;
@@ -25,6 +27,7 @@ use std::path::Path;
 
 use super::document::{Document, FormatError};
 use crate::cli::args::TextFormat;
+use nested::Converter;
 
 pub(crate) use encoding::decode;
 pub(crate) use metadata::Metadata;
@@ -68,18 +71,33 @@ pub(crate) struct Selection<'a> {
     pub(crate) env_prefix: Option<&'a str>,
 }
 
-/// Parses a whole file for the directory `key`.
+/// Parses a whole file that is not imported, such as the configuration of a server. Lists skip their nulls.
 #[cfg(any(test, feature = "cli"))]
 pub(crate) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
-    read_selected(text, format, key, Selection::default())
+    read_with(text, format, key, Selection::default(), &mut Converter::default())
 }
 
-/// Parses a part of a file for the directory `key`.
+/// Parses a part of a file for an import into the directory `key`.
 pub(crate) fn read_selected(
     text: &str,
     format: TextFormat,
     key: &str,
     selection: Selection<'_>,
+) -> Result<Content, FormatError> {
+    let mut converter = Converter::default();
+    let mut content = read_with(text, format, key, selection, &mut converter)?;
+    converter.check_lists()?;
+    content.notes.extend(converter.notes(key, content.metadata.is_some()));
+    Ok(content)
+}
+
+/// Parses a part of a file, and leaves the remarks about its keys in `converter`.
+fn read_with(
+    text: &str,
+    format: TextFormat,
+    key: &str,
+    selection: Selection<'_>,
+    converter: &mut Converter,
 ) -> Result<Content, FormatError> {
     if selection.document.is_some() && !matches!(format, TextFormat::Yaml | TextFormat::Properties) {
         return Err(FormatError::new(
@@ -98,9 +116,9 @@ pub(crate) fn read_selected(
     }
     let plain = |document| Content { document, ..Content::default() };
     let content = match format {
-        TextFormat::Json => read_json(text, key),
-        TextFormat::Toml => toml::read(text).map(plain),
-        TextFormat::Yaml => yaml::read(text, selection.document).map(plain),
+        TextFormat::Json => read_json(text, key, converter),
+        TextFormat::Toml => toml::read(text, converter).map(plain),
+        TextFormat::Yaml => yaml::read(text, selection.document, converter).map(plain),
         TextFormat::Env => env::read(text, selection.env_prefix),
         TextFormat::Properties => properties::read(text, selection.document).map(plain),
     };
@@ -126,13 +144,13 @@ pub(crate) fn read_selected(
 }
 
 /// Parses a dump, or settings in JSON.
-fn read_json(text: &str, key: &str) -> Result<Content, FormatError> {
+fn read_json(text: &str, key: &str, converter: &mut Converter) -> Result<Content, FormatError> {
     let text = json_comments::blanked(text)?;
     if text.trim().is_empty() {
         return Ok(Content::default());
     }
     dumps::recognise(&text, key).unwrap_or_else(|| {
-        let (document, metadata) = json::read(&text)?;
+        let (document, metadata) = json::read(&text, converter)?;
         Ok(Content { document: Some(document), metadata, ..Content::default() })
     })
 }

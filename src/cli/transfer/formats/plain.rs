@@ -2,7 +2,7 @@
 
 use clap::ValueEnum as _;
 
-use super::Variables;
+use super::{Selection, Variables};
 use crate::cli::args::TextFormat;
 pub use crate::cli::transfer::document::Document;
 
@@ -18,7 +18,9 @@ pub use crate::cli::transfer::document::Document;
 pub fn read_file(bytes: &[u8], format: &str) -> Result<Option<Document>, String> {
     let format = TextFormat::from_str(format, false).expect("the caller names a format");
     let text = super::decode(bytes.to_vec(), format)?;
-    super::read(&text, format, "/").map(|content| content.document).map_err(|error| error.at("/"))
+    super::read_selected(&text, format, "/", Selection::default())
+        .map(|content| content.document)
+        .map_err(|error| error.at("/"))
 }
 
 /// Writes a file as `export` does.

@@ -4,11 +4,12 @@ use toml::de::{DeTable, DeValue};
 use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
+use super::nested::{Converter, Parsed};
 use super::text_of;
-use crate::cli::transfer::document::{Document, FormatError, check_level, children_of, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 use crate::model::key::KEY_PARTS_MAX;
 
-pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
+pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Document>, FormatError> {
     check_nesting(text)?;
     let table = DeTable::parse(text)
         .map_err(|error| FormatError::new(format_args!("not TOML: {}", error.to_string().trim_end())))?;
@@ -16,7 +17,7 @@ pub(super) fn read(text: &str) -> Result<Option<Document>, FormatError> {
     if table.is_empty() {
         return Ok(None);
     }
-    directory(text, table, 0).map(Some)
+    converter.document(directory(text, table, 0)?).map(Some)
 }
 
 /// Rejects a text with deeper nesting than keys can have, before the recursive parser reads it.
@@ -29,7 +30,7 @@ fn check_nesting(text: &str) -> Result<(), FormatError> {
     if is_too_deep { check_level(usize::MAX) } else { Ok(()) }
 }
 
-fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Document, FormatError> {
+fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Parsed, FormatError> {
     check_level(level)?;
     let mut children = Vec::new();
     for (name, field) in table {
@@ -37,24 +38,25 @@ fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Document, F
         let child = node(text, field, level + levels(&name)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
-    children_of(children).map(Document::Directory)
+    Ok(Parsed::Map(children))
 }
 
-fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<Document, FormatError> {
+fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<Parsed, FormatError> {
     let typed = field.span();
     match field.into_inner() {
-        DeValue::String(value) => Ok(Document::text(value)),
+        DeValue::String(value) => Ok(Parsed::Text(value.into_owned().into_bytes())),
         DeValue::Table(table) => directory(text, table, level),
         DeValue::Array(elements) => {
             check_level(level)?;
             let elements = elements.into_iter().enumerate().map(|(number, element)| {
                 node(text, element, level + 1).map_err(|error| error.below(&number.to_string()))
             });
-            Ok(Document::list(elements.collect::<Result<Vec<_>, _>>()?))
+            Ok(Parsed::List(elements.collect::<Result<Vec<_>, _>>()?))
         }
-        DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {
-            Ok(Document::text(&text[typed]))
+        DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) => {
+            Ok(Parsed::Unquoted(text[typed].to_owned()))
         }
+        DeValue::Datetime(_) => Ok(Parsed::Date(text[typed].to_owned())),
     }
 }
 
@@ -81,6 +83,10 @@ fn value(document: &Document, lists: bool) -> Result<toml::Value, FormatError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(text: &str) -> Result<Option<Document>, FormatError> {
+        super::read(text, &mut Converter::default())
+    }
 
     #[test]
     fn scalars_are_as_typed() {

@@ -1,7 +1,7 @@
 //! YAML files.
 //!
 //! ```text
-//!   text ─► events ─► those of one document ─► Node, with aliases and merges resolved ─► Document
+//!   text ─► events ─► those of one document ─► Node, with aliases and merges resolved ─► Parsed ─► Document
 //! ```
 
 mod indentation;
@@ -17,6 +17,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
+use super::nested::Converter;
 use super::several::{Part, choose};
 use crate::cli::transfer::document::{Document, FormatError, check_level};
 use node::{Node, Size};
@@ -37,7 +38,11 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 type Events<'a> = Vec<(Event<'a>, usize)>;
 
 /// Reads the document with this `number`, or the only one.
-pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Document>, FormatError> {
+pub(super) fn read(
+    text: &str,
+    number: Option<NonZeroUsize>,
+    converter: &mut Converter,
+) -> Result<Option<Document>, FormatError> {
     let indented;
     let parts = match parse(text) {
         Ok(parts) => parts,
@@ -50,7 +55,7 @@ pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Do
     let mut reader =
         Reader { events: events.into_iter(), line: 0, anchors: HashMap::new(), aliased: Size::default() };
     let event = reader.next();
-    reader.node(event, 0)?.document(0).map(Some)
+    converter.document(reader.node(event, 0)?.parsed(0)?).map(Some)
 }
 
 /// Returns the events of each document.
@@ -199,12 +204,15 @@ impl<'a> Reader<'a> {
 
     /// Reads the name of a field. As a value, it may have an anchor, or be an alias.
     fn name(&mut self, event: Event<'a>, level: usize) -> Result<String, FormatError> {
-        let Node::Value(name) = self.node(event, level + 1)? else {
-            return Err(FormatError::new(
+        match self.node(event, level + 1)? {
+            Node::Unquoted(name) => Ok(name.to_string()),
+            Node::Value(name) => {
+                String::from_utf8(name.to_vec()).map_err(|_| FormatError::new("a name is not UTF-8"))
+            }
+            Node::List(_) | Node::Mapping(_) => Err(FormatError::new(
                 "a name is a list or a mapping; it should be text, and a template such as {{ x }} needs quotes",
-            ));
-        };
-        String::from_utf8(name.to_vec()).map_err(|_| FormatError::new("a name is not UTF-8"))
+            )),
+        }
     }
 }
 
@@ -237,7 +245,14 @@ fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<N
             .map(|bytes| Node::Value(bytes.into()))
             .map_err(|error| FormatError::new(format_args!("not base64: {error}")));
     }
-    Ok(Node::Value(trimmed(text, style).as_bytes().into()))
+
+    // A tag overrules the style: `!!str null` is text, and `!!null ""` is null.
+    let is_text = match tag {
+        Some(tag) => !matches!(tag.suffix.as_str(), "null" | "bool" | "int" | "float"),
+        None => style != ScalarStyle::Plain,
+    };
+    let text = trimmed(text, style);
+    if is_text { Ok(Node::Value(text.as_bytes().into())) } else { Ok(Node::Unquoted(text.into())) }
 }
 
 /// Removes no-break spaces and the like around a plain scalar, which come from web pages. YAML removes only spaces and
@@ -278,7 +293,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Option<Document>, FormatError> {
-        super::read(text, None)
+        super::read(text, None, &mut Converter::default())
     }
 
     fn at(text: &str, path: &str) -> String {
@@ -293,23 +308,10 @@ mod tests {
 
     #[test]
     fn scalars_are_as_typed() {
-        for typed in [
-            "1.10",
-            "0o755",
-            "0755",
-            "1e3",
-            "yes",
-            "null",
-            "~",
-            "2024-01-02",
-            "1_000",
-            "-0",
-            "a#b",
-            "12:30:45",
-        ] {
+        for typed in ["1.10", "0o755", "0755", "1e3", "yes", "2024-01-02", "1_000", "-0", "a#b", "12:30:45"] {
             assert_eq!(at(&format!("a: {typed}  # comment\r\n"), "a"), typed);
         }
-        assert_eq!(at("a:\nb: 1\n", "a"), "");
+        assert_eq!(at("a: ''\nb: 1\n", "a"), "");
         assert_eq!(at("a: |\n  x: 1\n  y\nb: >-\n  two\n  lines\n", "a"), "x: 1\ny\n");
         // PyYAML, SnakeYAML and Go's package return the same values.
         for (typed, value) in [
@@ -349,6 +351,7 @@ mod tests {
             ("<<: {a: {b: 1}}\na: {c: 2}", "a: {c: 2}"),
             ("<<: {0: {a: 1}, 1: b}", "[{a: 1}, b]"),
             ("<<: {a: 1, b: 2}\n<<: {a: 1, b: 3, c: 4}\nb: 5", "{a: 1, b: 5, c: 4}"),
+            ("<<: {a: x, b: 1}\n<<: {a: 'x'}\nb: ~", "a: x"),
             ("!!str <<: {a: 1}", "'<<': {a: 1}"),
         ] {
             assert_eq!(read(merged).unwrap(), read(written_out).unwrap(), "{merged}");
@@ -378,7 +381,10 @@ mod tests {
     #[test]
     fn a_number_chooses_among_documents() {
         let text = "# a\n---\na: 1\n---\n---\na: !vault x\n---\na: 3\n";
-        let chosen = |number| super::read(text, NonZeroUsize::new(number)).map_err(|error| error.at("/"));
+        let chosen = |number| {
+            super::read(text, NonZeroUsize::new(number), &mut Converter::default())
+                .map_err(|error| error.at("/"))
+        };
         assert_eq!(chosen(1), Ok(read("a: 1").unwrap()));
         assert_eq!(chosen(3), Ok(read("a: 3").unwrap()));
         assert!(chosen(0).unwrap_err().contains("begin in the lines 3, 6, 8; choose one"));
@@ -442,6 +448,7 @@ mod tests {
             ("a: &secret\nb: 1\n", "/a: has a name after & but no value"),
             ("a: !!python/name:b.c\n", "/a: the tag !!python/name:b.c is not supported"),
             ("a: 1\na: 2\n", "/a: occurs twice"),
+            ("a: 1\na:\n", "/a: occurs twice"),
             ("<<: {a: 1, a: 2}\n", "/a: occurs twice"),
             ("<<: {a: 1}\n<<: {a: 2}\n", "/a: has different values from two <<"),
             ("<<: [a]\n", "/<<: should be a mapping"),

@@ -5,17 +5,44 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::cli::transfer::document::{Document, FormatError, check_level, children_of, levels};
+use crate::cli::transfer::document::{FormatError, check_level, levels};
+use crate::cli::transfer::formats::nested::Parsed;
 
 /// Name and value in a mapping.
 pub(super) type Field = (String, Node);
 
 /// A value. An alias shares the content of its anchor.
-#[derive(Clone, PartialEq)]
+#[derive(Clone)]
 pub(super) enum Node {
+    /// Text or bytes, such as a value in quotes.
     Value(Rc<[u8]>),
+    /// A value whose spelling decides whether it is null, a number, a bool or text.
+    Unquoted(Rc<str>),
     List(Rc<[Node]>),
     Mapping(Rc<[Field]>),
+}
+
+/// Nodes are equal if they are stored alike, so `a` equals `"a"`, but `null` differs from `"null"`.
+impl PartialEq for Node {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Value(left), Self::Value(right)) => left == right,
+            (Self::Unquoted(left), Self::Unquoted(right)) => {
+                left == right || (is_null(left) && is_null(right))
+            }
+            (Self::Value(bytes), Self::Unquoted(text)) | (Self::Unquoted(text), Self::Value(bytes)) => {
+                !is_null(text) && **bytes == *text.as_bytes()
+            }
+            (Self::List(left), Self::List(right)) => left == right,
+            (Self::Mapping(left), Self::Mapping(right)) => left == right,
+            _ => false,
+        }
+    }
+}
+
+/// Whether a value without quotes is one of YAML's spellings of null.
+fn is_null(text: &str) -> bool {
+    matches!(text, "" | "~" | "null" | "Null" | "NULL")
 }
 
 /// Size of a node with all nodes below it.
@@ -84,31 +111,34 @@ impl Node {
         let own = Size { keys: 1, ..Size::default() };
         match self {
             Self::Value(value) => Size { bytes: value.len(), ..own },
+            Self::Unquoted(text) => Size { bytes: text.len(), ..own },
             Self::List(elements) => elements.iter().fold(own, |size, element| add(size, "", element)),
             Self::Mapping(fields) => fields.iter().fold(own, |size, (name, child)| add(size, name, child)),
         }
     }
 
     /// Converts a node that is `level` levels below the top of the file.
-    pub(super) fn document(&self, level: usize) -> Result<Document, FormatError> {
+    pub(super) fn parsed(&self, level: usize) -> Result<Parsed, FormatError> {
         check_level(level)?;
         let child =
-            |name: &str, node: &Self| node.document(level + levels(name)).map_err(|error| error.below(name));
+            |name: &str, node: &Self| node.parsed(level + levels(name)).map_err(|error| error.below(name));
         match self {
-            Self::Value(value) => Ok(Document::Value(value.to_vec())),
+            Self::Value(value) => Ok(Parsed::Text(value.to_vec())),
+            Self::Unquoted(text) if is_null(text) => Ok(Parsed::Null),
+            Self::Unquoted(text) => Ok(Parsed::Unquoted(text.to_string())),
             Self::List(elements) => {
-                let mut documents = Vec::new();
+                let mut items = Vec::new();
                 for (number, element) in elements.iter().enumerate() {
-                    documents.push(child(&number.to_string(), element)?);
+                    items.push(child(&number.to_string(), element)?);
                 }
-                Ok(Document::list(documents))
+                Ok(Parsed::List(items))
             }
             Self::Mapping(fields) => {
                 let mut children = Vec::new();
                 for (name, node) in fields.iter() {
                     children.push((name.clone(), child(name, node)?));
                 }
-                children_of(children).map(Document::Directory)
+                Ok(Parsed::Map(children))
             }
         }
     }

@@ -1,0 +1,203 @@
+//! The program and the file layer of settings.
+//!
+//! The law of imports: a file means the same after an import as it does as the file layer, or else the import
+//! names the key that differs.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use serde_json::{Value, json};
+use spinney::Store;
+
+use crate::history::serve;
+use crate::own::{Outcome, run};
+use crate::servers::spinney;
+use crate::support::{Random, directory, quick_and_long, seeds};
+
+/// Names that must mean the same in both ways.
+const NAMES: &[&str] = &[
+    "a",
+    "0",
+    "null",
+    "50%",
+    "a b",
+    "ä",
+    "a.b",
+    "/api/v1",
+    "/",
+    "/a%20b",
+    "https://a.example",
+    "a/",
+    "",
+    "..",
+];
+
+/// Names that have a meaning of their own in an import.
+const AMBIGUOUS_NAMES: &[&str] = &["text/html", "_x", "a%20b", "%"];
+
+/// Values that are valid in all formats, and must mean the same in both ways.
+const VALUES: &[&str] = &["1", "-7", "0.5", "true", "\"\"", "\"null\"", "\"~\"", "\"1.10\"", "[]", "{}"];
+
+/// Values that an import keeps as they are typed.
+const AMBIGUOUS_VALUES: &[&str] = &["1.10", "2.0", "1e3"];
+const AMBIGUOUS_TOML: &[&str] = &["1_000", "0xFF", "0o755", "0b11", "+1", "-0", "+inf", "nan", "1979-05-27"];
+
+/// Writes random values. YAML is written in its subset JSON, so that `serde_json` can parse it for the file layer.
+struct Generator {
+    random: Random,
+    is_toml: bool,
+    /// Whether the next name or value may be ambiguous. A file gets at most one, so that no note covers for another.
+    may_be_ambiguous: bool,
+}
+
+impl Generator {
+    fn pick(&mut self, usual: &[&'static str], ambiguous: &[&'static str]) -> &'static str {
+        let mut choices = usual;
+        if self.may_be_ambiguous && self.random.one_in(4) {
+            self.may_be_ambiguous = false;
+            choices = ambiguous;
+        }
+        choices[self.random.below(choices.len() as u64) as usize]
+    }
+
+    fn value(&mut self, depth: usize) -> String {
+        match self.random.below(4) {
+            0 if depth < 3 => self.map(depth + 1),
+            1 if depth < 3 => format!("[{}, {}]", self.value(depth + 1), self.value(depth + 1)),
+            2 if self.is_toml => self.pick(VALUES, AMBIGUOUS_TOML).to_owned(),
+            _ => self.pick(VALUES, AMBIGUOUS_VALUES).to_owned(),
+        }
+    }
+
+    fn map(&mut self, depth: usize) -> String {
+        let separator = if self.is_toml { " =" } else { ":" };
+        let mut fields = BTreeMap::new();
+        for _ in 0..3 {
+            let name = self.pick(NAMES, AMBIGUOUS_NAMES);
+            let is_null = !self.is_toml && self.random.one_in(5);
+            let value = if is_null { "null".to_owned() } else { self.value(depth) };
+            fields.insert(name, format!("\"{name}\"{separator} {value}"));
+        }
+        format!("{{{}}}", Vec::from_iter(fields.into_values()).join(", "))
+    }
+}
+
+fn call(url: &str, words: &[&str], input: &str) -> Outcome {
+    run(
+        spinney(),
+        &[&["--endpoints", url, "--timeout", "30s", "--total-timeout", "30s"], words].concat(),
+        input,
+    )
+}
+
+/// Replaces the content of `/app` with `text`.
+fn import(url: &str, format: &str, text: &str) -> Outcome {
+    call(url, &["import", "--yes", "--prune", "--format", format, "/app", "-"], text)
+}
+
+/// Returns what settings read if `text` is their file, and the store is empty.
+fn read_as_layer(format: &str, text: &str) -> Value {
+    let scratch = directory();
+    let path = scratch.path().join("app");
+    fs::write(&path, text).unwrap();
+    let store = Store::in_memory();
+    let settings = store.settings::<Value>("/app");
+    let settings = match format {
+        "toml" => settings.file(path, |text| toml::from_str::<toml::Value>(text)),
+        _ => settings.file(path, |text| serde_json::from_str::<Value>(text)),
+    };
+    settings.start().wait().unwrap().load().clone()
+}
+
+fn read_stored(store: &Store) -> Value {
+    store.get("/app").unwrap().deserialize().unwrap()
+}
+
+quick_and_long!(an_import_means_the_same_as_the_file_layer_or_says_why_not, 6, 300);
+
+fn an_import_means_the_same_as_the_file_layer_or_says_why_not(count: u64) {
+    for seed in seeds(0..count) {
+        let format = ["json", "yaml", "toml"][seed as usize % 3];
+        let is_toml = format == "toml";
+        let may_be_ambiguous = seed % 2 == 1;
+        let map = Generator { random: Random(seed), is_toml, may_be_ambiguous }.map(0);
+        let text = if is_toml { format!("top = {map}\n") } else { format!("{{\"top\": {map}}}\n") };
+
+        let store = Store::in_memory();
+        let (_server, url) = serve(&store);
+        let (code, out, err) = import(&url, format, &text);
+        // The empty name is encoded as `%`, so one map cannot contain both.
+        if may_be_ambiguous && err.contains("occurs twice") {
+            continue;
+        }
+        assert_eq!(code, 0, "seed {seed}: {text}{err}");
+
+        // The note about null explains no difference, because null must mean the same.
+        let unquoted = out.replace('"', "");
+        let says_why =
+            unquoted.lines().any(|line| line.contains("(/app/top") && !line.starts_with("omitted"));
+        assert!(may_be_ambiguous || !says_why, "seed {seed} has a needless note: {text}{out}");
+        if !says_why {
+            assert_eq!(read_stored(&store), read_as_layer(format, &text), "seed {seed}: {text}{out}");
+        }
+
+        let (_, exported, _) = call(&url, &["export", "--format", format, "/app"], "");
+        let (_, out, err) = import(&url, format, &exported);
+        assert!(out.ends_with("/app already matches the file\n"), "seed {seed}: {exported}{out}{err}");
+    }
+}
+
+#[test]
+fn each_null_of_yaml_is_no_value() {
+    let store = Store::in_memory();
+    store.set("/app/a", "old").unwrap();
+    let (_server, url) = serve(&store);
+    let nulls = "a:\nb: &none ~\nc: null\nd: Null\ne: NULL\nf: !!null ''\ng: *none\n";
+    let texts = "h: 'null'\ni: !!str ~\nj: ''\nk: !!str\nnull: none\n";
+    let (_, out, err) = import(&url, "yaml", &format!("{nulls}{texts}"));
+    assert!(out.starts_with("omitted 7 keys with null or no value (/app/a, "), "{out}{err}");
+    assert_eq!(read_stored(&store), json!({"h": "null", "i": "~", "j": "", "k": "", "null": "none"}));
+}
+
+#[test]
+fn null_in_a_list_is_refused() {
+    let store = Store::in_memory();
+    let (_server, url) = serve(&store);
+    for (format, text) in [("json", r#"{"hosts": ["a", null]}"#), ("yaml", "hosts:\n- a\n-\n")] {
+        let (code, _, err) = import(&url, format, text);
+        assert!(code == 1 && err.contains("/app/hosts/1: a list cannot contain null"), "{err}");
+    }
+    assert!(store.get("/app").is_err());
+}
+
+#[test]
+fn paths_and_spellings_are_kept_and_named() {
+    let store = Store::in_memory();
+    let (_server, url) = serve(&store);
+    let (_, out, _) = import(&url, "yaml", "/db/url: x\na: True\nb: .inf\nc: 0755\nd: 1.2.3\ne: 30s\n");
+    assert!(out.contains("read / as a path in 1 key (/app/db/url)"), "{out}");
+    assert!(out.contains("kept the spelling of 3 keys (/app/a, /app/b, /app/c)"), "{out}");
+    let expected =
+        json!({"db": {"url": "x"}, "a": "True", "b": ".inf", "c": "0755", "d": "1.2.3", "e": "30s"});
+    assert_eq!(read_stored(&store), expected);
+}
+
+#[test]
+fn the_settings_command_names_a_typo_in_the_file() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        workers: Option<u32>,
+    }
+    let scratch = directory();
+    let path = scratch.path().join("app.json");
+    fs::write(&path, r#"{"wrokers": 4}"#).unwrap();
+    let store = Store::in_memory();
+    let settings = store.settings::<App>("/app").file(path, |text| serde_json::from_str::<Value>(text));
+    let app = settings.start().wait().unwrap();
+    assert_eq!(app.load().workers, None);
+
+    let (_server, url) = serve(&store);
+    let (_, out, _) = call(&url, &["settings", "/app"], "");
+    assert!(out.contains("no replica knows /app/wrokers in the file ("), "{out}");
+    assert!(out.ends_with("): did you mean /app/workers?\n"), "{out}");
+}
