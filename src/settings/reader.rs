@@ -204,7 +204,9 @@ impl<T> Reader<T> {
                 break; // The rest of the path is inside a list in JSON.
             }
             let entries = source.entries((self.trace)(&path).kind);
-            let (name, child) = entries.into_iter().find(|(name, _)| is_variable_for(part, name))?;
+            let (name, child) = entries
+                .into_iter()
+                .find(|(name, child)| child.has_variables() && is_variable_for(part, name))?;
             path.push(name);
             source = child;
         }

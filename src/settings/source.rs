@@ -95,22 +95,31 @@ impl<'de> Source<'de> {
 
     /// Returns the visible children with their names. `known` are the names that the type uses.
     pub(super) fn children(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
+        // The type ignores `log_level` if its field is `log-level`. The variable `LOG_LEVEL` matches both, and must
+        // reach the field. Otherwise, a typo in the store would switch the variable off.
+        let is_misspelt =
+            |name: &str| !known.contains(&name) && known.iter().any(|field| is_variable_for(name, field));
+
         // The store and the file come first, because they know how a name is spelt.
         let mut children = Vec::new();
         if !self.is_variable {
             for content in self.node.children() {
                 let name = content.name();
                 let stored = self.stored.and_then(|stored| stored.child(name));
-                let variables = find_variable(self.variables, name);
-                let defaults = find_variable(self.defaults, name);
-                children.push((name, Self::new(Layers { content, stored, variables, defaults })));
+                let mut layers = Layers { content, stored, variables: None, defaults: None };
+                if self.has_variables() && !is_misspelt(name) {
+                    layers.variables = find_variable(self.variables, name);
+                    layers.defaults = find_variable(self.defaults, name);
+                }
+                children.push((name, Self::new(layers)));
             }
         }
 
         // The remaining keys exist only as variables, and take their spelling from the type.
         let is_in_content = |variable: &Node| {
+            let mut names = self.node.children().map(Node::name);
             !self.is_variable
-                && self.node.children().any(|node| is_variable_for(variable.name(), node.name()))
+                && names.any(|name| is_variable_for(variable.name(), name) && !is_misspelt(name))
         };
         let named = |source: Self| {
             let known = known.iter().find(|name| is_variable_for(source.node.name(), name));

@@ -97,3 +97,19 @@ fn a_bad_variable_is_named_unless_the_store_hides_it() {
     store.set("/app/poolSize", 2).unwrap();
     assert_eq!(start(&store).unwrap().load().pool_size, 2);
 }
+
+#[test]
+fn a_key_in_the_wrong_case_does_not_switch_a_variable_off() {
+    if !has_variables(&[("POD__POOLSIZE", "4")]) {
+        return;
+    }
+    let store = any_store();
+    store.set("/app/PoolSize", 9).unwrap();
+    let below = start(&store).unwrap();
+    let above = store.settings::<App>("/app").environment("POD").start().wait().unwrap();
+    for app in [below, above] {
+        assert_eq!(app.load().pool_size, 4);
+        assert_eq!(app.origin("poolSize"), Origin::Environment("POD__POOLSIZE".to_owned()));
+        assert_eq!(app.unknown(), ["/app/PoolSize"]);
+    }
+}
