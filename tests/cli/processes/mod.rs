@@ -3,6 +3,7 @@
 
 mod cluster;
 mod counters;
+mod deploys;
 mod enabling_v3;
 mod encryption;
 mod forwarding;

@@ -1,0 +1,89 @@
+//! [`Replica`]: one running process of the [service](super::service).
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use super::service::{self, OPTIONS_VARIABLE, Options, REPLY_PREFIX, Reply};
+use crate::support::wait_until;
+
+/// Maximum wait for a reply. It only keeps a replica that hangs from blocking the test forever.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The version of Spinney that a replica or a server is built with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    Current,
+    /// Version 0.3, which has mirrors, but neither verdicts nor a limit on how far back a start may go.
+    Earlier,
+}
+
+/// Returns the path of the service as built with 0.3, if `.ci/run upgrades` has provided it.
+pub(super) fn earlier_service() -> Option<PathBuf> {
+    std::env::var_os("SPINNEY_OLD_SERVICE").map(PathBuf::from)
+}
+
+/// A running process. Dropping this kills it.
+pub(super) struct Replica {
+    pub(super) release: Release,
+    child: Child,
+    replies: Receiver<Reply>,
+}
+
+impl Replica {
+    /// Starts the process. Its settings start with the first call of [`Replica::ask`].
+    pub(super) fn spawn(release: Release, options: &Options) -> Self {
+        let mut command = match release {
+            Release::Earlier => Command::new(earlier_service().unwrap()),
+            Release::Current => {
+                let mut command = Command::new(std::env::current_exe().unwrap());
+                command.args(["--exact", "processes::deploys::replica::child", "--ignored", "--nocapture"]);
+                command
+            }
+        };
+        command.env(OPTIONS_VARIABLE, serde_json::to_string(options).unwrap());
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+
+        // A pipe cannot be read with a timeout, so a thread passes the replies on.
+        let output = BufReader::new(child.stdout.take().unwrap());
+        let (sender, replies) = mpsc::channel();
+        std::thread::spawn(move || {
+            for line in output.lines().map_while(Result::ok) {
+                if let Some((_, reply)) = line.split_once(REPLY_PREFIX) {
+                    let _ = sender.send(serde_json::from_str(reply).unwrap());
+                }
+            }
+        });
+        Self { release, child, replies }
+    }
+
+    pub(super) fn ask(&self) -> Reply {
+        writeln!(self.child.stdin.as_ref().unwrap()).expect("the replica has crashed");
+        self.replies.recv_timeout(REPLY_TIMEOUT).expect("the replica does not answer")
+    }
+
+    /// Shuts the process down cleanly, and waits until it has exited.
+    pub(super) fn stop(mut self) {
+        drop(self.child.stdin.take());
+        wait_until("the replica exits", || self.child.try_wait().unwrap().is_some());
+        assert!(self.child.wait().unwrap().success());
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Runs the service, if [`Replica::spawn`] has started this process.
+#[test]
+#[ignore = "runs in a child process"]
+fn child() {
+    if std::env::var_os(OPTIONS_VARIABLE).is_some() {
+        service::main().unwrap();
+    }
+}
