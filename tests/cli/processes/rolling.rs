@@ -80,17 +80,35 @@ fn an_import_raises_the_index_during_an_upgrade() {
 /// Needs `SPINNEY_OLD_PROGRAM`, as the tests before.
 #[test]
 #[ignore = "long"]
-fn the_v3_api_waits_for_the_last_upgrade_and_ends_the_way_back() {
+fn the_v3_api_is_served_only_if_all_members_know_it() {
     let Some(old) = std::env::var_os("SPINNEY_OLD_PROGRAM") else {
         eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
         return;
     };
-    let has_key = |cluster: &Cluster, member: usize| {
-        let reply = call(cluster.members[member].clients, "POST", "/v3/kv/range", Some(r#"{"key": "L2E="}"#));
-        reply.is_ok_and(|reply| reply.text().contains(r#""value":"MQ==""#))
-    };
-    let mut cluster = Cluster::of_version(old.as_ref());
+    let cluster = Cluster::of_version(old.as_ref());
     wait_until("a write", || cluster.set(0, "/a", "1"));
+    if knows_v3(&old) {
+        v3_stays_on_during_the_upgrade_and_the_way_back(cluster, &old);
+    } else {
+        v3_waits_for_the_last_upgrade_and_ends_the_way_back(cluster, &old);
+    }
+}
+
+fn v3_stays_on_during_the_upgrade_and_the_way_back(mut cluster: Cluster, old: &OsStr) {
+    wait_until("the new cluster has enabled v3", || has_key(&cluster, 0));
+    for program in [None, Some(PathBuf::from(old))] {
+        for member in 0..3 {
+            cluster.stop(member);
+            cluster.members[member].program.clone_from(&program);
+            cluster.start(member, "new");
+            cluster.wait_until_well();
+            cluster.wait_until_whole(member);
+            wait_until("all members serve v3", || (0..3).all(|member| has_key(&cluster, member)));
+        }
+    }
+}
+
+fn v3_waits_for_the_last_upgrade_and_ends_the_way_back(mut cluster: Cluster, old: &OsStr) {
     for member in 0..3 {
         assert!(!has_key(&cluster, 0), "v3 is served beside a member of an earlier version");
         cluster.stop(member);
@@ -109,6 +127,18 @@ fn the_v3_api_waits_for_the_last_upgrade_and_ends_the_way_back() {
     cluster.members[2].program = None;
     cluster.start(2, "new");
     wait_until("v3 is served again", || has_key(&cluster, 2));
+}
+
+/// Whether a member's v3 API returns the value 1 for the key `/a`.
+fn has_key(cluster: &Cluster, member: usize) -> bool {
+    let reply = call(cluster.members[member].clients, "POST", "/v3/kv/range", Some(r#"{"key": "L2E="}"#));
+    reply.is_ok_and(|reply| reply.text().contains(r#""value":"MQ==""#))
+}
+
+/// Whether `program` can serve the v3 API, as versions from 0.3 on can.
+fn knows_v3(program: &OsStr) -> bool {
+    let (_, help, _) = run(Command::new(program), &["serve", "--help"], "");
+    help.contains("--enable-v3")
 }
 
 /// Whether `program` is version 0.1, which has no command `history`. Version 0.2 also prints 0.1.0 for `--version`.
