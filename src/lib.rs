@@ -395,6 +395,8 @@ mod manual {
     struct EtcdV3;
     #[doc = include_str!("../docs/settings.md")]
     struct Settings;
+    #[doc = include_str!("../docs/settings-changes.md")]
+    struct SettingsChanges;
     #[cfg(all(feature = "connect-tls", feature = "http"))]
     #[doc = include_str!("../docs/mirrors.md")]
     struct Mirrors;
