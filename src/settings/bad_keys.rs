@@ -16,6 +16,9 @@ const REPLACEMENTS_MAX: usize = 32;
 pub(super) struct BadKeys {
     /// The bad keys with their reasons, in the order in which the type reads them.
     pub(super) found: Vec<Refusal>,
+    /// Errors at, above or below a key that was replaced. The replacement may have caused them: deleting a bad value leads
+    /// to "the key is missing".
+    pub(super) doubtful: Vec<Refusal>,
     /// The keys and directories that were replaced. Further bad keys can be hidden below these.
     replaced: Vec<Key>,
     /// The scratch copy, if the type could read it in the end. Otherwise there may be more bad keys anywhere.
@@ -25,7 +28,8 @@ pub(super) struct BadKeys {
 impl BadKeys {
     /// Lists the bad keys of `content`. Each is replaced by its value in `good`, or deleted if `good` has none.
     pub(super) fn find<T>(reader: &Reader<T>, content: &Node, good: &Node) -> Self {
-        let mut bad_keys = Self { found: Vec::new(), replaced: Vec::new(), repaired: None };
+        let mut bad_keys =
+            Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
         let mut scratch = content.clone();
         loop {
             let Err(refusal) = reader.read(&scratch, &reader.with_file(&scratch)) else {
@@ -37,8 +41,9 @@ impl BadKeys {
             }
             let next = key_to_replace(&refusal.key, &scratch, good);
 
-            // A replacement can cause an error of its own, such as "the key is missing". That is no fault of `content`.
-            if !bad_keys.replaced.iter().any(|replaced| replaced.is_nested_with(&refusal.key)) {
+            if bad_keys.replaced.iter().any(|replaced| replaced.is_nested_with(&refusal.key)) {
+                bad_keys.doubtful.push(refusal);
+            } else {
                 bad_keys.found.push(refusal);
             }
 
@@ -50,7 +55,7 @@ impl BadKeys {
 
     /// Whether the search has shown that the type can read `key`.
     pub(super) fn is_known_good(&self, key: &Key) -> bool {
-        self.repaired.is_some() && !self.replaced.iter().any(|replaced| replaced.is_nested_with(key))
+        self.repaired.is_some() && !self.replaced.iter().any(|replaced| key.is_within(replaced))
     }
 }
 

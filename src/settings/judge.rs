@@ -20,8 +20,10 @@ use crate::watch::Watch;
 /// The replicas that a verdict counts: all that have not stopped.
 const COUNTED: &[Presence] = &[Presence::Running, Presence::Unknown];
 
-/// Returns a verdict for each directory of settings at, above or below `key` that the changes after `previous` and up to
-/// `index` have changed. Without `previous`, these are the changes of the edit that contains the change `index`.
+/// Returns the verdicts on a client's edit: one for each directory of settings that it has changed, at, above or below `key`.
+///
+/// The edit consists of the changes after `previous` and up to `index`. Without `previous`, it is the transaction to which
+/// the change `index` belongs.
 ///
 /// The store must have reached `index`. The caller has to check that the user may read the directories.
 pub(crate) fn verdicts(store: &Store, key: &Key, previous: Option<Index>, index: Index) -> Vec<Verdict> {
@@ -49,7 +51,7 @@ pub(super) fn verdicts_with(
 
     let mut verdicts = Vec::new();
     let mut a_guard_may_accept = false;
-    for dir in directories {
+    for dir in directories.into_iter().filter(|dir| written.may_touch(dir)) {
         // The timeline is read second, so that it contains each edit that a report refers to.
         let fleet = read_fleet(&dir);
         let mut timeline = Timeline::read(store, &dir, written.previous, store.index());
@@ -67,10 +69,10 @@ pub(super) fn verdicts_with(
         verdicts.push(verdict);
     }
 
-    // If guards disagree, a deploy is probably under way, and the edit is meant for the new version. Otherwise one revert
-    // is enough, even if the edit is in several nested directories. The innermost needs the fewest rights.
+    // If the edit is in several nested directories, one revert is enough, and the innermost needs the fewest rights.
     let innermost = verdicts.iter().rposition(|verdict| verdict.take_back);
     for (position, verdict) in verdicts.iter_mut().enumerate() {
+        // If guards disagree, a deploy is probably under way, and the edit is meant for the new version.
         verdict.take_back = innermost == Some(position) && !a_guard_may_accept;
     }
     verdicts
@@ -100,6 +102,14 @@ impl Written {
             },
             _ => Self { previous: after, index, transaction: None },
         }
+    }
+
+    /// Returns `false` if `dir` is certainly unchanged. This saves reading the timelines of all directories below a key.
+    fn may_touch(&self, dir: &Key) -> bool {
+        let Some(edit) = &self.transaction else { return true };
+        // The edit log leaves out the changes of keys with a TTL.
+        let is_complete = edit.changes.len() as u64 == self.index.get() - self.previous.get();
+        !is_complete || edit.changes.iter().any(|change| change.key().is_nested_with(dir))
     }
 
     /// Returns the edits of `timeline` that these changes belong to.
@@ -135,6 +145,7 @@ fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Op
         take_back: false,
         unknown: BTreeMap::new(),
         from_file: Vec::new(),
+        overridden: BTreeMap::new(),
     };
 
     let mut reasons = BTreeMap::new();
@@ -172,6 +183,15 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
     for (key, nearest) in &overview.unknown {
         if view.get(key).is_ok() && edits.iter().any(|edit| edit.touches(key)) {
             verdict.unknown.insert(key.clone(), nearest.clone());
+        }
+    }
+
+    for (key, origins) in &overview.keys {
+        if let Some(replicas) = origins.get("environment")
+            && view.get(key).is_ok()
+            && edits.iter().any(|edit| edit.touches(key))
+        {
+            verdict.overridden.insert(key.clone(), replicas.iter().map(|some| some.mirrors.max(1)).sum());
         }
     }
 

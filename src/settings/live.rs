@@ -348,7 +348,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     }
 
     /// Submits the record again if `recorded` fails for lack of a leader. Otherwise, the other members would not
-    /// learn of the active value here until the next change. Once it is written, deletes the copies that it has outdated.
+    /// learn of the active value here until the next change. Once it is written, cleans up the copies of older states.
     pub(super) fn retry_record(self: &Arc<Self>, recorded: RecordWrite) {
         let Some(recorded) = recorded else { return };
         let shared = Arc::downgrade(self);

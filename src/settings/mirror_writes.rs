@@ -11,7 +11,6 @@ use super::record::{self, EXPIRY};
 use super::summary::Summary;
 use super::tally::{self, Tally, Write};
 use crate::engine::Pending;
-use crate::error::Error;
 use crate::model::codec;
 use crate::model::event::Change;
 use crate::model::ids::{Index, MemberId};
@@ -22,7 +21,7 @@ use crate::store::{Store, block_on};
 /// about further directories are ignored. One that does not exist gets a summary only while half of them are free.
 pub(super) const DIRECTORIES_MAX: usize = 256;
 
-/// The writes that bring the store up to date with a [`Tally`]. They run without its lock, so that reports never wait.
+/// The writes that bring the store up to date with a [`Tally`]. They run without its lock, so that no report waits for a commit.
 pub(super) struct MirrorWrites {
     timeline: Timeline,
     /// The index to which the mark has to rise.
@@ -32,11 +31,17 @@ pub(super) struct MirrorWrites {
     summary: Option<Write>,
 }
 
-/// The result of [`MirrorWrites::run`].
+/// [`MirrorWrites`] whose summary is on its way.
+pub(super) struct SubmittedWrites {
+    summary: Option<Pending<Vec<Arc<Change>>>>,
+    outcome: WriteOutcome,
+}
+
+/// The result of [`MirrorWrites`].
 pub(super) struct WriteOutcome {
-    /// The applied index, if the mark needs no further write for it.
+    /// The index to which the mark was raised. `None` if there was none, or if that has failed.
     marked: Option<Index>,
-    /// Whether the summary has described any mirrors.
+    /// Whether the writes have described any mirrors.
     had_mirrors: bool,
     has_failed: bool,
 }
@@ -50,8 +55,9 @@ impl MirrorWrites {
         Self { timeline, applied: tally.unmarked, kept: tally.kept_states(), summary }
     }
 
-    /// Makes the writes as `member`, and waits for them.
-    pub(super) fn run(self, store: &Store, dir: &Key, member: MemberId) -> WriteOutcome {
+    /// Writes the mark and the copies, which is rarely needed, and submits the summary of `member`. The caller can submit
+    /// those of other directories before it waits, so that they share a commit.
+    pub(super) fn submit(self, store: &Store, dir: &Key, member: MemberId) -> SubmittedWrites {
         // The mark comes first. Once a verdict says that an edit is applied, no start may go behind it, even if this
         // member crashes and its summary expires.
         let mut marked = self.applied;
@@ -68,17 +74,27 @@ impl MirrorWrites {
         }
 
         let had_mirrors = self.summary != Some(Write::Delete);
-        let result = match self.summary {
-            Some(Write::Put(summary, counts)) => put_summary(store, dir, member, summary, counts),
-            Some(Write::Renew) => renew_summary(store, dir, member),
+        let summary = match self.summary {
+            Some(Write::Put(summary, counts)) => Some(put_summary(store, dir, member, summary, counts)),
+            Some(Write::Renew) => Some(renew_summary(store, dir, member)),
+            Some(Write::OnlyCounts(counts)) => Some(put_only_counts(store, dir, member, counts)),
             Some(Write::Delete) => {
-                // A summary that cannot be deleted expires.
                 let _ = delete_summary(store, dir, member).wait();
-                Ok(())
+                None
             }
-            None => Ok(()),
+            None => None,
         };
-        WriteOutcome { marked, had_mirrors, has_failed: result.is_err() }
+        SubmittedWrites {
+            summary,
+            outcome: WriteOutcome { marked, had_mirrors, has_failed: marked != self.applied },
+        }
+    }
+}
+
+impl SubmittedWrites {
+    pub(super) fn wait(mut self) -> WriteOutcome {
+        self.outcome.has_failed |= self.summary.is_some_and(|summary| summary.wait().is_err());
+        self.outcome
     }
 }
 
@@ -103,7 +119,7 @@ fn put_summary(
     member: MemberId,
     mut summary: Summary,
     counts: Counts,
-) -> Result<(), Error> {
+) -> Pending<Vec<Arc<Change>>> {
     let key = Summary::key(dir, member);
     keep_secrets(store, dir, &format!("{key}-secrets"), &summary);
 
@@ -115,19 +131,34 @@ fn put_summary(
         .txn()
         .put(&key, |put| put.value(summary.encode()).ttl(EXPIRY))
         .put(Counts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(EXPIRY));
-    transaction.commit().map(drop)
+    transaction.submit()
 }
 
-fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Result<(), Error> {
+fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<Change>>> {
     let key = Summary::key(dir, member);
     let transaction = store
         .txn()
         .put(&key, |put| put.refresh().ttl(EXPIRY))
         .put(Counts::key(&key), |put| put.refresh().ttl(EXPIRY));
-    transaction.commit().map(drop)
+    transaction.submit()
 }
 
-/// Submits the deletion of the summary and the counts that `member` has written about `dir`.
+fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -> Pending<Vec<Arc<Change>>> {
+    let summary_key = Summary::key(dir, member);
+    let mut transaction = store.txn();
+    if store.get(&summary_key).is_ok() {
+        transaction = transaction.delete(&summary_key);
+    }
+
+    let key = Counts::key(&summary_key);
+    let value = counts.encode(store.engine().config().value_bytes);
+    let is_unchanged = store.get(&key).is_ok_and(|stored| stored.value() == value);
+    transaction
+        .put(key, |put| if is_unchanged { put.refresh() } else { put.value(value) }.ttl(EXPIRY))
+        .submit()
+}
+
+/// Submits the deletion of the summary and the counts that `member` has written about `dir`. If that fails, they expire.
 pub(super) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Arc<Change>> {
     let key = Summary::key(dir, member);
     drop(store.remove(&key).submit());

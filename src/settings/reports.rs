@@ -221,13 +221,18 @@ impl Writer {
     /// Writes the summaries of `dirs` that need it, and waits for the results.
     fn write(&self, dirs: &[Key], now: Duration) {
         let member = self.store.engine().identity().member;
+        let mut submitted = Vec::new();
         for dir in dirs {
+            // The edits are read under the lock, so that no report can refer to a newer one.
             let mut table = self.table.lock();
             let Some(tally) = table.tallies.get_mut(dir) else { continue };
             let writes = MirrorWrites::prepare(&self.store, dir, tally, now);
             drop(table);
+            submitted.push((dir, writes.submit(&self.store, dir, member)));
+        }
 
-            let outcome = writes.run(&self.store, dir, member);
+        for (dir, writes) in submitted {
+            let outcome = writes.wait();
             if let Some(tally) = self.table.lock().tallies.get_mut(dir) {
                 outcome.record_in(tally, self.now());
             }

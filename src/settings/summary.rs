@@ -57,10 +57,15 @@ impl Summary {
         codec::encode(&(FORMAT, self))
     }
 
+    /// Returns the member whose summary has this name.
+    pub(super) fn member_of(name: &str) -> Option<MemberId> {
+        u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
+    }
+
     pub(super) fn decode(node: &Node) -> Option<(MemberId, Self)> {
-        let member = u64::from_str_radix(node.name().strip_prefix(NAME_PREFIX)?, 16).ok()?;
+        let member = Self::member_of(node.name())?;
         let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
-        Some((MemberId::new(member), summary))
+        Some((member, summary))
     }
 
     /// Returns the summaries of all members about `dir`.

@@ -46,7 +46,7 @@ pub(super) struct Tally {
     keys: BTreeSet<Arc<[u8]>>,
     /// Number of the mirrors that have reported since the last step.
     fresh_reports: usize,
-    /// The greatest index that a mirror has applied and that the mark may lack. It stays when that mirror leaves.
+    /// The greatest index that a mirror has reported since the mark was last raised. It stays when that mirror leaves.
     pub(super) unmarked: Option<Index>,
     /// Whether the first summary has been written, or has failed. Until then, the store shows none of these mirrors.
     pub(super) is_announced: bool,
@@ -87,6 +87,8 @@ struct Mirror {
 pub(super) enum Write {
     Put(Summary, Counts),
     Renew,
+    /// All mirrors have long been silent. The summary goes, so that `applied` stops waiting, but the counts stay.
+    OnlyCounts(Counts),
     Delete,
 }
 
@@ -162,6 +164,7 @@ impl Tally {
         }
         let summary = self.summary(now).map(|summary| (summary, self.counts(timeline)));
         let write = match &summary {
+            None if !self.mirrors.is_empty() => Write::OnlyCounts(self.counts(timeline)),
             None if self.is_deleted => {
                 self.due = now + RENEWAL_INTERVAL;
                 return None;
@@ -196,8 +199,9 @@ impl Tally {
             let (count, example) = groups.entry(situation).or_insert((0, state));
             *count += 1;
 
-            // States that are older than the timeline cannot be told apart, so choose the index that is safe: a start
-            // may go back to that of a group that refuses, and a verdict takes that of any other group as applied.
+            // States that are older than the timeline end up in one group, so choose the safe index. If the group refuses,
+            // that is the greatest, because a start may go back to it. Otherwise it is the smallest, because a verdict
+            // counts all edits up to it as applied.
             let is_safer =
                 if problem.is_some() { state.index > example.index } else { state.index < example.index };
             if is_safer {
@@ -333,7 +337,7 @@ mod tests {
                 match write {
                     Some(Write::Put(summary, _)) => stored = Some((summary, now)),
                     Some(Write::Renew) => stored.as_mut().unwrap().1 = now,
-                    Some(Write::Delete) => stored = None,
+                    Some(Write::Delete | Write::OnlyCounts(_)) => stored = None,
                     None => prop_assert!(stored.as_ref().is_none_or(|(_, time)| now < *time + RENEWAL_INTERVAL)),
                 }
                 let counted = mirrors.values().filter(|(index, time)| *index == edit || now < *time + SILENCE_MAX);

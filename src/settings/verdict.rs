@@ -27,7 +27,8 @@ pub(crate) struct Verdict {
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
     pub(crate) refusals: Vec<Objection>,
-    /// Whether the directory was changed again after this edit. A revert would undo that change, too.
+    /// Whether the directory was changed again after this edit. The counts may then refer to the newer content, and a
+    /// revert would undo that change, too.
     pub(crate) is_superseded: bool,
     /// Whether a client that verifies its edits should undo this one, because the replicas' guards refuse it.
     pub(crate) take_back: bool,
@@ -35,6 +36,8 @@ pub(crate) struct Verdict {
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
     /// Items of lists that come from a replica's file, now that the edit has deleted items in the store.
     pub(crate) from_file: Vec<Key>,
+    /// Keys of the edit that an environment variable overrides, each with the number of those replicas.
+    pub(crate) overridden: BTreeMap<Key, u64>,
 }
 
 /// One reason why replicas do not apply an edit.
@@ -45,6 +48,7 @@ pub(crate) struct Objection {
     pub(crate) reason: String,
     /// Number of replicas that give this reason.
     pub(crate) replicas: u64,
-    /// Whether an earlier edit has caused the problem. This edit is then stored, but not active until `key` is corrected.
+    /// Whether these replicas were behind before this edit, and it has not written `key`. The edit is then stored, but not
+    /// active until the problem is corrected.
     pub(crate) is_older: bool,
 }

@@ -11,6 +11,10 @@ pub(super) fn success(verdict: &Verdict) -> Option<String> {
     if verdict.applied == 0 || verdict.applied < total(verdict) {
         return None;
     }
+    // In these cases, the replicas have accepted the directory, but may not run with the value that was written.
+    if verdict.is_superseded || !verdict.overridden.is_empty() {
+        return None;
+    }
     Some(format!("{}: applied by {}", name(&verdict.directory), share(verdict.applied, verdict)))
 }
 
@@ -20,6 +24,11 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     let mut lines = Vec::new();
     if total(verdict) == 0 {
         lines.push(format!("warning: {directory}: no replica is running, so nothing has checked the edit"));
+    }
+    if verdict.is_superseded && total(verdict) > 0 {
+        lines.push(format!(
+            "warning: {directory}: another edit has followed at once, so the replicas may have read only the newer content"
+        ));
     }
     if verdict.refusing > 0 {
         lines.extend(refusals(verdict));
@@ -31,6 +40,10 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     for (key, nearest) in &verdict.unknown {
         let hint = nearest.as_ref().map(|nearest| format!(": did you mean {}?", name(nearest)));
         lines.push(format!("warning: no replica knows {}{}", name(key), hint.unwrap_or_default()));
+    }
+    for (key, replicas) in &verdict.overridden {
+        let replicas = share(*replicas, verdict);
+        lines.push(format!("warning: an environment variable overrides {} on {replicas}", name(key)));
     }
     for key in &verdict.from_file {
         lines.push(format!(
@@ -55,7 +68,10 @@ fn refusals(verdict: &Verdict) -> Vec<String> {
         if verdict.refusals.len() > 1 {
             line += &format!(" ({})", share(objection.replicas, verdict));
         }
-        if objection.is_older {
+        if objection.is_older && objection.key == verdict.directory {
+            // A failed check names no key, so either edit may be its cause.
+            line += "; the content before this edit was not active either";
+        } else if objection.is_older {
             line += "; an earlier edit has caused this, so correct that first";
         }
         lines.push(line);

@@ -12,7 +12,7 @@ mod messages;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::client::{ChangeRange, ClientError, Cluster, Deadline, VerdictReply};
+use super::client::{ChangeRange, ClientError, Cluster, Deadline, VerdictReply, whole_directory};
 use super::context::CommandContext;
 use super::failure::{Failure, exit};
 use crate::settings::Verdict;
@@ -27,7 +27,7 @@ pub(crate) enum Undo {
     Automatic,
     /// Only the user can decide to revert, because the command has failed halfway.
     Manual,
-    /// The command has ended the history, so no revert reaches the state before it.
+    /// The command has raised the store's index, which clears the history. So no revert reaches the state before it.
     Impossible,
 }
 
@@ -113,7 +113,7 @@ fn check_edit(
         lines.push(messages::not_verified("this user may not read the whole directory of the settings"));
     }
     if undo == Undo::Impossible && reply.verdicts.is_empty() && !reply.is_incomplete {
-        // The server finds the directories that an edit has changed in its history, which this command has ended.
+        // The server finds the directories that an edit has changed in its history, which this command has cleared.
         lines.push(messages::not_verified(
             "the history has ended; use `spinney settings DIR` to see the replicas",
         ));
@@ -174,7 +174,7 @@ fn take_back(context: &CommandContext, cluster: &Cluster, verdict: &Verdict) -> 
             // An edit is taken back only if the replicas run with the state just before it. So wait until they have
             // applied the revert, or a second bad edit that follows at once could stay. The result does not matter.
             if let Some(changes) = cluster.take_writes().of_settings {
-                let _ = wait_for_verdicts(context, cluster, b"/", changes);
+                let _ = wait_for_verdicts(context, cluster, &whole_directory(&verdict.directory), changes);
             }
             VerdictFailure::TakenBack(failure(&messages::taken_back(verdict)))
         }

@@ -72,8 +72,8 @@ impl Remembered {
 
     /// Returns the states for a cache whose content is `image`.
     pub(super) fn into_cached(mut self, image: &Image) -> Vec<CachedSettings> {
-        // Record that unchanged values are still current. Once the edit log has moved on, only the index can show that
-        // they are as new as those of a replica that has started later.
+        // Give values that are still current the newest index. Another replica may report a later index for the same
+        // values, and once the edit log has moved on, the cached ones would seem to be behind that floor.
         for state in &mut self.states {
             if let (Some(SentNode(active)), Some(current)) =
                 (&state.content, image.root.descendant(&state.directory))

@@ -12,6 +12,7 @@ use crate::model::codec;
 use crate::model::ids::Index;
 use crate::model::key::Key;
 use crate::node::Node;
+use crate::settings::record::EXPIRY;
 use crate::settings::{directory, names};
 use crate::store::{Store, View};
 use crate::tree::Value;
@@ -67,14 +68,18 @@ pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
 pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
     let config = store.engine().config();
     let existing = list(&store.view(), dir);
-    let is_saved = existing.iter().any(|copy| copy.contains(kept));
+    if let Some(copy) = existing.iter().find(|copy| copy.contains(kept)) {
+        return cancel_expiry(store, &key_of(dir, copy.until));
+    }
     // An operator who switches the edit log off may do so to keep replaced secrets off the disk.
-    if is_saved || existing.len() >= COPIES_PER_DIRECTORY_MAX || config.edits.edits == 0 {
+    if existing.len() >= COPIES_PER_DIRECTORY_MAX || config.edits.edits == 0 {
         return Ok(());
     }
 
     let from = match timeline.state_number(kept) {
+        // The state is older than all that the edits can restore.
         0 => return Ok(()),
+        // It is the oldest known state, and may have begun long before the timeline.
         1 => timeline.last_earlier_write,
         _ => timeline.start_of_state(kept),
     };
@@ -97,9 +102,30 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     }
 }
 
-/// Submits the deletion of the copy whose period ends at `until`.
-pub(crate) fn delete(store: &Store, dir: &Key, until: Index) {
-    drop(store.remove(key_of(dir, until)).submit());
+/// Makes the copy at `key` permanent again, if [`discard`] has given it a TTL.
+#[cfg(feature = "http")]
+fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
+    let copy = store.get(key)?;
+    if copy.deadline().is_some() {
+        store.set(key, copy.value())?;
+    }
+    Ok(())
+}
+
+/// Gets rid of the copy whose period ends at `until`, without waiting for the writes.
+pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
+    let key = key_of(dir, until);
+    // The mirrors that keep this state may only be reconnecting. If the edit log has dropped the state, it could not be
+    // saved again, so give them time to return.
+    let is_irreplaceable = until < store.engine().state().edits().oldest();
+    if is_irreplaceable {
+        if store.get(&key).is_ok_and(|copy| copy.deadline().is_none()) {
+            drop(store.put(key).refresh().ttl(EXPIRY).submit());
+        }
+        return;
+    }
+
+    drop(store.remove(key).submit());
     // This fails while the directory contains other copies.
     drop(store.remove(directory_of(dir)).dir().submit());
 }

@@ -6,14 +6,18 @@
 use serde::{Deserialize, Serialize};
 
 use super::ReplicaGroup;
-use crate::model::codec;
+use crate::model::ids::MemberId;
 use crate::model::settings_fallback::Standing;
+use crate::model::{codec, key};
 use crate::node::Node;
 use crate::settings::summary::{MirrorProblem, Summary};
 use crate::store::View;
 
 /// Version of the encoding, and its first byte. Smaller numbers belong to the other kinds of values in the same directory.
 const FORMAT: u8 = 6;
+
+/// End of the key, after the key of the summary.
+const KEY_SUFFIX: &str = "-counts";
 
 /// The mirrors of one member that follow one directory, grouped by active state, problem and guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +31,7 @@ pub(in crate::settings) struct Counts {
 impl Counts {
     /// Returns the key of the counts that belong to the summary at `summary_key`.
     pub(in crate::settings) fn key(summary_key: &str) -> String {
-        format!("{summary_key}-counts")
+        format!("{summary_key}{KEY_SUFFIX}")
     }
 
     /// Encodes the counts. The smallest groups become `others` until the result fits into `bytes_max`.
@@ -48,6 +52,20 @@ impl Counts {
         if node.modified() < summary.modified() {
             return None;
         }
+        Self::decode(&node)
+    }
+
+    /// Returns the counts in `node` with their member, if they have no summary. A summary leaves out mirrors that have long
+    /// been silent, and is deleted if all are. A verdict still has to name those mirrors.
+    pub(super) fn without_summary(view: &View, node: &Node) -> Option<(MemberId, Self)> {
+        let summary_key = node.key().strip_suffix(KEY_SUFFIX)?;
+        if view.get(summary_key).is_ok() {
+            return None;
+        }
+        Some((Summary::member_of(key::name(summary_key))?, Self::decode(node)?))
+    }
+
+    fn decode(node: &Node) -> Option<Self> {
         codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()
     }
 

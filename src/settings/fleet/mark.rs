@@ -2,7 +2,7 @@
 //!
 //! The reports of mirrors disappear when the mirrors stop. Without the mark, a deploy that stops all old replicas first
 //! would leave no trace of their values, and the new version could start with much older ones. A member's record has no
-//! TTL, so a member raises the mark for itself only when its record is about to lose its index.
+//! TTL, so a member raises the mark for itself only before its record expires, or is replaced by one with older values.
 //!
 //! The value is the index as decimal text. It never decreases.
 
@@ -20,7 +20,7 @@ use crate::store::{Store, View};
 /// Directory of all marks.
 pub(crate) const MARKS: &str = "/_spinney/applied";
 
-/// Maximum number of marks. They are never deleted, and a user who may only read can cause them to be written.
+/// Maximum number of marks. They have no TTL, and a user who may only read can cause them to be written.
 const MARKS_MAX: usize = 4_096;
 
 /// Maximum number of tries if other members raise the mark at the same moment. They nearly always write the same index.
@@ -58,10 +58,27 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
         Err(_) => {
             // A directory that has never existed has no earlier states, so its mark would only use up the limit.
             let has_existed = view.get(dir).is_ok() || !timeline.edits.is_empty();
-            let marks = view.get(MARKS).map_or(0, |all| all.children().count());
-            (has_existed && marks < MARKS_MAX).then(|| put.if_absent().submit())
+            if !has_existed {
+                return None;
+            }
+            if are_full(&view) {
+                drop(store.remove(mark_of_deleted_directory(&view)?).submit());
+            }
+            Some(put.if_absent().submit())
         }
     }
+}
+
+/// Whether the number of marks has reached its limit.
+pub(crate) fn are_full(view: &View) -> bool {
+    view.get(MARKS).is_ok_and(|all| all.children().count() >= MARKS_MAX)
+}
+
+/// Returns the key of the oldest mark whose directory no longer exists.
+fn mark_of_deleted_directory(view: &View) -> Option<Key> {
+    let all = view.get(MARKS).ok()?;
+    let unused = all.children().filter(|mark| view.get(names::decode(mark.name())).is_err());
+    unused.min_by_key(|mark| mark.modified()).map(|mark| mark.key().clone())
 }
 
 fn key_of(dir: &Key) -> String {

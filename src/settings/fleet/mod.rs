@@ -33,10 +33,13 @@ use counts::Counts;
 #[derive(Debug, Default)]
 pub(super) struct Fleet {
     pub(super) mark: Option<Index>,
+    /// Whether the store has reached its limit of marks, so that mirrors may have run without leaving one.
+    pub(super) are_marks_full: bool,
     pub(super) groups: Vec<(Presence, ReplicaGroup)>,
     /// The earlier states in copies and records. Copies come first, because a record leaves some values out.
     pub(super) saved: Vec<SavedState>,
-    /// Whether there are mirrors whose guards are not known one by one, such as those of a member that runs 0.3.
+    /// Whether it is unknown for some mirrors what they have applied and whether they have a guard. That is the case if
+    /// their member runs 0.3, or if they form too many groups.
     pub(super) is_inexact: bool,
 }
 
@@ -90,7 +93,8 @@ impl Fleet {
         of_record: impl Fn(&StoredRecord) -> Presence,
         of_member: impl Fn(MemberId) -> Presence,
     ) -> Self {
-        let mut fleet = Self { mark: mark::read(view, dir), ..Self::default() };
+        let mut fleet =
+            Self { mark: mark::read(view, dir), are_marks_full: mark::are_full(view), ..Self::default() };
         for copy in copies::list(view, dir) {
             fleet.saved.push(SavedState { index: copy.until, record: None });
         }
@@ -100,6 +104,8 @@ impl Fleet {
                 fleet.add_member(of_record(&stored), stored);
             } else if let Some((member, summary)) = Summary::decode(&node) {
                 fleet.add_mirrors(of_member(member), summary, Counts::read(view, &node));
+            } else if let Some((member, counts)) = Counts::without_summary(view, &node) {
+                fleet.groups.extend(counts.groups.into_iter().map(|group| (of_member(member), group)));
             }
         }
 
@@ -152,7 +158,7 @@ impl Fleet {
             let mut groups = self.groups_that_are(&[Presence::Running]);
             let is_kept = groups.any(|group| copy.contains(group.standing.active));
             if floor > copy.until && !is_kept {
-                copies::delete(store, dir, copy.until);
+                copies::discard(store, dir, copy.until);
             }
         }
     }

@@ -24,8 +24,8 @@ use crate::watch::{Filter, Recorded};
 pub(crate) struct Timeline {
     /// All edits after this index are known. Earlier ones were dropped by the store, or were not asked for.
     pub(crate) known_since: Index,
-    /// The newest write up to `known_since` that can be told from the indexes of the nodes. A deletion leaves no such
-    /// trace, so there may have been one between the two indexes.
+    /// The last write before the known edits, taken from the modification indexes of the nodes. A deletion leaves no node
+    /// behind, so there may have been one between this write and `known_since`.
     pub(crate) last_earlier_write: Index,
     /// The edits, oldest first.
     pub(crate) edits: Vec<DirectoryEdit>,

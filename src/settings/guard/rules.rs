@@ -48,6 +48,10 @@ fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Nod
             return Err(bad);
         }
     }
+    // A struct that validates itself reports an error only after its bad fields were replaced.
+    if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
+        return Err(bad);
+    }
 
     // The program's checks need a whole value, so they run on the copies in which the bad keys were replaced.
     if let (Some(before), Some(after)) = (&bad_before.repaired, &bad_after.repaired)

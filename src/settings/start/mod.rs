@@ -68,7 +68,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
             let (live, recorded) = Live::start(&store, dir.clone(), reader, has_guard, own, first)?;
             if !has_leader {
-                // Without a majority, the local data is what there is. The record is written when there is one.
+                // The start must not wait for a leader, so the record is written in the background.
                 live.0.retry_record(recorded);
             } else if let Some(recorded) = recorded {
                 match recorded.await {

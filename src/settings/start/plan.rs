@@ -35,8 +35,10 @@ pub(in crate::settings) fn plan(
     let floor = floor(question, fleet, timeline);
     let candidates = match floor {
         Some(floor) => states_down_to(floor, question, fleet, timeline),
-        // Mirrors of a server that ran 0.3 have left no mark, so the lack of a floor does not prove that none has run.
-        None if starter == Starter::Mirror => states_before_the_bad_key(question, timeline),
+        // No replica is known to have run, so there is no fleet to fall behind. That is uncertain if marks were left out.
+        None if starter == Starter::Mirror && !fleet.are_marks_full => {
+            states_before_the_bad_key(question, timeline)
+        }
         None => Vec::new(),
     };
     FallbackPlan { floor, awaits_reports: fleet.awaits_report_on(timeline.last_change()), candidates }
@@ -68,7 +70,7 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
         && one.reason.bytes().take(COMPARED_REASON_BYTES).eq(other.reason.bytes().take(COMPARED_REASON_BYTES))
 }
 
-/// Lists the earlier states that have lasted until `floor` or longer, newest first.
+/// Lists the state at `floor` and those after it, newest first, without the current one.
 fn states_down_to(
     floor: Index,
     question: &FallbackQuestion,
@@ -95,7 +97,7 @@ fn states_down_to(
         }
     }
 
-    // The sort is stable, so a record, which leaves some values out, stays the last source of its state.
+    // Several sources can have the same state. The stable sort keeps records last, because they leave some values out.
     states.sort_by_key(|(index, _)| Reverse(*index));
     let candidate = |(index, source)| Candidate {
         index,

@@ -1,4 +1,4 @@
-//! The bytes of marks, copies and counts, which later versions have to read, and the limits of copies.
+//! The bytes of marks, copies and counts, which later versions have to read, and their limits.
 
 use crate::model::ids::Index;
 use crate::model::key::Key;
@@ -55,4 +55,33 @@ fn a_directory_has_three_copies_at_most_and_none_that_is_larger_than_a_value() {
         save_copy_of(&store, value);
     }
     assert_eq!(copies::list(&store.view(), &dir()).len(), 3);
+}
+
+#[test]
+fn a_copy_that_could_not_be_saved_again_waits_for_its_mirrors_to_return() {
+    let store = Store::builder().edits(1).history(1).open().unwrap();
+    let kept = save_copy_of(&store, "v");
+    store.set("/other", 1).unwrap();
+    let expires = || store.get(format!("/_spinney/copies/%2Fa/{kept}")).unwrap().deadline().is_some();
+
+    copies::discard(&store, &dir(), kept);
+    store.put("/other").submit().wait().unwrap();
+    assert!(expires());
+    copies::save(&store, &dir(), &Timeline::default(), kept).unwrap();
+    assert!(!expires());
+}
+
+#[test]
+fn at_the_limit_of_marks_only_that_of_a_deleted_directory_makes_space() {
+    let store = Store::in_memory();
+    for n in 0..4_096 {
+        store.txn().set(format!("/{n}"), 1).set(format!("/_spinney/applied/%2F{n}"), 1).commit().unwrap();
+    }
+    let applied = store.set("/a/b", 1).unwrap().index();
+    assert!(mark::submit(&store, &dir(), applied).is_none());
+
+    store.delete("/7").unwrap();
+    mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
+    assert_eq!(mark::read(&store.view(), &dir()), Some(applied));
+    assert!(store.get("/_spinney/applied/%2F7").is_err());
 }

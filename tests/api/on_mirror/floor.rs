@@ -79,7 +79,7 @@ fn a_new_version_fails_to_start_even_after_all_old_mirrors_have_stopped() {
 }
 
 #[test]
-fn a_mirror_starts_from_the_copy_when_the_edits_are_gone_and_the_repair_deletes_it() {
+fn a_mirror_starts_from_the_copy_when_the_edits_are_gone_and_the_repair_lets_it_expire() {
     let member = forgetful_member();
     let running = start::<Old>(&member).unwrap();
     forget_edits(&member);
@@ -92,7 +92,8 @@ fn a_mirror_starts_from_the_copy_when_the_edits_are_gone_and_the_repair_deletes_
     assert_eq!(late.app.problem().unwrap().key, "/app/timeout");
 
     member.store.set("/app/timeout", 31).unwrap();
-    wait_until("the copy is deleted", || member.store.list("/_spinney/copies").unwrap().is_empty());
+    let copies = || member.store.list("/_spinney/copies/%2Fapp").unwrap();
+    wait_until("the copy has a TTL", || copies().iter().all(|copy| copy.deadline().is_some()));
 }
 
 #[test]

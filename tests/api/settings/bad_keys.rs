@@ -95,6 +95,29 @@ fn a_struct_that_is_missing_or_incomplete_can_be_filled_key_by_key() {
     assert_eq!(app.problem(), None);
 }
 
+#[test]
+fn a_bad_field_does_not_hide_that_an_edit_makes_its_struct_invalid() {
+    #[derive(Deserialize)]
+    #[serde(try_from = "BTreeMap<String, u32>")]
+    struct Range;
+
+    impl TryFrom<BTreeMap<String, u32>> for Range {
+        type Error = &'static str;
+
+        fn try_from(fields: BTreeMap<String, u32>) -> Result<Self, Self::Error> {
+            if fields["min"] <= fields["max"] { Ok(Self) } else { Err("min is above max") }
+        }
+    }
+
+    let store = any_store();
+    write(&store, &[("min", "1"), ("max", "5"), ("step", "1")]).unwrap();
+    drop(store.settings::<Range>("/app").start().wait().unwrap());
+    store.set("/app/step", "one").unwrap();
+    let _range = store.settings::<Range>("/app").guard().start().wait().unwrap();
+    assert_eq!(refused_key(store.set("/app/min", 9)), "/app");
+    store.set("/app/min", 2).unwrap();
+}
+
 #[cfg(feature = "settings-file")]
 #[test]
 fn a_guard_lets_no_item_of_the_file_into_a_list_of_the_store() {

@@ -145,3 +145,42 @@ fn removing_an_item_warns_that_the_file_fills_the_gap() {
     let (code, _, err) = fleet.run(&["rm", "/db/hosts/0"]);
     assert!(code == 0 && err.contains("/db/hosts/0 now comes from a replica's file"), "{err}");
 }
+
+/// The test runs again in a process of its own, which has the variable.
+#[test]
+fn an_edit_that_a_variable_overrides_is_not_called_applied() {
+    if std::env::var_os("PINNED__POOL").is_none() {
+        let mut test = Command::new(std::env::current_exe().unwrap());
+        test.env("PINNED__POOL", "10");
+        let (code, out, _) = run(test, &["an_edit_that_a_variable_overrides_is_not_called_applied"], "");
+        return assert!(code == 0 && out.contains("1 passed"), "{out}");
+    }
+    let fleet = Fleet::new();
+    let _plain = fleet.guarded::<App>();
+    let _pinned = fleet.replica::<App>(|mirror| mirror.settings("/app").environment("PINNED"));
+    let (_, _, err) = fleet.run(&["set", "/app/pool", "30"]);
+    assert_eq!(err, "warning: an environment variable overrides /app/pool on 1 of 2 replicas\n");
+    assert_eq!(fleet.run(&["set", "/app/workers", "3"]).2, "");
+}
+
+#[test]
+fn an_edit_that_another_writer_replaces_at_once_is_not_called_applied() {
+    let fleet = Fleet::new();
+    let other_writer = fleet.store.clone();
+    // The check runs between the command's write and its verdict.
+    let check =
+        move |app: &App| if app.pool == 30 { other_writer.set("/app/pool", 40).map(drop) } else { Ok(()) };
+    let _replica = fleet.replica(|mirror| mirror.settings("/app").check(check));
+    let (code, _, err) = fleet.run(&["set", "/app/pool", "30"]);
+    assert!(code == 0 && err.contains("another edit has followed at once"), "{err}");
+}
+
+#[test]
+fn a_repair_that_fails_a_check_is_not_blamed_on_the_typo() {
+    let fleet = Fleet::new();
+    let check = |app: &App| if app.pool < 100 { Ok(()) } else { Err("too large") };
+    let _replica = fleet.replica(|mirror| mirror.settings("/app").check(check));
+    fleet.run(&["set", "/app/pool", "2O"]);
+    let (_, _, err) = fleet.run(&["set", "/app/pool", "200"]);
+    assert!(err.contains("/app: too large; the content before this edit was not active either"), "{err}");
+}

@@ -20,7 +20,8 @@
  *   unknown: Record<string, string | null>, unreported: Replica[], is_truncated: boolean}} Settings
  * @typedef {{directory: string, index: number, previous: number, applied: number, refusing: number,
  *   silent: number, refusals: {key: string, reason: string, is_older: boolean}[], take_back: boolean,
- *   unknown: Record<string, string | null>, from_file: string[]}} Verdict
+ *   unknown: Record<string, string | null>, from_file: string[], overridden: Record<string, number>,
+ *   is_superseded: boolean}} Verdict
  * @typedef {KeyNode & {token: number, mode: string, holds?: boolean, since?: number}} Contender
  * @typedef {{key: string, contenders: Contender[]}} NamedLock
  * @typedef {{id: string, name: string, role: string, reachable: boolean, lag?: number, mirrors?: number,

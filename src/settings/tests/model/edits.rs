@@ -28,6 +28,7 @@ impl World<'_> {
             9 => vec![("pool", None)],
             10 | 11 => vec![set("hosts/0", "a"), set("hosts/1", "b")],
             12 | 13 => vec![("hosts/0", None)],
+            14 => vec![set("pool", "2O"), set("workers", "many")],
             _ => Vec::new(),
         };
         edit.retain(|(path, value)| value.is_some() || self.content().descendant(path).is_some());

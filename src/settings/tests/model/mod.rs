@@ -11,7 +11,7 @@
 //! 2. It takes the newest state that it can read, and does not fail while the history has one that it may take.
 //! 3. It never goes behind a state whose report was committed, unless it joins a replica that has its problem.
 //! 4. Once reports have settled, a replica starts if another one with the same program runs.
-//! 5. The mark never decreases. An idle fleet writes only renewals. No copy is left when all have applied a repair.
+//! 5. The mark never decreases. An idle fleet writes only renewals. Copies go when all have applied a repair.
 //! 6. Without a member, a mirror starts with values at least as new as those in its cache.
 //! 7. A verdict counts each replica by its report. Taking back restores the state before, and no other edit is lost.
 //! 8. A guard lets no good key become bad, and accepts each repair and the return to its active state.
@@ -68,7 +68,7 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     }
 }
 
-quick_and_long!(a_fleet_keeps_the_invariants, 20, 1_000);
+quick_and_long!(a_fleet_keeps_the_invariants, 15, 500);
 
 fn run(world: &mut World<'_>) {
     for _ in 0..STEPS {

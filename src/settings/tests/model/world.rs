@@ -205,10 +205,14 @@ impl<'a> World<'a> {
 
     /// Lets a server write what its mirrors have reported.
     pub(super) fn write_summary(&mut self, number: usize) {
+        // Sometimes so much time has passed that mirrors which are behind count as silent.
+        let seconds = if self.below(5) == 0 { 40 } else { 0 };
         let server = &mut self.servers[number];
+        server.now += Duration::from_secs(seconds);
         let writes = MirrorWrites::prepare(&self.store, &dir(), &mut server.tally, server.now);
         writes
-            .run(&self.store, &dir(), MemberId::new(number as u64))
+            .submit(&self.store, &dir(), MemberId::new(number as u64))
+            .wait()
             .record_in(&mut server.tally, server.now);
         self.floor = self.floor.max(server.newest_applied);
         self.note(format!("server {number} has written"));
@@ -297,7 +301,8 @@ impl<'a> World<'a> {
 
     /// Checks a fleet in which all replicas have applied and reported the current content.
     pub(super) fn check_idle_fleet(&mut self) {
-        assert!(copies::list(&self.store.view(), &dir()).is_empty(), "a copy has outlasted the repair");
+        let copies = self.store.list("/_spinney/copies/%2Fapp").unwrap_or_default();
+        assert!(copies.iter().all(|copy| copy.deadline().is_some()), "a copy has outlasted the repair");
 
         // Watchers get all changes but renewals.
         let writes = self.store.watch("/_spinney").recursive().start().unwrap();

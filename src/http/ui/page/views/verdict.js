@@ -120,12 +120,18 @@ function warnings(verdict) {
   if (total(verdict) === 0) {
     lines.push(["No replica of ", directory, " is running, so nothing has checked the edit."]);
   }
+  if (verdict.is_superseded && total(verdict) > 0) {
+    lines.push("Another edit has followed at once, so the replicas may have read only the newer content.");
+  }
   if (verdict.refusing > 0) {
     lines.push(`It is not active on ${share(verdict.refusing, verdict)}.`);
   }
   for (const { key, reason, is_older: isOlder } of verdict.refusals) {
-    const cause = isOlder && " An earlier edit has caused this, so correct that first.";
-    lines.push([keyText(key), ": ", inline(reason), ".", cause]);
+    // A failed check names the directory and no key, so either edit may be its cause.
+    const cause = key === verdict.directory
+      ? " The content before this edit was not active either."
+      : " An earlier edit has caused this, so correct that first.";
+    lines.push([keyText(key), ": ", inline(reason), ".", isOlder && cause]);
   }
   if (verdict.silent > 0) {
     lines.push(`There is no answer from ${share(verdict.silent, verdict)}.`);
@@ -133,6 +139,9 @@ function warnings(verdict) {
   for (const [key, nearest] of Object.entries(verdict.unknown)) {
     const hint = nearest !== null && [" Did you mean ", keyText(nearest), "?"];
     lines.push(["No replica knows ", keyText(key), ".", hint]);
+  }
+  for (const [key, replicas] of Object.entries(verdict.overridden)) {
+    lines.push(["An environment variable overrides ", keyText(key), ` on ${share(replicas, verdict)}.`]);
   }
   for (const key of verdict.from_file) {
     lines.push([keyText(key), " now comes from a replica's file. To remove an item, write the whole list."]);
