@@ -397,6 +397,9 @@ mod manual {
     struct Settings;
     #[doc = include_str!("../docs/settings-changes.md")]
     struct SettingsChanges;
+    #[cfg(feature = "settings-file")]
+    #[doc = include_str!("../docs/settings-layers.md")]
+    struct SettingsLayers;
     #[cfg(all(feature = "connect-tls", feature = "http"))]
     #[doc = include_str!("../docs/mirrors.md")]
     struct Mirrors;

@@ -151,8 +151,6 @@ impl<T: Send + Sync + 'static> Live<T> {
         let FirstValue { snapshot, problem, content, index } = first;
         #[cfg(feature = "tracing")]
         problem.iter().for_each(report_problem);
-        #[cfg(feature = "tracing")]
-        report_unknown(&snapshot.unknown, &[]);
 
         let reader = Arc::new(reader);
         let active_content = Arc::new(Mutex::new(snapshot.node.clone()));
@@ -172,6 +170,8 @@ impl<T: Send + Sync + 'static> Live<T> {
             next_updates: 0,
             has_ended: false,
         };
+        #[cfg(feature = "tracing")]
+        report_unknown(&progress.keys, &[]);
         let watch = store.watch(&dir).recursive().since(index.next()).start()?;
         let shared = Arc::new(Shared {
             dir,
@@ -243,7 +243,8 @@ impl<T: Send + Sync + 'static> Live<T> {
         self.0.reader.origin(node, &self.0.reader.with_file(node), &key)
     }
 
-    /// Returns the keys in the store that the type does not use, such as misspelt ones. They are no error,
+    /// Returns the keys that the type does not use, such as misspelt ones, from the store, the file and the
+    /// environment. [`Live::origin`] tells where each is set. They are no error,
     /// because old replicas meet new keys during an upgrade. With `flatten`, serde does not report them.
     #[must_use]
     pub fn unknown(&self) -> Vec<Key> {
@@ -262,11 +263,33 @@ fn report_problem(problem: &Problem) {
     );
 }
 
-/// Reports the keys that the type does not use, except those that it did not use `before`.
+/// Logs the unknown keys of an encoded [`KeyReport`], except those that the report `before` already listed.
 #[cfg(feature = "tracing")]
-fn report_unknown(unknown: &[Key], before: &[Key]) {
-    for key in unknown.iter().filter(|key| !before.contains(key)) {
-        tracing::warn!(target: "spinney::settings", key = key.as_str(), "the settings do not use this key");
+fn report_unknown(report: &[u8], before: &[u8]) {
+    if report == before {
+        return;
+    }
+    let report = KeyReport::decode_all(report).next().unwrap_or_default();
+    let before = KeyReport::decode_all(before).next().unwrap_or_default();
+    let warn = |key: &Key, source: &str, nearest: Option<Key>| {
+        tracing::warn!(
+            target: "spinney::settings",
+            key = key.as_str(),
+            source,
+            nearest = nearest.as_deref(),
+            "the settings do not use this key"
+        );
+    };
+
+    for (key, nearest) in report.unknown {
+        if !before.unknown.contains_key(&key) {
+            warn(&key, "store", nearest);
+        }
+    }
+    for (local, nearest) in report.unknown_local {
+        if !before.unknown_local.contains_key(&local) {
+            warn(&local.key, local.variable.as_deref().unwrap_or("file"), nearest);
+        }
     }
 }
 
@@ -293,12 +316,12 @@ impl<T: Send + Sync + 'static> Shared<T> {
         if version <= progress.seen {
             return;
         }
+        #[cfg(feature = "tracing")]
+        report_unknown(&keys, &progress.keys);
         (progress.seen, progress.keys) = (version, keys);
         let has_changed = result.is_ok();
         progress.problem = match result {
             Ok(mut snapshot) => {
-                #[cfg(feature = "tracing")]
-                report_unknown(&snapshot.unknown, &self.current.load().unknown);
                 snapshot.version = version;
                 progress.active_until = view.index();
                 *self.active_content.lock() = snapshot.node.clone();

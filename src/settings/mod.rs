@@ -38,8 +38,9 @@
 //!
 //! 1. an environment variable, with [`SettingsBuilder::environment`];
 //! 2. the store;
-//! 3. a file, with `SettingsBuilder::file` and the feature `settings-file`;
-//! 4. the default of the type, such as `#[serde(default)]`.
+//! 3. an environment variable, with [`SettingsBuilder::environment_defaults`];
+//! 4. a file, with `SettingsBuilder::file` or `optional_file` and the feature `settings-file`;
+//! 5. the default of the type, such as `#[serde(default)]`.
 //!
 //! # Other calls
 //!

@@ -79,3 +79,25 @@ fn keys_that_settings_do_not_use_are_reported() {
     let events = events.0.lock().unwrap();
     assert!(events.len() == 1 && events[0].contains("key=\"/app/typo\""), "{events:?}");
 }
+
+#[cfg(feature = "settings-file")]
+#[test]
+fn a_typo_in_the_file_is_reported_once_with_its_source_and_a_hint() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        workers: Option<u32>,
+    }
+    let Some(events) = subscribe_alone() else { return };
+    let scratch = crate::support::directory();
+    let path = scratch.path().join("app.json");
+    std::fs::write(&path, r#"{"wrokers": 4}"#).unwrap();
+    let store = Store::in_memory();
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
+    let app = store.settings::<App>("/app").file(path, parse).start().wait().unwrap();
+    store.set("/app/workers", 2).unwrap();
+    crate::support::wait_until("the edit is active", || app.load().workers == Some(2));
+
+    let events = events.0.lock().unwrap();
+    let fields = r#"key="/app/wrokers" source="file" nearest="/app/workers""#;
+    assert!(events.len() == 1 && events[0].ends_with(fields), "{events:?}");
+}

@@ -59,7 +59,8 @@ pub(crate) fn show_kept(out: &mut impl Write, plan: &ImportPlan, key: &str, prun
         let (number, keys) = (count(hidden.len(), "new key is", "new keys are"), list(&hidden));
         writeln!(
             out,
-            "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _, and `export` needs --all"
+            "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _, and `export` needs --all; \
+             settings ignore them, so write %5F for the _ of a setting"
         )?;
     }
     for key in &plan.kept_bytes {
