@@ -91,7 +91,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// let check = |workers: &u32| if *workers > 0 { Ok(()) } else { Err("0 workers do no work") };
     /// store.set("/workers", 0)?;
     /// let error = store.settings::<u32>("/workers").check(check).start().wait().unwrap_err();
-    /// assert_eq!(error.to_string(), "cannot read /workers: 0 workers do no work");
+    /// assert_eq!(error.to_string(), "cannot read /workers: 0 workers do no work; correct /workers and start again");
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn check<E: Display>(mut self, check: impl Fn(&T) -> Result<(), E> + Send + Sync + 'static) -> Self {

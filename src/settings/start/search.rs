@@ -147,9 +147,9 @@ impl<T> Search<'_, T> {
 fn failure(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -> Error {
     if let Some(floor) = floor {
         reason += &format!(
-            "; a replica has already used these settings as of index {floor}, and this one must not start with older \
-             values: correct {key}, or run a version of the program that accepts it"
+            "; a replica has already used the settings of index {floor}, so this one must not start with older values"
         );
     }
+    reason += &format!("; correct {key} and start again");
     Error::Unreadable { key, reason }
 }

@@ -191,9 +191,10 @@ fn an_error_names_the_file_that_has_the_value() {
     let store = any_store();
     let reason = r#"cannot read /app/limits/free: "many" is not a whole number from 0 to 4294967295"#;
     let in_file = start(&store, &path).unwrap_err().to_string();
-    assert_eq!(in_file, format!("{reason} (file {})", path.display()));
+    let way_out = "; correct /app/limits/free and start again";
+    assert_eq!(in_file, format!("{reason} (file {}){way_out}", path.display()));
     store.set("/app/limits/free", "many").unwrap();
-    assert_eq!(start(&store, &path).unwrap_err().to_string(), reason);
+    assert_eq!(start(&store, &path).unwrap_err().to_string(), format!("{reason}{way_out}"));
 
     store.set("/app/limits/free", 10).unwrap();
     let app = start(&store, &path).unwrap();

@@ -73,12 +73,22 @@ impl World<'_> {
         self.write(&edit);
     }
 
+    /// Shows several edits to the guard of a replica, and makes the last one that it accepts.
     pub(super) fn edit_through_guard(&mut self, replica: usize) {
-        let Some(Process { version, active, .. }) = self.replicas[replica].process.clone() else { return };
+        let Some(process) = self.replicas[replica].process.clone() else { return };
+        let mut edits: Vec<_> = (0..6).map(|_| self.any_edit()).collect();
+        edits.retain(|edit| self.check_guard(&process, edit));
+        if let Some(edit) = edits.last() {
+            self.write(edit);
+        }
+    }
+
+    /// Returns whether the guard of `process` accepts `edit`, and checks that decision.
+    fn check_guard(&mut self, process: &Process, edit: &Edit) -> bool {
+        let Process { version, ref active, .. } = *process;
         let program = self.programs.of(version);
-        let edit = self.any_edit();
         let before = self.content();
-        let after = directory::find(&self.transaction(&edit).preview_operations().unwrap().1, &dir());
+        let after = directory::find(&self.transaction(edit).preview_operations().unwrap().1, &dir());
         let is_accepted = program.guard_accepts(&before, &after, &active.content);
         self.note(format!("the guard of {version:?} accepts {edit:?}: {is_accepted}"));
 
@@ -97,7 +107,7 @@ impl World<'_> {
             }
         }
         if !is_accepted {
-            return;
+            return false;
         }
 
         assert!(
@@ -114,7 +124,7 @@ impl World<'_> {
                 "the list has an item of the file"
             );
         }
-        self.write(&edit);
+        true
     }
 
     /// Makes an edit as `spinney set --verify` does. Some replicas are slow, and another writer may interfere.

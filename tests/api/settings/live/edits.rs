@@ -71,7 +71,10 @@ fn settings_can_start_without_a_key() {
     limit.update(|limit| *limit = Some(5)).wait().unwrap();
     assert_eq!(store.get("/limit").unwrap().text(), Some("5"));
     let missing = store.settings::<u32>("/workers").start().wait().unwrap_err();
-    assert_eq!(missing.to_string(), "cannot read /workers: the key is missing, and has no default");
+    assert_eq!(
+        missing.to_string(),
+        "cannot read /workers: the key is missing, and has no default; correct /workers and start again"
+    );
 }
 
 #[test]

@@ -84,7 +84,10 @@ fn a_bad_edit_leaves_the_old_value_in_force() {
 fn a_type_that_does_not_fit_is_an_error_at_the_start() {
     let store = any_store();
     let error = start(&store).unwrap_err();
-    assert_eq!(error.to_string(), "cannot read /app/greeting: the key is missing, and has no default");
+    assert_eq!(
+        error.to_string(),
+        "cannot read /app/greeting: the key is missing, and has no default; correct /app/greeting and start again"
+    );
     assert!(matches!(store.settings::<u8>("//").start().wait(), Err(Error::InvalidKey { .. })));
 }
 
@@ -394,6 +397,6 @@ fn a_variable_replaces_a_value_of_the_store_on_this_member() {
     }
     let limits = store.settings::<Strict>("/none").environment("APP").start();
     let missing = "cannot read /none/limits/paid: the key is missing, and has no default \
-                   (environment variable APP__LIMITS__FREE needs it)";
+                   (environment variable APP__LIMITS__FREE needs it); correct /none/limits/paid and start again";
     assert_eq!(limits.wait().unwrap_err().to_string(), missing);
 }
