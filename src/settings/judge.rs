@@ -142,6 +142,7 @@ fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Op
         is_final: !fleet.awaits_report_on(index),
         refusals: Vec::new(),
         is_superseded: timeline.last_change() > index,
+        last_good: None,
         take_back: false,
         unknown: BTreeMap::new(),
         from_file: Vec::new(),
@@ -172,6 +173,13 @@ fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Op
         verdict.refusals.push(Objection { key: key.clone(), reason: reason.clone(), replicas, is_older });
     }
     verdict.refusals.sort_by_key(|objection| Reverse(objection.replicas));
+
+    // Replicas may also have skipped a good edit that was followed at once by this one. That cannot be told apart here, so
+    // clients offer this index beside the usual undo, and never revert to it by themselves.
+    let newest_active = fleet.applied_indexes().max().unwrap_or_default();
+    if verdict.refusing > 0 && timeline.state_number(newest_active) < timeline.state_number(previous) {
+        verdict.last_good = Some(newest_active);
+    }
 
     let can_be_undone = edits.len() == 1 && written.is_one_transaction_within(dir) && !verdict.is_superseded;
     verdict.take_back = a_guard_refuses && can_be_undone;

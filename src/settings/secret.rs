@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
+use super::read_error::MISSING;
+
 /// Text that `Debug` and serializers show instead of a secret.
 pub(crate) const REDACTED: &str = "[secret]";
 
@@ -118,9 +120,16 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Secret<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let outer = Outer(READING.replace(Reading::Unlocated));
         let result = T::deserialize(deserializer);
+        let has_node = READING.get() == Reading::Located;
         drop(outer);
-        // The error of `T` may contain the value.
-        let hide = |_| D::Error::custom("the secret has another type, or is redacted");
-        result.map(Self).map_err(hide)
+
+        match result {
+            Ok(value) => Ok(Self(value)),
+            // serde also calls this function for a field that is missing. That error names the field and contains no value.
+            // Its type is generic here, so only its text identifies it.
+            Err(error) if !has_node && error.to_string() == MISSING => Err(error),
+            // Any other error of `T` may contain the value.
+            Err(_) => Err(D::Error::custom("the secret has another type, or is redacted")),
+        }
     }
 }

@@ -27,6 +27,9 @@ pub(crate) struct Verdict {
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
     pub(crate) refusals: Vec<Objection>,
+    /// Index of the newest values that were active, if no replica has applied the edit or the content just before it. Undoing only this
+    /// edit may then restore other bad content.
+    pub(crate) last_good: Option<Index>,
     /// Whether the directory was changed again after this edit. The counts may then refer to the newer content, and a
     /// revert would undo that change, too.
     pub(crate) is_superseded: bool,

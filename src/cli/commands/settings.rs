@@ -34,7 +34,13 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
         writeln!(out, "{name}: index {} is in force, {guard}{lost}", member.index)?;
         if let Some(problem) = &member.problem {
             let reason = terminal::lines(&problem.reason);
-            writeln!(out, "  refuses index {}: {}: {reason}", problem.index, terminal::name(&problem.key))?;
+            // A problem with the replica's own file is reported with the index of the active value.
+            let refused = if problem.index > member.index {
+                format!("index {}", problem.index)
+            } else {
+                "its file".to_owned()
+            };
+            writeln!(out, "  refuses {refused}: {}: {reason}", terminal::name(&problem.key))?;
         }
     }
     show_keys(&mut out, &found)?;

@@ -47,7 +47,7 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     }
     for key in &verdict.from_file {
         lines.push(format!(
-            "warning: {} now comes from a replica's file; to remove an item, write the whole list",
+            "warning: {} now comes from a replica's file; to remove an item, write the whole list with `spinney edit`",
             name(key)
         ));
     }
@@ -95,6 +95,12 @@ pub(super) fn suggests_undo(verdict: &Verdict) -> bool {
 pub(super) fn how_to_undo(verdict: &Verdict, flags: &[String]) -> String {
     let scope = if verdict.is_superseded { "the edit and all later ones" } else { "the edit" };
     format!("to undo {scope}: {} --to {}", command("revert", verdict, flags), verdict.previous)
+}
+
+/// Returns the line with the command that restores the replicas' values, if undoing one edit would not do that.
+pub(super) fn how_to_restore(verdict: &Verdict, flags: &[String]) -> Option<String> {
+    let index = verdict.last_good?;
+    Some(format!("to undo all edits that are not active: {} --to {index}", command("revert", verdict, flags)))
 }
 
 /// Returns a command about the verdict's directory, in a form that can be pasted into a shell.

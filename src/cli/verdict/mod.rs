@@ -134,6 +134,7 @@ fn check_edit(
         lines.extend(messages::warnings(verdict));
         if undo != Undo::Impossible && messages::suggests_undo(verdict) {
             lines.push(messages::how_to_undo(verdict, &context.connection_flags()));
+            lines.extend(messages::how_to_restore(verdict, &context.connection_flags()));
         }
     }
     Ok(lines)

@@ -345,6 +345,7 @@ fn errors_name_key_and_reason() {
         "/hosts: the value starts with [, but is not valid JSON at byte 4",
     );
     refused::<App>(&[port, ("pin", "hunter2")], "/pin: the secret has another type, or is redacted");
+    refused::<App>(&[port], "/pin: the key is missing, and has no default");
     refused::<App>(&[port, ("is_on", "maybe")], "/is_on: \"maybe\" is not true or false");
     refused::<App>(
         &[port, ("timeout", "30")],

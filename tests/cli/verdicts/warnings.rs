@@ -184,3 +184,14 @@ fn a_repair_that_fails_a_check_is_not_blamed_on_the_typo() {
     let (_, _, err) = fleet.run(&["set", "/app/pool", "200"]);
     assert!(err.contains("/app: too large; the content before this edit was not active either"), "{err}");
 }
+
+#[test]
+fn after_a_second_typo_a_command_leads_back_to_the_last_good_values() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    assert!(!fleet.run(&["set", "/app/pool", "2O"]).2.contains("all edits"));
+    let (_, _, err) = fleet.run(&["set", "/app/pool", "3O"]);
+    let (_, command) = err.split_once("to undo all edits that are not active: spinney ").expect(&err);
+    assert_eq!(fleet.run(&Vec::from_iter(command.split_whitespace())).2, "");
+    assert_eq!(fleet.value("/app/pool"), "20");
+}
