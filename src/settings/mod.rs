@@ -113,7 +113,8 @@ mod start;
 mod summary;
 #[cfg(feature = "http")]
 mod tally;
-#[cfg(all(test, feature = "http"))]
+#[cfg(test)]
+#[cfg(feature = "http")]
 mod tests;
 mod unknown;
 mod update;

@@ -18,10 +18,6 @@ const COMPARED_REASON_BYTES: usize = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::settings) enum Starter {
     Member,
-    #[cfg_attr(
-        not(any(feature = "connect", feature = "http")),
-        expect(dead_code, reason = "there are no mirrors")
-    )]
     Mirror,
 }
 

@@ -345,7 +345,6 @@ fn errors_name_key_and_reason() {
         "/hosts: the value starts with [, but is not valid JSON at byte 4",
     );
     refused::<App>(&[port, ("pin", "hunter2")], "/pin: the secret has another type, or is redacted");
-    refused::<App>(&[port], "/pin: the key is missing, and has no default");
     refused::<App>(&[port, ("is_on", "maybe")], "/is_on: \"maybe\" is not true or false");
     refused::<App>(
         &[port, ("timeout", "30")],
@@ -487,4 +486,14 @@ fn a_dry_run_gives_the_error_of_the_commit_and_changes_nothing() {
     assert_eq!(store.index(), before.index());
     assert!(before.diff(&store.view()).is_empty());
     store.txn().delete("/a").set("/a/b", "1").commit().unwrap();
+}
+
+#[test]
+fn a_missing_secret_is_named_like_any_other_key() {
+    #[derive(Debug, Deserialize)]
+    struct App {
+        #[expect(dead_code, reason = "only serde reads it")]
+        password: Secret<String>,
+    }
+    refused::<App>(&[("port", "80")], "/password: the key is missing, and has no default");
 }
