@@ -14,7 +14,7 @@ use super::key::Key;
 pub struct Problem {
     /// Key that does not fit, or the directory if the check refused it.
     pub key: Key,
-    /// Index of the store at which the problem was found.
+    /// Index of the store at which the problem was found. For a bad file, it is the index of the active value.
     pub index: Index,
     /// Description of the problem.
     pub reason: String,

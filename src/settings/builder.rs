@@ -99,8 +99,12 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Also refuses bad edits that are made through this member, with [`Error::Refused`]: see
-    /// [`Store::guard`]. The environment variables of this member count.
+    /// Also refuses bad edits that are made through this process, with [`Error::Refused`], as [`Store::guard`] does. The
+    /// file and the environment variables of this process count. If a key is bad already, the guard accepts each step of a
+    /// repair, and refuses new mistakes.
+    ///
+    /// An edit that is made through another process is stored first. If replicas with a guard refuse it, the web page and
+    /// `spinney --verify` take it back.
     pub fn guard(mut self) -> Self {
         self.has_guard = true;
         self

@@ -63,6 +63,7 @@ pub(super) fn verdicts_with(
         }
 
         let Some(mut verdict) = judge(&dir, &written, &fleet, &timeline) else { continue };
+        verdict.last_good = verdict.last_good.and_then(|active| restorable_index(store, &dir, active));
         add_warnings(&mut verdict, written.edits_in(&timeline), &Overview::read(store, &dir), &store.view());
         let mut guards = fleet.groups_that_are(COUNTED).filter(|group| group.has_guard);
         a_guard_may_accept |= fleet.is_inexact || guards.any(|group| group.standing.active >= verdict.index);
@@ -76,6 +77,16 @@ pub(super) fn verdicts_with(
         verdict.take_back = innermost == Some(position) && !a_guard_may_accept;
     }
     verdicts
+}
+
+/// Returns an index to which a revert can restore the state that `dir` had at `active`, if the edits still reach that state.
+/// `active` itself may be too old for a revert, because a replica reports the index at which it has read the state.
+fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
+    let timeline = Timeline::read(store, dir, active, store.index());
+    if active < timeline.last_earlier_write {
+        return None;
+    }
+    timeline.next_edit(active).map(|edit| edit.previous)
 }
 
 /// The changes that a client has made, and asks about.

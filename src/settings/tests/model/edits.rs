@@ -172,6 +172,10 @@ impl World<'_> {
             "applied, refusing and silent"
         );
 
+        if let Some(last_good) = verdict.last_good {
+            assert!(self.store.get_at(dir(), last_good).is_ok(), "the suggested revert would fail");
+        }
+
         let state = self.state_at(index);
         let may_take_back = state == self.current_state() && applied.iter().all(|report| !report.has_guard);
         let mut guards = refusing.iter().filter(|report| report.has_guard);
