@@ -326,6 +326,11 @@ pub mod internals {
     pub mod dedup {
         pub use crate::model::dedup::*;
     }
+    /// Whose data a process has.
+    pub mod lineage {
+        pub use crate::model::lineage::*;
+        pub use crate::model::term_history::*;
+    }
     /// Number of a member's start.
     pub use crate::model::ids::BootId;
     /// Cluster member without threads, clock and sockets.

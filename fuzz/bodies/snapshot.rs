@@ -8,7 +8,8 @@ use spinney::internals::codec;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::open_on;
 use spinney::internals::wal::{
-    Disk, SimulatedDisk, SnapshotHeader, SnapshotKind, SnapshotWriter, Wal, WalConfig, write_snapshot,
+    Disk, SimulatedDisk, SnapshotFormat, SnapshotHeader, SnapshotKind, SnapshotWriter, Wal, WalConfig,
+    write_snapshot,
 };
 use spinney::{ClusterId, Identity, LogIndex, MemberId, Store, Term};
 
@@ -55,7 +56,7 @@ fn header() -> SnapshotHeader {
         identity: Identity { cluster: ClusterId::new(7), member: MemberId::new(1) },
         last: EntryId { term: Term::new(1), index: LogIndex::new(50) },
         membership: Membership::alone(MemberId::new(1)),
-        has_v3: false,
+        format: SnapshotFormat::Plain,
         meta: codec::encode(&(100_u64, 1_700_000_000_000_u64)),
     }
 }

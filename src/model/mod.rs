@@ -7,6 +7,7 @@ pub(crate) mod entry;
 pub(crate) mod event;
 pub(crate) mod ids;
 pub(crate) mod key;
+pub(crate) mod lineage;
 pub(crate) mod random;
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
@@ -18,6 +19,7 @@ mod rfc3339;
 pub(crate) mod settings_fallback;
 pub(crate) mod settings_problem;
 pub(crate) mod stamp;
+pub(crate) mod term_history;
 #[cfg(any(feature = "connect", feature = "http"))]
 #[cfg_attr(
     not(feature = "cli"),

@@ -32,8 +32,8 @@ pub const VERSION_MIN: u16 = 1;
 /// Newest version of the protocol. Since version 2, each message of the Raft core is followed by the sender's
 /// clocks. Since version 3, transactions can require that a directory is unchanged. Since version 4, members
 /// report their number of voters, and writes can have an author and a note. Since version 5, members know the commands of
-/// etcd's v3 API.
-pub const VERSION_MAX: u16 = 5;
+/// etcd's v3 API. Since version 6, they know lineages, and each session begins with a greeting that describes their data.
+pub const VERSION_MAX: u16 = 6;
 
 /// Length of a hello and of a challenge.
 pub const GREETING_BYTES: usize = 128;

@@ -17,6 +17,7 @@ use crate::model::codec::{self, DecodeError};
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{Entry, EntryId, HardState, Membership};
 use crate::model::ids::{Index, LogIndex, MemberId, Timestamp};
+use crate::model::term_history::TermHistory;
 use crate::raft::{InitialState, Raft};
 use crate::tree::{Command, EditLog, Effect, Tree};
 use crate::wal::{self, Disk, Identity, Recovery, ReplayError, SnapshotHeader, SnapshotKind, Wal, WalError};
@@ -121,7 +122,8 @@ impl Replica {
         seed: u64,
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
-        let Recovered { known, tree, history, revisions, edits, replicated, snapshot } = recovered;
+        let Recovered { known, mut tree, history, revisions, edits, replicated, snapshot } = recovered;
+        tree.set_default_lineage(identity.cluster);
         let state = Arc::new(StateMachine::new(tree, history, edits));
         state.revisions().replace(revisions);
         let raft = Raft::new(identity.member, config.raft.clone(), known, seed);
@@ -168,6 +170,9 @@ pub(crate) fn recover(
         None => Recovered::start(start, config),
     };
     recovered.replicated.name.clone_from(&config.name);
+    if let Some(identity) = recovery.identity() {
+        recovered.tree.set_default_lineage(identity.cluster);
+    }
     let next = recovered.snapshot.index.next();
     if recovery.first_index() > next {
         return Err(damaged("the snapshot before the first log entry is missing"));
@@ -203,6 +208,7 @@ impl Recovered {
             known.membership(),
             EntryId::default(),
             Timestamp::default(),
+            TermHistory::default(),
         );
         replicated.name.clone_from(&config.name);
         let history = History::new(config.history, Index::default());
@@ -230,7 +236,8 @@ impl Recovered {
         let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
         let history = History::restore(config.history, meta.index, loaded.history);
         let revisions = RevisionLog::restore(config.history, loaded.tree.revision(), loaded.revisions);
-        let replicated = AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time);
+        let replicated =
+            AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time, loaded.terms);
         let edits = loaded.edits.with_limits(config.edits);
         Ok(Self { known, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
     }

@@ -3,7 +3,7 @@
 //! ```text
 //!   header   identity, last entry, membership │ meta: index, time
 //!   part     length u32 │ 3 │ applied proposals           left out if there are none
-//!   part     length u32 │ 1 │ block                       the next 64 KiB of the edit log
+//!   part     length u32 │ 1 │ block                       the next 64 KiB of the edit log, lineage or term history
 //!   part     length u32 │ 1 │ change │ change │ …         history, oldest first
 //!   part     length u32 │ 4 │ event │ … │ revision │ …    history of v3, oldest first; only if v3 is enabled
 //!   part     length u32 │ 2 │ nodes                       the tree's image
@@ -11,9 +11,8 @@
 //! The length is little-endian and counts the bytes after it. The next byte is the kind of the part.
 //!
 //! A block has the form of a change with an index that no tree reaches, and its key names the format of its value. Each
-//! version drops such changes from the history. So 0.1 and 0.2 read these snapshots, and only lose the edits.
-//!
-//! With etcd's v3 API enabled, nodes have stamps, and the header has a format version that 0.1 and 0.2 refuse.
+//! version drops such changes from the history. So earlier versions read these snapshots, and only lose the blocks that
+//! they do not know. If they must not read a snapshot, its header has a [`SnapshotFormat`] that they refuse.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -28,20 +27,24 @@ use crate::model::entry::{EntryId, Membership};
 use crate::model::event::{Action, Change};
 use crate::model::ids::{Index, Timestamp};
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
+use crate::model::term_history::TermHistory;
 use crate::node::Node;
 use crate::tree::{
     EditLimits, EditLog, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change, v3,
 };
-use crate::wal::{Identity, SnapshotHeader, SnapshotKind, SnapshotReader, WalError};
+use crate::wal::{Identity, SnapshotFormat, SnapshotHeader, SnapshotKind, SnapshotReader, WalError};
 
 const CHANGES: u8 = 1;
 const NODES: u8 = 2;
 const SESSIONS: u8 = 3;
 const REVISIONS: u8 = 4;
 
-/// Index of all blocks, and the key of those with format 1 of the edit log.
+/// Index of all blocks, and the key of each kind. A key ends with the number of the format.
 const BLOCK_INDEX: Index = Index::new(u64::MAX);
 const EDITS_KEY: &str = "/_spinney/edits/1";
+const LINEAGE_KEY: &str = "/_spinney/lineage/1";
+const TERMS_KEY: &str = "/_spinney/terms/1";
 
 /// Size at which a part with changes is complete.
 const PART_BYTES: usize = 64 << 10;
@@ -64,6 +67,8 @@ pub(crate) struct SnapshotContent {
     pub(crate) history: Vec<Arc<Change>>,
     pub(crate) revisions: Vec<RevisionEvents>,
     pub(crate) edits: Option<EditLog>,
+    pub(crate) lineage: Lineage,
+    pub(crate) terms: TermHistory,
     pub(crate) applied_proposals: AppliedProposals,
 }
 
@@ -76,6 +81,7 @@ pub(crate) struct LoadedSnapshot {
     pub(crate) revisions: Vec<RevisionEvents>,
     /// The caller sets its limits.
     pub(crate) edits: EditLog,
+    pub(crate) terms: TermHistory,
     pub(crate) applied_proposals: AppliedProposals,
 }
 
@@ -88,8 +94,15 @@ impl SnapshotContent {
         last: EntryId,
         membership: Membership,
     ) -> SnapshotHeader {
-        let (has_v3, meta) = (v3::revision(&self.root) != 0, codec::encode(&self.meta));
-        SnapshotHeader { kind, identity, last, membership, has_v3, meta }
+        // A backup needs no protection, because a restore begins a new history in any version.
+        let format = if self.lineage.is_stamped() && kind == SnapshotKind::Snapshot {
+            SnapshotFormat::WithStamp
+        } else if v3::revision(&self.root) != 0 {
+            SnapshotFormat::WithV3
+        } else {
+            SnapshotFormat::Plain
+        };
+        SnapshotHeader { kind, identity, last, membership, format, meta: codec::encode(&self.meta) }
     }
 
     /// Writes the content. Stops early if `stop` is set.
@@ -101,13 +114,15 @@ impl SnapshotContent {
             codec::encode_into(&self.applied_proposals, &mut part);
             write_part(writer, &part)?;
         }
-        let mut part = vec![CHANGES];
-        for block in self.edits.as_ref().map(EditLog::encode).unwrap_or_default().chunks(PART_BYTES) {
-            let file =
-                Node::file(Key::from_canonical(EDITS_KEY), BLOCK_INDEX, BLOCK_INDEX, None, block.into());
-            encode_change(&Change::new(Action::Set, file, None, Timestamp::default()), &mut part);
-            write_part(writer, &part)?;
-            part.truncate(1);
+        if let Some(edits) = &self.edits {
+            write_blocks(writer, EDITS_KEY, &edits.encode())?;
+        }
+        // Any other lineage follows from the cluster id in the header.
+        if self.lineage.is_stamped() || self.lineage.has_ancestors() {
+            write_blocks(writer, LINEAGE_KEY, &codec::encode(&self.lineage))?;
+        }
+        if !self.terms.is_empty() {
+            write_blocks(writer, TERMS_KEY, &codec::encode(&self.terms))?;
         }
         write_items(writer, CHANGES, &self.history, |change, part| encode_change(change, part))?;
         let items = self.revisions.iter().flat_map(revision_items);
@@ -120,6 +135,26 @@ impl SnapshotContent {
         }
         Ok(())
     }
+}
+
+/// Writes `bytes` in as many blocks with this `key` as they fill.
+fn write_blocks(writer: &mut dyn Write, key: &str, bytes: &[u8]) -> io::Result<()> {
+    for block in bytes.chunks(PART_BYTES) {
+        let file = Node::file(Key::from_canonical(key), BLOCK_INDEX, BLOCK_INDEX, None, block.into());
+        let mut part = vec![CHANGES];
+        encode_change(&Change::new(Action::Set, file, None, Timestamp::default()), &mut part);
+        write_part(writer, &part)?;
+    }
+    Ok(())
+}
+
+/// Returns the bytes that [`write_blocks`] has written with this `key`, if there are any.
+fn join_blocks(blocks: &[Arc<Change>], key: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for block in blocks.iter().filter(|block| block.key() == key) {
+        bytes.extend(block.node.value());
+    }
+    if bytes.is_empty() { None } else { Some(bytes) }
 }
 
 /// Writes `items` in as many parts of this `kind` as they fill.
@@ -183,9 +218,16 @@ pub(crate) fn open_moved<R: Read>(
     Ok((loaded, meta.time))
 }
 
-fn load(reader: &mut impl Read, mut loader: Loader, meta: SnapshotMeta) -> io::Result<LoadedSnapshot> {
-    let loaded = read(reader, &mut loader, meta.index)?;
-    Ok(LoadedSnapshot { tree: loader.finish(meta.index, meta.time), ..loaded })
+fn load<R: Read>(
+    reader: &mut SnapshotReader<R>,
+    mut loader: Loader,
+    meta: SnapshotMeta,
+) -> io::Result<LoadedSnapshot> {
+    let (loaded, lineage) = read(reader, &mut loader, meta.index)?;
+    let mut tree = loader.finish(meta.index, meta.time);
+    tree.set_lineage(lineage);
+    tree.set_default_lineage(reader.header().identity.cluster);
+    Ok(LoadedSnapshot { tree, ..loaded })
 }
 
 /// Checks a whole snapshot as [`open`] does, without loading its tree into memory. Also returns the number of its
@@ -222,7 +264,7 @@ fn open_with<R: Read, T>(
 ///
 /// Returns the errors of `reader`, and [`io::ErrorKind::InvalidData`] with an [`ImageError`] if the content
 /// is impossible.
-fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result<LoadedSnapshot> {
+fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result<(LoadedSnapshot, Lineage)> {
     let invalid = |error: ImageError| io::Error::new(io::ErrorKind::InvalidData, error);
     let (mut loaded, mut part, mut events) = (LoadedSnapshot::default(), Vec::new(), Vec::new());
     while read_part(reader, &mut part)? {
@@ -241,13 +283,19 @@ fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result
         };
         taken.map_err(invalid)?;
     }
-    let blocks = loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX);
-    let mut edits = Vec::new();
-    blocks.filter(|block| block.key() == EDITS_KEY).for_each(|block| edits.extend(block.node.value()));
-    // Without blocks, the edits begin after the snapshot.
-    loaded.edits = match edits.is_empty() {
-        true => EditLog::new(EditLimits::default(), index),
-        false => EditLog::decode(&edits, index).map_err(invalid)?,
+
+    let blocks: Vec<_> = loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX).collect();
+    loaded.edits = match join_blocks(&blocks, EDITS_KEY) {
+        Some(bytes) => EditLog::decode(&bytes, index).map_err(invalid)?,
+        // The edits begin after the snapshot.
+        None => EditLog::new(EditLimits::default(), index),
     };
-    Ok(loaded)
+    if let Some(bytes) = join_blocks(&blocks, TERMS_KEY) {
+        loaded.terms = codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?;
+    }
+    let lineage = match join_blocks(&blocks, LINEAGE_KEY) {
+        Some(bytes) => codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?,
+        None => Lineage::default(),
+    };
+    Ok((loaded, lineage))
 }

@@ -379,10 +379,17 @@ impl Replica {
         let checked = self.snapshots.checked.take().filter(|(of, _)| *of == snapshot);
         let (_, checked) = checked.expect("the core installs only a snapshot that is stored");
         (self.snapshots.last_snapshot, self.snapshots.error) = (snapshot, None);
-        let CheckedSnapshot { header, meta, loaded } = *checked;
+        let CheckedSnapshot { header, meta, mut loaded } = *checked;
+        if loaded.terms.is_full() && loaded.terms.term_start_at(self.replicated.applied.index).is_none() {
+            // The cluster has forgotten the term that this member was in, so nothing proves that the changes in the
+            // snapshot continue what the watchers have seen. Without those changes, the watchers get a `Resync`.
+            loaded.history.clear();
+            loaded.revisions.clear();
+        }
         let history = History::restore(self.config.history, meta.index, loaded.history);
         let revisions = RevisionLog::restore(self.config.history, loaded.tree.revision(), loaded.revisions);
-        let replicated = AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time);
+        let replicated =
+            AppliedState::new(loaded.applied_proposals, header.membership, snapshot, meta.time, loaded.terms);
         let edits = loaded.edits.with_limits(self.config.edits);
         self.replicated.replace(&self.state, replicated, loaded.tree, history, edits);
         self.state.revisions().replace(revisions);

@@ -17,6 +17,7 @@ use crate::model::edit::{Author, Signature};
 use crate::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::model::ids::{Index, MemberId, Timestamp};
 use crate::model::key::Key;
+use crate::model::term_history::{EntryMark, TermHistory};
 use crate::node::Node;
 use crate::tree::{EditLog, Tree};
 #[cfg(feature = "http")]
@@ -168,10 +169,12 @@ impl StateMachine {
         let tree = self.tree();
         let meta = SnapshotMeta { index: tree.index(), time: tree.time().max(time) };
         let (root, files) = (tree.root().clone(), tree.file_count());
+        let lineage = tree.lineage();
         drop(tree);
         let edits = Some(self.edits().clone());
         let (history, revisions) = (self.hub.history(), self.revisions.to_vec());
-        SnapshotContent { meta, root, files, history, revisions, edits, applied_proposals }
+        let terms = TermHistory::default();
+        SnapshotContent { meta, root, files, history, revisions, edits, lineage, terms, applied_proposals }
     }
 
     /// Returns the node at `key`, and the index of the tree.
@@ -195,6 +198,8 @@ pub(super) struct AppliedState {
     pub(super) applied: EntryId,
     /// Log time of the last applied entry.
     pub(super) time: Timestamp,
+    /// The terms up to `applied`.
+    pub(super) terms: TermHistory,
     /// Boxed, because each call takes it out and puts it back.
     applier: Option<Box<Applier>>,
     /// Signature of each member of `membership` that has written. All its edits share it.
@@ -209,12 +214,14 @@ impl AppliedState {
         membership: Membership,
         applied: EntryId,
         time: Timestamp,
+        terms: TermHistory,
     ) -> Self {
         Self {
             applied_proposals,
             membership,
             applied,
             time,
+            terms,
             applier: None,
             signatures: BTreeMap::new(),
             name: None,
@@ -250,6 +257,9 @@ impl AppliedState {
     /// Returns the encoded command of an entry. `None` if it has none, or if the command is to be skipped.
     pub(super) fn admit<'a>(&mut self, entry: &'a Entry) -> Option<&'a [u8]> {
         assert!(entry.id.index == self.applied.index.next(), "entries are applied out of order");
+        if entry.id.term > self.applied.term {
+            self.terms.push(EntryMark::of(entry));
+        }
         self.applied = entry.id;
         self.time = entry.time;
         match &entry.payload {
@@ -279,7 +289,8 @@ impl AppliedState {
 
     /// Captures the current state, to write it.
     pub(super) fn capture(&self, state: &StateMachine) -> SnapshotContent {
-        state.capture(self.applied_proposals.clone(), self.time)
+        let content = state.capture(self.applied_proposals.clone(), self.time);
+        SnapshotContent { terms: self.terms.clone(), ..content }
     }
 
     /// Replaces the whole state by that of a snapshot.

@@ -11,6 +11,7 @@ use super::v3;
 use crate::model::edit::Signature;
 use crate::model::ids::Index;
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 
 /// Maximum index that [`AdvanceIndex`] sets: the largest one that every JSON parser reads exactly.
 pub const ADVANCED_INDEX_MAX: Index = Index::new(1 << 53);
@@ -20,6 +21,9 @@ pub const VERSION_WITH_SIGNATURES: u16 = 4;
 
 /// First version of the protocol between members with [`Command::V3`].
 pub const VERSION_WITH_V3: u16 = 5;
+
+/// First version of the protocol between members with [`Command::BeginLineage`], in which members compare their data.
+pub const VERSION_WITH_LINEAGE: u16 = 6;
 
 /// Change of the tree that is applied completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +45,9 @@ pub enum Command {
     Signed(Box<Signed>),
     /// Runs a request of etcd's v3 API, or enables that API.
     V3(Box<v3::Command>),
+    /// Runs [`Command::begin`], and gives the new store this lineage. It does nothing in a store that has had a change,
+    /// so the lineage of existing data never changes.
+    BeginLineage(Lineage),
 }
 
 /// Writes the node at `key`. When it creates the node, it also creates missing directories above it.
@@ -128,7 +135,7 @@ pub struct AdvanceIndex {
 
 /// Transaction with all options. Each command converts to it, and back to the oldest command with the same effect.
 ///
-/// The exception is [`Command::V3`], which becomes an empty transaction.
+/// The exceptions are [`Command::V3`] and [`Command::BeginLineage`], which become empty transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     /// Conditions and operations.
@@ -147,7 +154,7 @@ impl From<Command> for Signed {
             Command::Delete(delete) => (one(Operation::Delete(delete)), None),
             Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
             Command::Transaction(transaction) => (transaction, None),
-            Command::Expire | Command::V3(_) => (Transaction::default(), None),
+            Command::Expire | Command::V3(_) | Command::BeginLineage(_) => (Transaction::default(), None),
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
             Command::Signed(signed) => return *signed,
         };
@@ -312,7 +319,12 @@ impl Command {
                 Some(transaction)
             }
             Self::Signed(signed) => Some(&signed.transaction),
-            Self::Put(_) | Self::Delete(_) | Self::CreateInOrder(_) | Self::Expire | Self::V3(_) => None,
+            Self::Put(_)
+            | Self::Delete(_)
+            | Self::CreateInOrder(_)
+            | Self::Expire
+            | Self::V3(_)
+            | Self::BeginLineage(_) => None,
         }
     }
 
@@ -356,9 +368,12 @@ impl Command {
             Self::Put(put) => Some(OperationRef::Put(put)),
             Self::Delete(delete) => Some(OperationRef::Delete(delete)),
             Self::CreateInOrder(create) => Some(OperationRef::CreateInOrder(create)),
-            Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Signed(_) | Self::Expire | Self::V3(_) => {
-                None
-            }
+            Self::Transaction(_)
+            | Self::AdvanceIndex(_)
+            | Self::Signed(_)
+            | Self::Expire
+            | Self::V3(_)
+            | Self::BeginLineage(_) => None,
         };
         let several = self.transaction().map_or(&[][..], |transaction| &transaction.operations);
         only.into_iter().chain(several.iter().map(OperationRef::of))
@@ -369,6 +384,7 @@ impl Command {
     pub fn protocol_version(&self) -> u16 {
         let is_new = |check: &Check| matches!(check.expect, Expect::Unchanged { .. });
         match self {
+            Self::BeginLineage(_) => VERSION_WITH_LINEAGE,
             Self::V3(_) => VERSION_WITH_V3,
             Self::Signed(_) => VERSION_WITH_SIGNATURES,
             _ if self.transaction().is_some_and(|transaction| transaction.checks.iter().any(is_new)) => 3,

@@ -52,7 +52,7 @@ pub(crate) use change_image::{decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    Put, PutMode, Signed, Transaction, VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
+    Put, PutMode, Signed, Transaction, VERSION_WITH_LINEAGE, VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
 };
 pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
@@ -63,8 +63,9 @@ pub(crate) use mirror::graft;
 
 pub use crate::model::edit::Signature;
 pub use crate::model::event::Effect;
-use crate::model::ids::{Index, Timestamp};
+use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 use crate::node::Node;
 use nodes::{Edit, LookupError, Nodes};
 use path_index::PathIndex;
@@ -93,6 +94,7 @@ pub struct Tree {
     time: Timestamp,
     /// Approximate size of all nodes in bytes.
     bytes: usize,
+    lineage: Lineage,
 }
 
 /// Node whose deadline is reached. The least one expires first.
@@ -128,6 +130,7 @@ impl Tree {
             index,
             time,
             bytes: 0,
+            lineage: Lineage::default(),
         }
     }
 
@@ -178,6 +181,13 @@ impl Tree {
             Command::Delete(delete) => self.delete(delete).map(|effect| effects.push(effect)),
             Command::CreateInOrder(create) => self.create_in_order(create).map(|effect| effects.push(effect)),
             Command::Expire => Ok(()),
+            Command::BeginLineage(lineage) => {
+                if self.index != Index::default() {
+                    return Ok(own);
+                }
+                self.lineage = lineage;
+                return self.run(Command::begin(), effects);
+            }
             Command::V3(command) => {
                 let _reply = self.run_v3(*command, effects);
                 return Ok(own);
@@ -243,6 +253,23 @@ impl Tree {
     /// Index of the newest change.
     pub fn index(&self) -> Index {
         self.index
+    }
+
+    /// Returns the lineage of the data. It is unknown until the first change, and stays the same from then on.
+    pub fn lineage(&self) -> Lineage {
+        if self.index == Index::default() { Lineage::default() } else { self.lineage.clone() }
+    }
+
+    /// Sets the lineage that a snapshot has recorded.
+    pub(crate) fn set_lineage(&mut self, lineage: Lineage) {
+        self.lineage = lineage;
+    }
+
+    /// Lets the id of the cluster identify the data, unless it has a lineage of its own.
+    pub(crate) fn set_default_lineage(&mut self, cluster: ClusterId) {
+        if !self.lineage.is_known() {
+            self.lineage = Lineage::of_cluster(cluster);
+        }
     }
 
     /// Time of the newest entry that was applied.

@@ -28,11 +28,22 @@ use crate::model::ids::{ClusterId, LogIndex, MemberId};
 /// First bytes of every snapshot.
 const MAGIC: [u8; 8] = *b"SPINSNAP";
 
-/// Format version of the stream and its header.
-const VERSION: u32 = 3;
+/// Format of a snapshot. Only the content differs between them. A snapshot has the oldest format that can hold its
+/// content, so that earlier versions read it whenever they can.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum SnapshotFormat {
+    /// All versions read it.
+    Plain = 3,
+    /// The nodes have the revisions of etcd's v3 API, which 0.2 would take for damage.
+    WithV3 = 4,
+    /// The lineage has a stamp, which 0.3 would lose. The nodes may have revisions, too.
+    WithStamp = 5,
+}
 
-/// Format version once etcd's v3 API is enabled. Only the content differs, which 0.2 would take for damage.
-const VERSION_WITH_V3: u32 = 4;
+impl SnapshotFormat {
+    const ALL: [Self; 3] = [Self::Plain, Self::WithV3, Self::WithStamp];
+}
 
 /// Size of the fields before the encoded header.
 const PREFIX_BYTES: usize = 24;
@@ -85,8 +96,8 @@ pub struct SnapshotHeader {
     pub last: EntryId,
     /// Members of the cluster at that entry.
     pub membership: Membership,
-    /// Whether the store has enabled etcd's v3 API. This chooses the format version.
-    pub has_v3: bool,
+    /// Format of the content.
+    pub format: SnapshotFormat,
     /// Data for the caller, available before the content is read.
     pub meta: Vec<u8>,
 }
@@ -127,7 +138,7 @@ impl<W: Write> SnapshotWriter<W> {
         let length = length.ok_or_else(|| io::Error::other("the header of the snapshot is too large"))?;
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + encoded.len());
         bytes.extend_from_slice(&MAGIC);
-        bytes.extend_from_slice(&if header.has_v3 { VERSION_WITH_V3 } else { VERSION }.to_le_bytes());
+        bytes.extend_from_slice(&(header.format as u32).to_le_bytes());
         bytes.extend_from_slice(&header.kind.number().to_le_bytes());
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(&crc_of(&[&bytes[8..20], &encoded]).to_le_bytes());
@@ -332,10 +343,10 @@ impl<R: Read> Input<'_, R> {
             return Err(WalError::NotAFileOfOurs { path: self.path.clone() });
         }
         let version = u32::from_le_bytes(field(&prefix, 8));
-        if !(VERSION..=VERSION_WITH_V3).contains(&version) {
-            let known = version.clamp(VERSION, VERSION_WITH_V3);
+        let Some(format) = SnapshotFormat::ALL.into_iter().find(|format| *format as u32 == version) else {
+            let known = version.clamp(SnapshotFormat::Plain as u32, SnapshotFormat::WithStamp as u32);
             return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known });
-        }
+        };
         let damaged = |what| WalError::damaged(self.path.clone(), 0_u64, what);
         let length = u32::from_le_bytes(field(&prefix, 16));
         if length > HEADER_BYTES_MAX {
@@ -356,7 +367,7 @@ impl<R: Read> Input<'_, R> {
             identity: Identity { cluster: header.cluster, member: header.member },
             last: header.last,
             membership: header.membership,
-            has_v3: version == VERSION_WITH_V3,
+            format,
             meta: header.meta,
         })
     }

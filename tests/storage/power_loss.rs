@@ -134,7 +134,11 @@ impl Mark {
                 Operation::Put(put) => number(&put.value.0),
                 other => panic!("{other:?}"),
             },
-            Command::Expire | Command::AdvanceIndex(_) | Command::Signed(_) | Command::V3(_) => return None,
+            Command::Expire
+            | Command::AdvanceIndex(_)
+            | Command::Signed(_)
+            | Command::V3(_)
+            | Command::BeginLineage(_) => return None,
         })
     }
 }

@@ -10,7 +10,9 @@ use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
 use spinney::internals::tree::{Command, CreateInOrder, Value};
-use spinney::internals::wal::{Disk, FileDisk, SnapshotHeader, SnapshotKind, Wal, WalConfig, write_snapshot};
+use spinney::internals::wal::{
+    Disk, FileDisk, SnapshotFormat, SnapshotHeader, SnapshotKind, Wal, WalConfig, write_snapshot,
+};
 use spinney::{
     Builder, ClusterId, Error, Event, Identity, Key, LogIndex, MemberId, Store, Term, Timestamp, WalError,
 };
@@ -214,7 +216,7 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
     if let Some(last) = after {
         let (kind, membership, meta) =
             (SnapshotKind::Snapshot, Membership::alone(MEMBER), codec::encode(&(0_u64, 0_u64)));
-        let header = SnapshotHeader { kind, identity, last, membership, has_v3: false, meta };
+        let header = SnapshotHeader { kind, identity, last, membership, format: SnapshotFormat::Plain, meta };
         write_snapshot(&disk, &header, |_| Ok(())).unwrap();
     }
     let mut wal =

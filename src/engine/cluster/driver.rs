@@ -28,13 +28,14 @@ use crate::error::{Error, explain};
 use crate::model::codec;
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, MemberId};
+use crate::model::lineage::Lineage;
 use crate::net::{self, LocalIdentity};
 use crate::raft::{
     InitialMemberReply, LeaderError, Message, ProposalError, Request, Role, StopReason, is_initial_member,
 };
 use crate::replica::wire::{Extras, SpaceReport};
 use crate::replica::{Answer, Input, Output};
-use crate::tree::{Command, VERSION_WITH_V3};
+use crate::tree::{Command, VERSION_WITH_LINEAGE};
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
@@ -124,9 +125,7 @@ impl Driver {
             self.tick();
         }
         if is_new && self.local.replica.raft().role() == Role::Leader {
-            // This member leads a new cluster.
-            self.local
-                .step(Input::Propose { token: NO_TOKEN, command: codec::encode(&Command::begin()).into() });
+            self.begin_cluster();
         }
         if self.execute_outputs().expects_more() {
             // Most callers send their next request at once. Yielding lets all of them do so. Then their
@@ -145,6 +144,21 @@ impl Driver {
             self.tick_thread.wake();
         }
         has_more
+    }
+
+    /// Proposes the first command of a new cluster, which this member leads.
+    fn begin_cluster(&mut self) {
+        let Local { replica, versions, clock, .. } = &self.local;
+        let identity = replica.identity();
+        // A member that begins alone has drawn a random cluster id, which needs no stamp.
+        let is_alone = replica.raft().membership().is_alone(identity.member);
+        let has_older_peer = versions.values().any(|version| *version < VERSION_WITH_LINEAGE);
+        let command = if is_alone || has_older_peer {
+            Command::begin()
+        } else {
+            Command::BeginLineage(Lineage::stamped(identity.cluster, random(), clock.now()))
+        };
+        self.local.step(Input::Propose { token: NO_TOKEN, command: codec::encode(&command).into() });
     }
 
     /// Handles events in the order in which they came. Returns whether some are left for the next turn.
@@ -166,9 +180,7 @@ impl Driver {
             self.local.requests.resume();
         }
         self.note_progress();
-        if self.local.is_v3_enabled() {
-            self.local.endpoint.require_version(VERSION_WITH_V3);
-        }
+        self.local.endpoint.require_version(self.local.required_version());
         self.join.tick(&mut self.local);
         if let Some(member) = self.rejoin.as_mut().and_then(|rejoin| rejoin.tick(&mut self.local)) {
             self.go_on_as(member);

@@ -17,10 +17,12 @@ use crate::engine::clock::Clock;
 use crate::error::Error;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::MemberId;
+use crate::net::wire::VERSION_MIN;
 use crate::net::{Endpoint, SessionId};
 use crate::raft::{Envelope, Message};
 use crate::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
 use crate::replica::{ClockReading, Input, Output, Replica};
+use crate::tree::{VERSION_WITH_LINEAGE, VERSION_WITH_V3};
 
 /// Token of requests whose result is not needed.
 pub(super) const NO_TOKEN: u64 = 0;
@@ -90,6 +92,18 @@ impl Local {
 
     pub(super) fn is_v3_enabled(&self) -> bool {
         self.replica.state().tree().revision() != 0
+    }
+
+    /// Returns the oldest version of the protocol whose members can apply this cluster's log.
+    pub(super) fn required_version(&self) -> u16 {
+        let is_stamped = self.replica.state().tree().lineage().is_stamped();
+        if is_stamped {
+            VERSION_WITH_LINEAGE
+        } else if self.is_v3_enabled() {
+            VERSION_WITH_V3
+        } else {
+            VERSION_MIN
+        }
     }
 
     /// Adds a request whose timeout begins now.

@@ -15,6 +15,7 @@ use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{LogIndex, Timestamp};
+use crate::model::term_history::TermHistory;
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
 use crate::wal::{
@@ -93,6 +94,8 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         history: Vec::new(),
         revisions: Vec::new(),
         edits: Some(edits),
+        lineage: tree.lineage().descendant(identity.cluster, time),
+        terms: TermHistory::default(),
         applied_proposals: AppliedProposals::default(),
     };
     let header = content.header(SnapshotKind::Snapshot, identity, last, Membership::alone(FIRST_MEMBER));

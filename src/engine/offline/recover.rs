@@ -23,6 +23,7 @@ use crate::error::Error;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::model::ids::{MemberId, Timestamp};
+use crate::model::term_history::TermHistory;
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
 use crate::tree::{EditLimits, EditLog, Tree};
@@ -122,6 +123,8 @@ impl RecoverableDirectory {
             history: Vec::new(),
             revisions: Vec::new(),
             edits: Some(edits),
+            lineage: tree.lineage().descendant(identity.cluster, now),
+            terms: TermHistory::default(),
             applied_proposals,
         };
         let header = content.header(SnapshotKind::Snapshot, identity, last, membership);

@@ -14,7 +14,7 @@ fn header() -> SnapshotHeader {
             voters: [MemberId::new(1), MemberId::new(2)].into(),
             ..Membership::default()
         },
-        has_v3: false,
+        format: crate::wal::SnapshotFormat::Plain,
         meta: b"meta".to_vec(),
     }
 }

@@ -72,7 +72,9 @@ impl Model {
             Command::CreateInOrder(create) => self.create_in_order(create).map(|event| events.push(event)),
             Command::Transaction(transaction) => self.transact(transaction).map(|own| events.extend(own)),
             Command::Expire => Ok(()),
-            Command::Signed(_) | Command::V3(_) => unreachable!("the steps have no signatures and no v3"),
+            Command::Signed(_) | Command::V3(_) | Command::BeginLineage(_) => {
+                unreachable!("the steps do not use these commands")
+            }
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => {
                 self.transact(transaction).map(|own| {
                     events.extend(own);

@@ -50,6 +50,9 @@ pub(super) fn check_request(rights: &KeyRights, ask: &Ask) -> Result<(), Error> 
 fn check_command(rights: &KeyRights, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
+        Command::BeginLineage(_) => {
+            return Err(Error::InvalidRequest { reason: "only members begin a cluster" });
+        }
         // It has no operations whose keys could be checked here, and no place for the connection's fence.
         Command::V3(_) => {
             return Err(Error::InvalidRequest { reason: "a mirror cannot write through the v3 API" });
