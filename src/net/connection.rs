@@ -8,9 +8,13 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 #[cfg(feature = "tls")]
+pub(crate) use crate::tls::peer_certificate::PeerCertificate;
+#[cfg(feature = "tls")]
 pub use crate::tls::peers::PeerTls;
 #[cfg(feature = "tls")]
 use crate::tls::session::TlsSession;
+#[cfg(not(feature = "tls"))]
+pub(crate) use without_tls::PeerCertificate;
 #[cfg(not(feature = "tls"))]
 pub use without_tls::PeerTls;
 #[cfg(not(feature = "tls"))]
@@ -99,9 +103,9 @@ impl Connection {
         self.tls.as_ref().map_or(Ok(Vec::new()), |tls| tls.binding().map(Vec::from))
     }
 
-    /// Whether the other member has shown a valid certificate.
-    pub(super) fn has_peer_certificate(&self) -> bool {
-        self.tls.as_ref().is_some_and(TlsSession::has_peer_certificate)
+    /// Returns the certificate that the other member presented, if any.
+    pub(super) fn peer_certificate(&self) -> Option<PeerCertificate> {
+        self.tls.as_ref().and_then(TlsSession::peer_certificate)
     }
 
     /// Ends the connection, which wakes the threads that read or write.
@@ -132,6 +136,15 @@ mod without_tls {
     /// TLS state of a connection.
     pub(in crate::net) enum TlsSession {}
 
+    /// Certificate of another member.
+    pub(crate) enum PeerCertificate {}
+
+    impl PeerCertificate {
+        pub(crate) fn names_host_of(&self, _: &str) -> bool {
+            match *self {}
+        }
+    }
+
     impl PeerTls {
         pub(crate) fn authenticates(&self) -> bool {
             match *self {}
@@ -152,7 +165,7 @@ mod without_tls {
             match *self {}
         }
 
-        pub(in crate::net) fn has_peer_certificate(&self) -> bool {
+        pub(in crate::net) fn peer_certificate(&self) -> Option<PeerCertificate> {
             match *self {}
         }
 

@@ -10,6 +10,7 @@ use crossbeam_channel::Receiver;
 
 use super::config::{LocalIdentity, NetConfig};
 use super::connection::{Connection, PeerTls};
+use super::credential::Credential;
 use super::dial;
 use super::endpoint_state::EndpointState;
 use super::error::{NetError, Refusal, RefusedConnection, SendError};
@@ -397,7 +398,7 @@ fn handle_connection(
         .and_then(|mut stream| {
             let (secret, number) = (shared.secret.as_ref(), shared.next_number());
             handshake_io::accept(&mut stream, secret, shared.local(), number, |handshake| {
-                peer = admit(shared, handshake)?;
+                peer = admit(shared, &connection, handshake)?;
                 Ok(())
             })
         });
@@ -428,6 +429,7 @@ fn count_rejected(shared: &EndpointState, address: SocketAddr, failure: &Handsha
 /// Finds the peer and the kind of an accepted connection. Returns `None` for a join request.
 fn admit(
     shared: &EndpointState,
+    connection: &Connection,
     handshake: &HandshakeResult,
 ) -> Result<Option<(Arc<Peer>, ConnectionKind)>, Refusal> {
     let kind = match handshake.purpose {
@@ -437,6 +439,7 @@ fn admit(
     };
     shared.check_version(handshake.version)?;
     let peer = peer_or_unlisted_member(shared, handshake.member)?;
+    Credential::of(connection, handshake).check_claim_to_be(&peer)?;
     peer.admit(kind, handshake.boot, handshake.order)?;
     Ok(Some((peer, kind)))
 }

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 
 use crossbeam_channel::Sender;
 
+use super::credential::Credential;
 use super::frame::Span;
 use super::memory_budget::MemoryPermit;
 use super::queue::Priority;
@@ -115,7 +116,7 @@ impl fmt::Debug for Frames {
 pub struct JoinRequest {
     pub(super) bytes: Vec<u8>,
     pub(super) version: u16,
-    pub(super) is_authenticated: bool,
+    pub(super) credential: Credential,
     pub(super) response: Sender<Vec<u8>>,
     /// The connection, which its thread does not use until there is a response.
     pub(super) socket: TcpStream,
@@ -134,10 +135,9 @@ impl JoinRequest {
         self.version
     }
 
-    /// Whether the server has proved that it knows the cluster's secret, or has shown a valid certificate.
-    #[must_use]
-    pub fn is_authenticated(&self) -> bool {
-        self.is_authenticated
+    /// The proof that the server gave in its handshake.
+    pub(crate) fn credential(&self) -> &Credential {
+        &self.credential
     }
 
     /// Whether the server has stopped waiting for the response. It sends nothing else after its request.

@@ -9,12 +9,13 @@ use crossbeam_channel::select;
 
 use super::config::NetConfig;
 use super::connection::Connection;
+use super::credential::Credential;
 use super::endpoint_state::EndpointState;
 use super::error::{NetError, Refusal};
 use super::event::{Event, JoinRequest};
 use super::frame::{Decoder, Encoder, Kind};
 use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
-use super::secret::{FrameMac, Secret};
+use super::secret::Secret;
 use crate::model::ids::ClusterId;
 
 /// Maximum size of a request and of a response: 1 MiB.
@@ -152,13 +153,12 @@ pub(super) fn serve(
 ) -> Result<(), HandshakeError> {
     let config = &shared.config;
     let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
-    let is_authenticated =
-        matches!(handshake.incoming, FrameMac::Keyed(_)) || connection.has_peer_certificate();
+    let credential = Credential::of(connection, &handshake);
     let decoder = Decoder::new(handshake.incoming, &[Kind::JoinRequest], JOIN_BYTES_MAX);
     let bytes = read_one(&mut stream, decoder)?;
     let (response, responses) = crossbeam_channel::bounded(1);
     let (socket, version) = (connection.socket().try_clone()?, handshake.version);
-    if !shared.emit(Event::Join(JoinRequest { bytes, version, is_authenticated, response, socket })) {
+    if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, socket })) {
         return Ok(());
     }
     shared.notify_owner();

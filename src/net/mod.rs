@@ -53,6 +53,7 @@
 
 mod config;
 mod connection;
+mod credential;
 mod dial;
 mod endpoint;
 mod endpoint_state;
@@ -76,7 +77,9 @@ mod stats;
 mod tests;
 
 pub use config::{LocalIdentity, NetConfig};
+pub(crate) use connection::PeerCertificate;
 pub use connection::PeerTls;
+pub(crate) use credential::Credential;
 pub use endpoint::{Endpoint, check};
 pub use error::{NetError, Refusal, RefusedConnection, SendError};
 pub use event::{Event, Frames, JoinRequest, SessionId};

@@ -10,6 +10,8 @@ pub(crate) mod member_tls;
 #[cfg(feature = "connect-tls")]
 pub(crate) mod mirror;
 #[cfg(all(feature = "cluster", feature = "tls"))]
+pub(crate) mod peer_certificate;
+#[cfg(all(feature = "cluster", feature = "tls"))]
 mod peer_verifier;
 #[cfg(all(feature = "cluster", feature = "tls"))]
 pub(crate) mod peers;

@@ -66,7 +66,8 @@ impl PeerTls {
     /// address, and for clients as well as servers.
     ///
     /// A connection without such a certificate is refused. So members need no [`secret`], and may listen
-    /// beyond loopback.
+    /// beyond loopback. A certificate lets a server join for the hosts that it names. If the CA also signs such
+    /// certificates for machines that must not become members, set a secret as well.
     ///
     /// [`secret`]: crate::Builder::secret
     ///

@@ -14,6 +14,9 @@ use std::net::TcpStream;
 use parking_lot::Mutex;
 use rustls::Connection;
 
+#[cfg(all(feature = "cluster", feature = "tls"))]
+use super::peer_certificate::PeerCertificate;
+
 /// TLS state of a connection over a blocking socket.
 pub(crate) struct TlsSession(Mutex<Connection>);
 
@@ -28,10 +31,10 @@ impl TlsSession {
         self.0.lock().is_handshaking()
     }
 
-    /// Whether the other member has shown a valid certificate.
+    /// Returns the certificate that the other member presented, if any.
     #[cfg(all(feature = "cluster", feature = "tls"))]
-    pub(crate) fn has_peer_certificate(&self) -> bool {
-        self.0.lock().peer_certificates().is_some()
+    pub(crate) fn peer_certificate(&self) -> Option<PeerCertificate> {
+        self.0.lock().peer_certificates()?.first().cloned().map(PeerCertificate)
     }
 
     /// Returns a value that only the two ends of this connection can compute.

@@ -1,6 +1,7 @@
 //! TLS between members.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
@@ -219,6 +220,86 @@ fn a_certificate_for_clients_only_is_none_of_a_member() {
     // The source of a connection need not be the host in the certificate.
     let tls = signed(vec![second.host()], vec![ServerAuth, ClientAuth]);
     second.joining("n2", &first).peer_tls(tls).open().unwrap().set("/a", "1").unwrap();
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
+
+/// Starts the member n1. Its CA has signed the certificate `web`, too, for a host that no member uses.
+fn member_of_a_shared_ca() -> (Authority, Place, Store) {
+    let authority = Authority::new("members and others");
+    let place = Place::new();
+    authority.sign_for("first", &place.host());
+    authority.sign_for("web", "localhost");
+    let store = place.builder("n1").peer_tls(tls(&authority, "first")).open().unwrap();
+    (authority, place, store)
+}
+
+#[test]
+fn a_certificate_for_another_host_gives_no_right_to_join() {
+    let (authority, first, store) = member_of_a_shared_ca();
+    let cluster = store.cluster().unwrap();
+    let second = Place::new();
+    let joining = second.joining("n2", &first).peer_tls(tls(&authority, "web"));
+    let expected = format!("does not name the host of its address {}", second.address);
+    for is_enabled in ["false", "true"] {
+        store.set("/_spinney/auth/enabled", is_enabled).unwrap();
+        let why = refusal(&joining);
+        assert!(why.contains(&expected), "{why}");
+        assert_eq!(cluster.members().len(), 1);
+    }
+
+    // An entry that was added in advance is reserved for its host, too.
+    cluster.add("", [second.address.to_string()]).unwrap();
+    assert!(refusal(&joining).contains(&expected));
+}
+
+#[test]
+fn with_authentication_a_certificate_replaces_only_a_member_of_its_host() {
+    let (authority, first, store) = member_of_a_shared_ca();
+    store.set("/_spinney/auth/enabled", "true").unwrap();
+    let (old, new) = (Place::new(), Place::new());
+    let old_id = store.cluster().unwrap().add("n2", [old.address.to_string()]).unwrap();
+
+    let elsewhere = new.joining("n2", &first).advertise(format!("localhost:{}", new.address.port()));
+    let why = refusal(&elsewhere.peer_tls(tls(&authority, "web")));
+    assert!(why.contains(&format!("member remove {old_id}")), "{why}");
+
+    authority.sign_for("local", &old.host());
+    let _successor = old.joining("n2", &first).peer_tls(tls(&authority, "local")).open().unwrap();
+    assert!(store.cluster().unwrap().members().iter().all(|member| member.id != old_id));
+}
+
+#[test]
+fn a_certificate_for_another_host_serves_an_existing_member_but_displaces_none() {
+    let (authority, first, store) = member_of_a_shared_ca();
+    let (second, copy) = (Place::new(), Place::new());
+    authority.sign_for("local", &second.host());
+    let start = |certificate| {
+        second.joining("n2", &first).learner().peer_tls(tls(&authority, certificate)).open().unwrap()
+    };
+    drop(start("local"));
+    copy_directory(second.directory.path(), copy.directory.path());
+
+    let member = start("local");
+    member.set("/a", "1").unwrap();
+    // `open` waits this long for a leader, which the impostor never hears from.
+    let impostor = copy.builder("n2").learner().request_timeout(Duration::from_millis(100));
+    let impostor = impostor.peer_tls(tls(&authority, "web")).open();
+    rejected(&store, Refusal::Tls);
+    member.set("/a", "2").unwrap();
+    drop((impostor, member));
+
+    start("web").set("/a", "3").unwrap();
 }
 
 #[test]

@@ -9,11 +9,9 @@
 //! A server that joins under the name of a member replaces that member, unless it is running. So a member that lost its
 //! disk comes back with a new id: the old id stands for promises that the member does not know any more.
 //!
-//! A member gets all data, including users and their password hashes. So if the cluster authenticates its
-//! clients, a new server needs a right to join: see [`may_join`].
-//!
 //! | question | open |
 //! | --- | --- |
+//! | May a server join? | [`authorization`] |
 //! | Which entry does a server get? | [`place`](super::place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
@@ -21,6 +19,7 @@
 //! | Does a peer run in another cluster? | [`peer_check`] |
 //! | Which of the two stops then? | [`outsider`] |
 
+mod authorization;
 mod newcomers;
 mod outsider;
 mod own_entry;
@@ -33,11 +32,10 @@ use super::config::ClusterConfig;
 use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, VERSION, outsider_index};
 use super::local::{Local, NO_TOKEN};
 use super::pending_requests::PendingRequest;
-use super::place::{Place, Refused, shares_address};
+use super::place::{Place, Refused};
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::{ClusterId, LogIndex, MemberId};
-use crate::model::key::{AUTH_ENABLED, Key};
 use crate::net::JoinRequest;
 use crate::raft::{Change, InitialMemberReply, LeaderError, LeaderResponse, Request};
 use crate::replica::Input;
@@ -199,8 +197,8 @@ impl JoinState {
         }
         let raft = local.replica.raft();
         let place = Place::find(raft.membership(), &addresses);
-        if !may_join(local, &addresses, place.member(), &joiner) {
-            return refuse(joiner, unauthorized(local, &addresses, place.replaced()));
+        if let Err(why) = authorization::check(local, &addresses, place, &joiner) {
+            return refuse(joiner, why);
         }
         if let Some(replaced) = place.replaced() {
             let is_running = replaced == raft.id() || local.sessions.contains_key(&replaced);
@@ -211,8 +209,7 @@ impl JoinState {
             }
         }
         // With the setting `voters`, replicas come and go, and their addresses are used again.
-        let may_evict =
-            local.votes.is_automatic() && (joiner.is_authenticated() || !authenticates_clients(local));
+        let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &joiner);
         let is_gone = |member| may_evict && member != raft.id() && !local.sessions.contains_key(&member);
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
             Ok(changes) => changes,
@@ -337,47 +334,6 @@ fn peer_addresses(local: &Local) -> Addresses {
 fn is_membership_settled(local: &Local) -> bool {
     let raft = local.replica.raft();
     raft.committed() >= raft.membership_index() && !raft.membership().is_joint()
-}
-
-/// Authorization: may this server join under the entry `known`, or as a new member?
-///
-/// It may if the cluster does not authenticate its clients, or if the server has proved the secret or
-/// shown a certificate. Otherwise `root` must have added it: its entry has one of its addresses, and no
-/// server has used that entry yet.
-fn may_join(
-    local: &Local,
-    addresses: &MemberAddresses,
-    known: Option<MemberId>,
-    joiner: &JoinRequest,
-) -> bool {
-    let membership = local.replica.raft().membership();
-    let is_unused = |member: &MemberId| {
-        membership.learners.contains(member)
-            && membership.contacts.get(member).is_some_and(|known| shares_address(known, addresses))
-            && !local.sessions.contains_key(member)
-            && !local.replica.has_seen(*member)
-    };
-    joiner.is_authenticated() || !authenticates_clients(local) || known.as_ref().is_some_and(is_unused)
-}
-
-/// Reason for a server that has no right to join. `replaced` is the member whose name it has.
-fn unauthorized(local: &Local, addresses: &MemberAddresses, replaced: Option<MemberId>) -> String {
-    let scheme = local.endpoint.url_scheme();
-    let (name, address) =
-        (&addresses.name, addresses.peer_addresses.first().map_or("HOST:PORT", String::as_str));
-    let remove =
-        replaced.map(|member| format!("`spinney -u root member remove {member}` and ")).unwrap_or_default();
-    format!(
-        "the cluster authenticates its clients, so `root` has to add new members: run \
-             {remove}`spinney -u root member add {name} {scheme}://{address}`, then start this member again; or set \
-             the same secret for all members (setting `secret`)"
-    )
-}
-
-/// Whether the cluster asks its clients for passwords.
-fn authenticates_clients(local: &Local) -> bool {
-    let key = Key::parse(AUTH_ENABLED).expect("the constant is a valid key");
-    local.replica.state().tree().get(&key).is_ok_and(|node| node.value() == b"true")
 }
 
 fn refuse(request: JoinRequest, why: String) {

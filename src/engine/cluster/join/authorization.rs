@@ -1,0 +1,101 @@
+//! Authorization of a server that asks to join. A member receives all data, including the users' password hashes.
+//!
+//! | the server presents | clients need no password | clients are authenticated |
+//! | --- | --- | --- |
+//! | the secret | it may join | it may join |
+//! | only a certificate | for hosts that the certificate names | the same, and it replaces only a member at such a host |
+//! | nothing | it may join | only if `root` has added its address |
+
+use crate::engine::cluster::local::Local;
+use crate::engine::cluster::place::{Place, shares_address};
+use crate::model::entry::MemberAddresses;
+use crate::model::key::{AUTH_ENABLED, Key};
+use crate::net::{Credential, JoinRequest, PeerCertificate};
+
+/// Checks that `server` may take `place` in the membership. The error is the message for the server's operator.
+pub(super) fn check(
+    local: &Local,
+    server: &MemberAddresses,
+    place: Place,
+    request: &JoinRequest,
+) -> Result<(), String> {
+    match request.credential() {
+        Credential::Secret => Ok(()),
+        Credential::Certificate(certificate) => {
+            check_own_hosts(server, certificate)?;
+            check_replaced_host(local, place, certificate)
+        }
+        Credential::None if !authenticates_clients(local) || was_added_by_root(local, server, place) => {
+            Ok(())
+        }
+        Credential::None => Err(how_to_add(local, server, place)),
+    }
+}
+
+/// Whether a server that passed [`check`] may also evict stopped members that had its addresses. The consent of `root`
+/// is not enough for that, because it covers only one entry.
+pub(super) fn is_trusted(local: &Local, request: &JoinRequest) -> bool {
+    !matches!(request.credential(), Credential::None) || !authenticates_clients(local)
+}
+
+/// Requires that the certificate names every host of the server. If one were enough, the server could list the
+/// address of another member beside its own, and take that member's entry.
+fn check_own_hosts(server: &MemberAddresses, certificate: &PeerCertificate) -> Result<(), String> {
+    if server.peer_addresses.is_empty() {
+        return Err("the new member has no address: give it one that its certificate names".to_owned());
+    }
+    match server.peer_addresses.iter().find(|address| !certificate.names_host_of(address)) {
+        None => Ok(()),
+        Some(address) => Err(format!(
+            "the certificate of the new member does not name the host of its address {address}: use a certificate with \
+             that host in subjectAltName, or an address that the certificate names (setting `advertise`)"
+        )),
+    }
+}
+
+/// Keeps a server from removing a member of another host by taking its name, if only `root` may remove members.
+fn check_replaced_host(local: &Local, place: Place, certificate: &PeerCertificate) -> Result<(), String> {
+    let Some(member) = place.replaced() else { return Ok(()) };
+    let replaced = &local.replica.raft().membership().contacts[&member];
+    let is_same_host = replaced.peer_addresses.iter().any(|address| certificate.names_host_of(address));
+    if is_same_host || !authenticates_clients(local) {
+        return Ok(());
+    }
+    Err(format!(
+        "the name {:?} belongs to a member at a host that the certificate of the new member does not name: run \
+         `spinney -u root member remove {member}` first, or choose another name (setting `member`)",
+        replaced.name
+    ))
+}
+
+/// Whether `place` is an entry for one of the server's addresses that no process has used yet.
+fn was_added_by_root(local: &Local, server: &MemberAddresses, place: Place) -> bool {
+    let Some(member) = place.member() else { return false };
+    let membership = local.replica.raft().membership();
+    membership.learners.contains(&member)
+        && membership.contacts.get(&member).is_some_and(|known| shares_address(known, server))
+        && !local.sessions.contains_key(&member)
+        && !local.replica.has_seen(member)
+}
+
+/// Returns the refusal for a server without credentials, with the commands that let it in.
+fn how_to_add(local: &Local, server: &MemberAddresses, place: Place) -> String {
+    let scheme = local.endpoint.url_scheme();
+    let name = &server.name;
+    let address = server.peer_addresses.first().map_or("HOST:PORT", String::as_str);
+    let remove = match place.replaced() {
+        Some(member) => format!("`spinney -u root member remove {member}` and "),
+        None => String::new(),
+    };
+    format!(
+        "the cluster authenticates its clients, so `root` has to add new members: run \
+         {remove}`spinney -u root member add {name} {scheme}://{address}`, then start this member again; or set \
+         the same secret for all members (setting `secret`)"
+    )
+}
+
+/// Whether the cluster asks its clients for passwords.
+fn authenticates_clients(local: &Local) -> bool {
+    let key = Key::parse(AUTH_ENABLED).expect("the constant is a valid key");
+    local.replica.state().tree().get(&key).is_ok_and(|node| node.value() == b"true")
+}
