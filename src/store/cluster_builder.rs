@@ -168,7 +168,7 @@ impl Builder {
     ///   keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it for good.
     /// - A voter that is absent for five times the longest [`election_timeout`](Self::election_timeout), 3 s by default,
     ///   loses its vote to a standby that has caught up. It stands by when it returns.
-    /// - A member that is absent for longer than [`forget_after`](Self::forget_after) is removed.
+    /// - A standby that is absent for longer than [`forget_after`](Self::forget_after) is removed.
     /// - A new member replaces one that is not running and has its name or its address.
     /// - While the cluster lacks a voter, [`open`](Self::open) waits until the new member has that vote, for up to
     ///   those 3 s and [`request_timeout`](Self::request_timeout). Stop the next replica only after that: a cluster that
@@ -191,6 +191,9 @@ impl Builder {
 
     /// Time of absence after which a cluster with [`voters`](Self::voters) removes a member. Default: a day. Only time
     /// with a leader counts. If more than 16 standbys are absent, those that have been so longest are removed earlier.
+    ///
+    /// A voter stays until a standby takes its vote, if the cluster would tolerate fewer failures without it. To shrink a
+    /// cluster, call [`Cluster::leave`](super::Cluster::leave) or [`Cluster::remove`](super::Cluster::remove).
     ///
     /// A removed member joins anew by itself when it returns or is opened again, with a new id. Its store and its watches
     /// go on. It finds the cluster at the addresses of [`join`](Self::join), [`peers`](Self::peers) and the voters that it

@@ -6,10 +6,12 @@
 //! | a voter is absent or wants no vote, and a standby is ready | they swap, in one change |
 //! | there are too few voters, and a standby is ready | it votes |
 //! | a voter leaves, and no standby is on its way | it stands by, with absent voters that would block the others |
-//! | a member has been absent for too long, or too many are absent | the one that is absent longest is removed |
+//! | the number of voters is even, and one has been absent for too long | it stands by |
+//! | a standby has been absent for too long, or too many are absent | the one that is absent longest is removed |
 //!
-//! A voter that is absent or closes keeps its vote while there is no standby. With fewer voters, fewer disks would
-//! have each write, and a cluster that stops member by member could restart only with the last of them.
+//! Otherwise a voter that is absent or closes keeps its vote until a standby takes it, however long that lasts. If one
+//! of three voters were removed, the other two would both be needed: when one of them fails, the third could return,
+//! but not help. Going from four voters to three is harmless, because any three of the four include two of the three.
 
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
@@ -57,7 +59,10 @@ pub(super) struct Choice<'a> {
 impl Choice<'_> {
     /// Returns the next request, if any is needed. `membership` is the log index of the members.
     pub(super) fn request(&self, membership: LogIndex) -> Option<Request> {
-        let changes = self.change_of_voters().or_else(|| Some(vec![Change::Remove(self.forgotten()?)]))?;
+        let changes = self
+            .change_of_voters()
+            .or_else(|| Some(vec![Change::Demote(self.dispensable_voter()?)]))
+            .or_else(|| Some(vec![Change::Remove(self.forgotten_standby()?)]))?;
         // Leadership goes first, so that writes need not wait for an election.
         let heir =
             self.voters().filter(|voter| voter.id != self.leader && voter.takes_vote() && voter.is_ready);
@@ -97,13 +102,27 @@ impl Choice<'_> {
         (!present.is_empty()).then(|| blocking.chain([leaving]).map(Change::Demote).collect())
     }
 
-    fn forgotten(&self) -> Option<MemberId> {
-        let gone = || self.members.iter().filter(|member| !member.is_connected && self.is_absent(member));
-        let is_crowded = gone().filter(|member| !member.is_voter).count() > ABSENT_STANDBYS_MAX;
-        let due = gone().filter(|member| {
-            member.absent_ticks >= self.config.forget_ticks || is_crowded && !member.is_voter
-        });
-        due.max_by_key(|member| (member.absent_ticks, Reverse(member.id))).map(|member| member.id)
+    /// Returns a voter that is due to be forgotten, if the cluster tolerates as many failures without it.
+    fn dispensable_voter(&self) -> Option<MemberId> {
+        if !self.voters().count().is_multiple_of(2) {
+            return None;
+        }
+        longest_absent(
+            self.gone().filter(|member| member.is_voter && member.absent_ticks >= self.config.forget_ticks),
+        )
+    }
+
+    fn forgotten_standby(&self) -> Option<MemberId> {
+        let standbys = || self.gone().filter(|member| !member.is_voter);
+        let is_crowded = standbys().count() > ABSENT_STANDBYS_MAX;
+        longest_absent(
+            standbys().filter(|member| is_crowded || member.absent_ticks >= self.config.forget_ticks),
+        )
+    }
+
+    /// Iterates over the members that are absent and have no connection either.
+    fn gone(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !member.is_connected && self.is_absent(member))
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -113,6 +132,10 @@ impl Choice<'_> {
     fn is_absent(&self, member: &Member) -> bool {
         member.absent_ticks >= self.config.replace_ticks
     }
+}
+
+fn longest_absent<'a>(members: impl Iterator<Item = &'a Member>) -> Option<MemberId> {
+    members.max_by_key(|member| (member.absent_ticks, Reverse(member.id))).map(|member| member.id)
 }
 
 #[cfg(test)]
@@ -174,7 +197,8 @@ mod tests {
             ("V V V9 s", ""),
             ("V V V10 s s-behind s-abstains s1", "demote 3, promote 4"),
             ("V V V99", ""),
-            ("V V V100", "remove 3"),
+            ("V V V100", ""),
+            ("V V V200 s100", "remove 4"),
             ("V V V100 s", "demote 3, promote 4"),
             ("V V V s100 s200", "remove 5"),
             ("V V-abstains V", ""),
@@ -201,6 +225,13 @@ mod tests {
     }
 
     #[test]
+    fn a_voter_is_forgotten_only_if_the_others_tolerate_as_many_failures() {
+        assert_eq!(shown(5..=5, "V V V V99"), "");
+        assert_eq!(shown(5..=5, "V V V V100"), "demote 4");
+        assert_eq!(shown(5..=5, "V V V V100 V100"), "");
+    }
+
+    #[test]
     fn too_many_absent_standbys_are_forgotten_early() {
         let full = format!("V V V99 s20{}", " s10".repeat(ABSENT_STANDBYS_MAX - 1));
         assert_eq!(shown(3..=3, &format!("{full} s9")), "");
@@ -212,8 +243,15 @@ mod tests {
         voters().filter(|voter| voter.is_present()).count() * 2 > voters().count()
     }
 
+    fn tolerated_failures(members: &[Member]) -> usize {
+        (members.iter().filter(|member| member.is_voter).count() - 1) / 2
+    }
+
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(1024))]
+
         /// From any cluster with a leader, the choices keep a majority present, and end with as many voters as wanted.
+        /// Unless a voter leaves, the cluster tolerates as many failures as before, up to what `count` allows.
         #[test]
         fn choices_keep_a_majority_and_come_to_an_end(
             count in prop::sample::select(vec![1, 3, 5]),
@@ -225,6 +263,8 @@ mod tests {
                 return Ok(());
             }
             let (mut leader, mut steps) = (MemberId::new(1), 0);
+            let tolerated = tolerated_failures(&members).min(count / 2);
+            let is_any_leaving = members.iter().any(|member| member.is_voter && member.intent == Intent::Leave);
             while let Some(request) = choose(count..=count, leader, &members) {
                 steps += 1;
                 prop_assert!(steps < 40, "no end: {members:?}");
@@ -249,6 +289,7 @@ mod tests {
                     }
                 }
                 prop_assert!(has_majority(&members), "{members:?}");
+                prop_assert!(is_any_leaving || tolerated_failures(&members) >= tolerated, "{members:?}");
                 let can_lead = |member: &&Member| member.is_voter && member.is_present();
                 leader = members.iter().filter(can_lead).max_by_key(|member| member.id == leader).unwrap().id;
             }
@@ -256,7 +297,7 @@ mod tests {
             let is_useful = |voter: &&Member| voter.intent == Intent::Vote && voter.absent_ticks < CONFIG.replace_ticks;
             let has_standby = members.iter().any(|member| !member.is_voter && member.is_ready && member.takes_vote());
             prop_assert!(voters().count() <= count && (voters().filter(is_useful).count() == count || !has_standby));
-            prop_assert!(members.iter().all(|member| member.absent_ticks < CONFIG.forget_ticks));
+            prop_assert!(members.iter().all(|member| member.is_voter || member.absent_ticks < CONFIG.forget_ticks));
         }
     }
 }

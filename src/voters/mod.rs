@@ -36,7 +36,7 @@ pub struct VotersConfig {
     pub count: usize,
     /// Ticks of absence after which a voter loses its vote to a standby.
     pub replace_ticks: u64,
-    /// Ticks of absence after which a member is removed. `replace_ticks` must have passed, too.
+    /// Ticks of absence after which a standby is removed. `replace_ticks` must have passed, too.
     pub forget_ticks: u64,
 }
 

@@ -223,11 +223,12 @@ fn a_forgotten_member_joins_anew_while_it_runs_and_its_watches_go_on() {
     let (away, other) = (cluster.store(0), cluster.store(1));
     write(&away, "/before");
     let (old_id, watch) = (id(&away), away.watch("/meanwhile").start().unwrap());
+    cluster.add().unwrap();
     cluster.isolate(&[0]);
-    wait_for_roles(&other, &["n2", "n3"], &[]);
+    wait_for_roles(&other, &["n2", "n3", "n4"], &[]);
     write(&other, "/meanwhile");
     cluster.heal();
-    wait_for_roles(&away, &["n2", "n3", "n1"], &[]);
+    wait_for_roles(&away, &["n2", "n3", "n4"], &["n1"]);
     assert!(id(&away) > old_id && !away.cluster().unwrap().is_removed());
     assert!(matches!(watch.recv_timeout(Duration::from_secs(60)), Ok(Event::Change(_))));
     write(&away, "/after");
@@ -237,6 +238,20 @@ fn a_forgotten_member_joins_anew_while_it_runs_and_its_watches_go_on() {
     wait_until("all data", || {
         ["/before", "/meanwhile", "/after"].iter().all(|key| restarted.get(key).is_ok())
     });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_voter_that_returns_after_the_time_to_forget_completes_a_majority() {
+    let cluster = start_cluster(3, |builder| builder.voters(3).forget_after(FORGET_AFTER));
+    let standby = cluster.add().unwrap();
+    write(&cluster.store(2), "/before");
+    cluster.kill(2);
+    cluster.kill(standby);
+    // When the standby is forgotten, the voter has been absent for at least as long.
+    wait_for_roles(&cluster.store(0), &["n1", "n2", "n3"], &[]);
+    cluster.kill(1);
+    write(&cluster.restart(2, false).unwrap(), "/after");
 }
 
 #[test]

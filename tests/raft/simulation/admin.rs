@@ -101,6 +101,13 @@ impl World {
             {
                 return one(Change::Add(contact(MemberId::new(100_000 + self.admin.next_token))));
             }
+            // No standby will come any more, and without one a lost voter may keep its vote for ever.
+            if self.is_healed
+                && membership.learners.is_empty()
+                && let Some(lost) = self.admin.lost_members.iter().find(is_member)
+            {
+                return one(Change::Remove(*lost));
+            }
         } else if let Some(lost) = self.admin.lost_members.iter().find(is_member) {
             return one(Change::Remove(*lost));
         }

@@ -1,7 +1,8 @@
 //! Replicas that replace each other, in a cluster that chooses its voters by itself.
 //!
-//! Each process runs [`Voters`] as the engine does. The administrator only adds members: the cluster must replace and
-//! forget those that are gone. A member that was forgotten joins anew with its data.
+//! Each process runs [`Voters`] as the engine does. The administrator adds members, and the cluster must replace and
+//! forget those that are gone. Only at the end does the administrator remove lost voters that no standby can replace.
+//! A member that was forgotten joins anew with its data.
 
 use std::collections::BTreeMap;
 
@@ -107,8 +108,8 @@ impl World {
         }
     }
 
-    /// Checks that a request removes no member that the leader reaches, gives votes only to members that want them, and
-    /// lowers the number of voters only for a reason.
+    /// Checks that a request removes only standbys that the leader does not reach, gives votes only to members that want
+    /// them, and never lowers the number of tolerated failures just because a member is absent.
     fn check_request(&mut self, place: Place, request: &Request) {
         let machine = &self.machines[place.0];
         let (Request::Change { changes, .. }, Some(policy), Some(replica), Some(config)) =
@@ -123,7 +124,10 @@ impl World {
         };
         let voters = replica.raft().membership().voters.len();
         let (is_allowed, mark) = match &changes[..] {
-            [Change::Remove(member)] => (intent_of(member).is_none(), "an absent member was forgotten"),
+            [Change::Remove(member)] => (
+                intent_of(member).is_none() && !replica.raft().membership().is_voter(*member),
+                "an absent member was forgotten",
+            ),
             [Change::Promote(member)] => (
                 voters < config.count && intent_of(member) == Some(Some(Intent::Vote)),
                 "a standby got a free vote",
@@ -139,7 +143,9 @@ impl World {
                 ((closes || is_absent) && intent_of(new) == Some(Some(Intent::Vote)), mark)
             }
             [.., Change::Demote(member)] => (
-                voters > config.count || intent_of(member) == Some(Some(Intent::Leave)),
+                voters > config.count
+                    || (voters.is_multiple_of(2) && intent_of(member).is_none())
+                    || intent_of(member) == Some(Some(Intent::Leave)),
                 "the voters became fewer",
             ),
             _ => (false, ""),
