@@ -6,12 +6,25 @@
 
 use std::collections::BTreeMap;
 
+use super::voter_check::WaitingChange;
 use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, State};
 use crate::model::ids::{MemberId, Term, Timestamp};
 
-/// Requests that this member has forwarded to the leader, by token.
+/// Requests that are not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct LeaderRequests(BTreeMap<u64, PendingRequest>);
+pub(super) struct LeaderRequests {
+    /// Requests that this member has forwarded to the leader, by token.
+    forwarded: BTreeMap<u64, PendingRequest>,
+    /// Changes that this member, as the leader, holds back until the new voters have answered.
+    pub(super) waiting_changes: Vec<WaitingChange>,
+}
+
+/// The member whose caller waits for an answer, and the token that identifies the request there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Requester {
+    member: MemberId,
+    token: u64,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct PendingRequest {
@@ -25,9 +38,10 @@ const REQUESTS_MAX: usize = 1024;
 
 impl LeaderRequests {
     pub(super) fn tick(&mut self) {
-        for asked in self.0.values_mut() {
+        for asked in self.forwarded.values_mut() {
             asked.age = asked.age.saturating_add(1);
         }
+        self.waiting_changes.iter_mut().for_each(WaitingChange::tick);
     }
 }
 
@@ -43,11 +57,10 @@ impl Raft {
         let term = self.hard_state.term;
         match (&self.state, self.leader) {
             (State::Leader(_), _) => {
-                let result = self.execute_request(now, request, outputs);
-                outputs.push(Output::Answer { token, result });
+                self.execute_request(now, Requester { member: self.id, token }, request, outputs);
             }
-            (_, Some(leader)) if !self.is_stopped && self.requests.0.len() < REQUESTS_MAX => {
-                self.requests.0.insert(token, PendingRequest { leader, term, age: 0 });
+            (_, Some(leader)) if !self.is_stopped && self.requests.forwarded.len() < REQUESTS_MAX => {
+                self.requests.forwarded.insert(token, PendingRequest { leader, term, age: 0 });
                 self.message_sender().send(leader, Message::Ask { token, request }, outputs);
             }
             _ => outputs.push(Output::Answer { token, result: Err(LeaderError::NoLeader) }),
@@ -65,12 +78,12 @@ impl Raft {
     ) {
         let is_member = self.memberships.current().contains(from);
         let is_leader = matches!(self.state, State::Leader(_));
-        let result = if is_leader && is_member {
-            self.execute_request(now, request, outputs)
+        let requester = Requester { member: from, token };
+        if is_leader && is_member {
+            self.execute_request(now, requester, request, outputs);
         } else {
-            Err(LeaderError::NoLeader)
-        };
-        self.message_sender().send(from, Message::Answer { token, result }, outputs);
+            self.answer_request(requester, Err(LeaderError::NoLeader), outputs);
+        }
     }
 
     /// Handles the leader's answer to a forwarded request.
@@ -81,20 +94,20 @@ impl Raft {
         result: Result<LeaderResponse, LeaderError>,
         outputs: &mut Vec<Output>,
     ) {
-        if self.requests.0.get(&token).is_some_and(|asked| asked.leader == from) {
-            self.requests.0.remove(&token);
+        if self.requests.forwarded.get(&token).is_some_and(|asked| asked.leader == from) {
+            self.requests.forwarded.remove(&token);
             outputs.push(Output::Answer { token, result });
         }
     }
 
     /// Answers requests whose leader has changed, or has not answered for an election timeout.
     pub(super) fn expire_requests(&mut self, outputs: &mut Vec<Output>) {
-        if self.requests.0.is_empty() {
+        if self.requests.forwarded.is_empty() {
             return;
         }
         let (term, timeout) = (self.hard_state.term, self.config.election_ticks_max);
         let leader = self.leader;
-        self.requests.0.retain(|&token, asked| {
+        self.requests.forwarded.retain(|&token, asked| {
             let is_open = asked.term == term && leader == Some(asked.leader) && asked.age <= timeout;
             if !is_open {
                 outputs.push(Output::Answer { token, result: Err(LeaderError::Unanswered) });
@@ -106,14 +119,34 @@ impl Raft {
     fn execute_request(
         &mut self,
         now: Timestamp,
+        requester: Requester,
         request: Request,
         outputs: &mut Vec<Output>,
-    ) -> Result<LeaderResponse, LeaderError> {
-        match request {
-            Request::Change { changes, expected } => self.change(now, &changes, expected, outputs),
-            Request::Transfer(to) => {
-                self.start_transfer(to, outputs).map(|to| LeaderResponse::Transfer { to })
+    ) {
+        let result = match request {
+            Request::Change { changes, expected } => {
+                self.request_change(now, requester, changes, expected, outputs)
             }
+            Request::Transfer(to) => {
+                Some(self.start_transfer(to, outputs).map(|to| LeaderResponse::Transfer { to }))
+            }
+        };
+        if let Some(result) = result {
+            self.answer_request(requester, result, outputs);
+        }
+    }
+
+    /// Gives the result to this member's caller, or sends it to the member that forwarded the request.
+    pub(super) fn answer_request(
+        &self,
+        Requester { member, token }: Requester,
+        result: Result<LeaderResponse, LeaderError>,
+        outputs: &mut Vec<Output>,
+    ) {
+        if member == self.id {
+            outputs.push(Output::Answer { token, result });
+        } else if !self.is_stopped {
+            self.message_sender().send(member, Message::Answer { token, result }, outputs);
         }
     }
 }

@@ -132,14 +132,12 @@ pub(super) fn leave_joint(joint: &Membership) -> Membership {
 }
 
 impl Raft {
-    /// Starts a membership change.
-    pub(super) fn change(
-        &mut self,
-        now: Timestamp,
+    /// Checks that a change can be the next entry. Returns the resulting membership, and the id of an added member.
+    pub(super) fn validate_change(
+        &self,
         changes: &[Change],
         expected: Option<LogIndex>,
-        outputs: &mut Vec<Output>,
-    ) -> Result<LeaderResponse, LeaderError> {
+    ) -> Result<(Membership, Option<MemberId>), LeaderError> {
         let State::Leader(leader) = &self.state else { return Err(LeaderError::NoLeader) };
         // There is one change at a time, and none before this leader has committed an entry of its term.
         // Otherwise two leaders could change the same membership in ways whose majorities do not overlap.
@@ -166,9 +164,21 @@ impl Raft {
         if new.voters != old.voters && !self.has_reachable_majority(new.voters.iter().copied()) {
             return Err(LeaderError::WouldLoseQuorum);
         }
-        let membership = Box::new(enter_joint(old, &new));
+        Ok((new, added))
+    }
+
+    /// Appends the first entry of a change, with the result of [`Raft::validate_change`].
+    pub(super) fn append_change(
+        &mut self,
+        now: Timestamp,
+        new: &Membership,
+        added: Option<MemberId>,
+        outputs: &mut Vec<Output>,
+    ) -> LeaderResponse {
+        let index = self.log.last().index.next();
+        let membership = Box::new(enter_joint(self.memberships.current(), new));
         self.append(now, [(None, Payload::Membership(membership))].into_iter(), outputs);
-        Ok(LeaderResponse::Change { entry: EntryId { term: self.hard_state.term, index }, added })
+        LeaderResponse::Change { entry: EntryId { term: self.hard_state.term, index }, added }
     }
 
     /// Whether this member leads, and `member` is itself or answers it.

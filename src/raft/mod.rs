@@ -30,7 +30,7 @@
 //! | When does a follower append or truncate entries? | `follower`: [`Raft::handle_append`] |
 //! | How is a linearizable read confirmed, by a quorum or a lease? | `reads` |
 //! | How do proposals reach the leader, and are applied once? | `proposals`, and `crate::model::dedup` |
-//! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history` |
+//! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
 //! | How does another member take over the leadership? | `transfer` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | Which messages count, and who handles them? | `receive` |
@@ -77,6 +77,7 @@ mod replication;
 mod snapshots;
 mod terms;
 mod transfer;
+mod voter_check;
 
 #[cfg(test)]
 mod tests;

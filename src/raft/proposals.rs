@@ -319,6 +319,7 @@ impl Raft {
 
     /// Sends proposals and reads of callers that are due after this step.
     pub(super) fn serve_callers(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        self.continue_waiting_changes(now, outputs);
         if !self.is_stopped {
             self.send_proposals(now, outputs);
             self.send_reads(now, outputs);

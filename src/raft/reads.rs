@@ -219,6 +219,14 @@ impl Raft {
         }
     }
 
+    /// Sends heartbeats with a new round number, without waiting for the round in progress. The reads of that round
+    /// are then confirmed by the new one, which is safe because it also began after them.
+    pub(super) fn send_extra_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let State::Leader(leader) = &mut self.state else { return };
+        leader.rounds.newest += 1;
+        self.confirm_leadership(now, outputs);
+    }
+
     /// Ends the round in progress if a quorum has confirmed it. Returns whether it has.
     pub(super) fn count_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) -> bool {
         let (me, membership) = (self.id, self.memberships.current());

@@ -13,6 +13,8 @@
 //!   read M TOKEN          a caller of M starts a linearizable read
 //!   add M NAME, promote M ID…, demote M ID…, remove M ID…    a caller of M requests a change; expect=INDEX
 //!   replace M NEW OLD     promote NEW and remove OLD in one change
+//!   check_voters          from now on, the heartbeats before a change of voters are messages like all others;
+//!                         by default, they are answered at once, also across cuts
 //!   transfer M [ID]       a caller of M requests a leadership transfer
 //!   tick M… [for=N]       N ticks for these members, or for all
 //!   run N                 N times: a tick for all members, then deliver all messages
@@ -60,6 +62,7 @@ pub(crate) struct Runner {
     cluster: Cluster,
     shows_messages: bool,
     shows_writes: bool,
+    checks_voters: bool,
     token: u64,
 }
 
@@ -69,6 +72,7 @@ impl Runner {
             cluster: Cluster::initial(0, RaftConfig::default()),
             shows_messages: false,
             shows_writes: false,
+            checks_voters: false,
             token: 0,
         }
     }
@@ -91,7 +95,12 @@ impl Runner {
     fn change(&mut self, member: MemberId, changes: Vec<Change>, expected: Option<u64>) -> Vec<Event> {
         self.token += 1;
         let request = Request::Change { changes, expected: expected.map(LogIndex::new) };
-        self.step(member, Input::Ask { token: self.token, request })
+        if self.checks_voters {
+            return self.step(member, Input::Ask { token: self.token, request });
+        }
+        let mut events = Vec::new();
+        self.cluster.ask_with_instant_check(member, self.token, request, &mut events);
+        events
     }
 
     /// Gives each of these members `count` ticks.
@@ -222,6 +231,7 @@ impl goldenscript::Runner for Runner {
                 let expected = key(&mut args, "expect")?;
                 events = self.change(asked, changes, expected);
             }
+            "check_voters" => self.checks_voters = true,
             "replace" => {
                 let (asked, new, old) = (member(&mut args)?, member(&mut args)?, member(&mut args)?);
                 events = self.change(asked, vec![Change::Promote(new), Change::Remove(old)], None);

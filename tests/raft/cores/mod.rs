@@ -8,6 +8,7 @@
 
 mod disk;
 mod display;
+mod voter_check;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};

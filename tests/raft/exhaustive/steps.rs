@@ -193,7 +193,7 @@ pub(crate) fn apply_step(cluster: &mut Cluster, step: &Step, events: &mut Vec<Ev
                 cluster.join(next_member_id(cluster, *leader));
             }
             let request = Request::Change { changes: vec![change.clone()], expected: None };
-            cluster.step(*leader, Input::Ask { token: 0, request }, events);
+            cluster.ask_with_instant_check(*leader, 0, request, events);
         }
         &Step::Crash(member, kept) => cluster.crash(member, kept),
         &Step::Start(member) => {

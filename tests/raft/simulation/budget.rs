@@ -50,7 +50,9 @@ impl World {
                 matches!(envelope.message, Message::Ask { request: Request::Change { .. }, .. })
             }))
         });
-        if is_asked || newest.voters.is_empty() {
+        let mut replicas = self.machines.iter().flat_map(|machine| &machine.replica);
+        let is_waiting = replicas.any(|replica| replica.raft().is_checking_voters());
+        if is_asked || is_waiting || newest.voters.is_empty() {
             return Vec::new();
         }
         let mut memberships = vec![newest.clone()];

@@ -44,6 +44,7 @@ mod settings;
 mod steps;
 pub mod sweep;
 mod v3;
+mod voter_changes;
 mod watch_checker;
 mod workload;
 mod world;

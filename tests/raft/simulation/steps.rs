@@ -105,7 +105,9 @@ impl World {
         let kind = InputKind::of(&input);
         let more_waits = is_answer(&input) && now.is_multiple_of(2);
         let mut outputs = Vec::new();
+        let membership_before = self.fresh_answers.begin_step(replica.raft());
         replica.step(reading, input, &mut outputs);
+        let change_of_voters = self.fresh_answers.check_step(replica.raft(), membership_before);
         if !more_waits {
             replica.flush(reading, &mut outputs);
         }
@@ -113,6 +115,7 @@ impl World {
             // The process has died during the step, so its outputs are lost.
             return self.die(place, false);
         }
+        self.require_ok(change_of_voters);
         self.note_rare_events(place, kind, &outputs);
         self.lose_power_after_sending(place, &outputs);
         for output in outputs {
@@ -234,6 +237,7 @@ impl World {
         let Some(&to) = self.places.get(&envelope.to) else { return };
         self.report.messages += 1;
         self.message_counts.note(&envelope.message);
+        self.fresh_answers.note_sent(envelope);
         self.check_statement(from, envelope);
         for (time, frame) in self.network.send(self.now, from, to, process, frame_of(envelope, extras)) {
             let delay = time - self.now;

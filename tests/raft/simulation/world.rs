@@ -17,6 +17,7 @@ use super::random::{Random, mix};
 use super::reference_log::ReferenceLog;
 use super::report::Report;
 use super::settings;
+use super::voter_changes::FreshAnswers;
 
 /// Cluster id of every world.
 pub const CLUSTER: ClusterId = ClusterId::new(0x5eed);
@@ -91,6 +92,7 @@ pub struct World {
     /// Log time of the newest leader.
     pub(super) log_time: super::log_time::Seen,
     pub(super) statements: Statements,
+    pub(super) fresh_answers: FreshAnswers,
     /// Random numbers for optional checks.
     pub(super) checks: Random,
     /// One commit in this number is looked for on the disks.
@@ -144,6 +146,7 @@ impl World {
             leaders: BTreeMap::new(),
             log_time: super::log_time::Seen::default(),
             statements: Statements::default(),
+            fresh_answers: FreshAnswers::default(),
             checks: Random::stream(plan.seed, "checks"),
             check_every: 8,
             power_loss_odds: [20, 100, 1_000][(plan.seed % 3) as usize],
