@@ -112,7 +112,8 @@ impl Store {
 
     /// Returns the node that was at `key` after the change `index`. `None` if there was none.
     ///
-    /// Renewals are not in the history: a node that was renewed since then has its current TTL. Before the
+    /// Renewals are not in the history: a node that was renewed since then has its current TTL. A refresh that gives
+    /// a permanent key a TTL is an edit, and is undone like any other. Before the
     /// [last changes](crate::Builder::history), the result comes from the [edits](Store::edits), and has no files with a
     /// TTL. A mirror waits for its member then.
     ///
@@ -155,7 +156,13 @@ impl Store {
         }
         let recent = match index.next() < recorded.first {
             true => Err(before(recorded.first)),
-            false => undo(view.root().clone(), recorded.changes.iter().rev()),
+            false => {
+                // Watchers are not told of refreshes, so one that gave a permanent key a TTL is only in the edit log.
+                let mut changes = self.engine().state().edits().refreshes(key, index, view.index());
+                changes.extend(recorded.changes);
+                changes.sort_by_key(|effect| effect.change.index());
+                undo(view.root().clone(), changes.iter().rev())
+            }
         };
         recent.map(|root| (root.descendant(key).cloned(), true)).or_else(|oldest| {
             let edits = self.engine().state().edits().between(key, index, view.index());

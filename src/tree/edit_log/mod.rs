@@ -169,6 +169,13 @@ impl EditLog {
         let effects = records.flat_map(|record| record.effects().rev()).filter(|one| is_wanted(&one.change));
         if from < self.oldest { Err(self.oldest) } else { Ok(effects.cloned().collect()) }
     }
+
+    /// Returns the refreshes among the changes of [`EditLog::between`], as far back as this log reaches.
+    pub(crate) fn refreshes(&self, key: &Key, from: Index, to: Index) -> Vec<Effect> {
+        let mut effects = self.between(key, from.max(self.oldest), to).unwrap_or_default();
+        effects.retain(|effect| effect.change.refresh);
+        effects
+    }
 }
 
 /// Whether `effect` writes, replaces or deletes a permanent node. The store's own data does not count.

@@ -66,6 +66,37 @@ fn a_note_has_a_limit_and_passes_a_guard() {
     assert_eq!(notes(&store, "/app"), [longest]);
 }
 
+#[test]
+fn a_refresh_that_gives_a_permanent_key_a_ttl_is_an_edit_and_can_be_undone() {
+    // The earlier content comes from the history of watchers if there is one, and otherwise from the edits.
+    for history in [100, 0] {
+        let store = Store::builder().history(history).open().unwrap();
+        let keys = ["/app/set", "/app/updated", "/app/deleted", "/app/dir"];
+        for key in ["/app/set", "/app/updated", "/app/deleted", "/app/dir/file"] {
+            store.set(key, "kept").unwrap();
+        }
+        let good = store.index();
+
+        // The second round only renews the TTLs, which is no edit.
+        for _ in 0..2 {
+            store.put("/app/set").ttl(TTL).refresh().send().unwrap();
+            store.put("/app/updated").ttl(TTL).refresh().if_exists().send().unwrap();
+            store.put("/app/deleted").ttl(TTL).refresh().if_value("kept").send().unwrap();
+            store.put("/app/dir").dir().ttl(TTL).refresh().if_exists().send().unwrap();
+        }
+        store.remove("/app/deleted").send().unwrap();
+        let edits = store.edits("/app").wait().unwrap();
+        assert_eq!(edits.iter().filter(|edit| edit.index > good).count(), keys.len());
+
+        store.revert("/app", good).wait().unwrap();
+        for key in keys {
+            assert_eq!(store.get_at(key, good).unwrap().unwrap().deadline(), None, "{key}");
+            assert_eq!(store.get(key).unwrap().deadline(), None, "{key}");
+        }
+        assert_eq!(store.get("/app/deleted").unwrap().text(), Some("kept"));
+    }
+}
+
 /// The edits do not tell which keys had a TTL, so their holders keep them.
 #[test]
 fn a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl() {
