@@ -20,6 +20,10 @@ pub(crate) struct Member {
     pub(crate) peer_urls: Vec<String>,
     #[serde(rename = "clientURLs", deserialize_with = "or_none")]
     pub(crate) client_urls: Vec<String>,
+    /// `None` unless roles were requested, and the server knows that parameter.
+    pub(crate) is_voter: Option<bool>,
+    /// Whether the answering server is connected to the member. Sent together with `is_voter`.
+    pub(crate) is_reachable: bool,
 }
 
 /// Deserializes a list that may be `null`.
@@ -44,7 +48,16 @@ struct Message {
 
 impl Cluster {
     pub(crate) fn members(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
-        let reply = self.send(&Request::new("GET", "/v2/members"), deadline)?;
+        self.list_members(&Request::new("GET", "/v2/members"), deadline)
+    }
+
+    /// Returns the members with their roles, including standbys that are absent.
+    pub(crate) fn members_with_roles(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
+        self.list_members(&Request::new("GET", "/v2/members").query("roles=true".to_owned()), deadline)
+    }
+
+    fn list_members(&self, request: &Request, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
+        let reply = self.send(request, deadline)?;
         if reply.status != 200 {
             return Err(ClientError::UnexpectedStatus(reply.status));
         }

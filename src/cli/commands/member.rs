@@ -11,7 +11,7 @@ use crate::compat::strconv::quote;
 
 pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(), Failure> {
     match command {
-        MemberCommand::List(names) => list(context, &names.names),
+        MemberCommand::List { roles, names } => list(context, &names.names, *roles),
         MemberCommand::Add(names) => add(context, &names.names),
         MemberCommand::Remove(names) => remove(context, &names.names),
         MemberCommand::Update(names) => update(context, &names.names),
@@ -19,26 +19,47 @@ pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(
     }
 }
 
-fn list(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
+fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<(), Failure> {
     if !names.is_empty() {
         return Err(Failure::plain("No arguments accepted"));
     }
     let cluster = context.cluster()?;
     let deadline = context.deadline();
-    let members = cluster.members(deadline).map_err(Failure::plain)?;
-    let leader = cluster.leader(deadline);
-    let leader = leader.map_err(|error| Failure::plain(format_args!("Failed to get leader:  {error}")))?;
+    let members = if with_roles { cluster.members_with_roles(deadline) } else { cluster.members(deadline) };
+    let members = members.map_err(Failure::plain)?;
+    let leader = match cluster.leader(deadline) {
+        Ok(leader) => Some(leader.id),
+        // An operator needs the roles most when there is no leader, to see which voters are missing.
+        Err(_) if with_roles => None,
+        Err(error) => return Err(Failure::plain(format_args!("Failed to get leader:  {error}"))),
+    };
     let mut out = io::stdout().lock();
     for member in members {
         let (id, peers) = (&member.id, member.peer_urls.join(","));
+        let role = if with_roles { role_fields(&member)? } else { String::new() };
         if member.name.is_empty() {
-            writeln!(out, "{id}[unstarted]: peerURLs={peers}")?;
+            writeln!(out, "{id}[unstarted]: peerURLs={peers}{role}")?;
         } else {
-            let (name, clients, is_leader) = (&member.name, member.client_urls.join(","), *id == leader.id);
-            writeln!(out, "{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={is_leader}")?;
+            let (name, clients, is_leader) =
+                (&member.name, member.client_urls.join(","), Some(id) == leader.as_ref());
+            writeln!(
+                out,
+                "{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={is_leader}{role}"
+            )?;
         }
     }
     Ok(())
+}
+
+/// Returns the text that `--roles` appends to the line of a member.
+fn role_fields(member: &Member) -> Result<String, Failure> {
+    let Some(is_voter) = member.is_voter else {
+        return Err(Failure::plain(
+            "The server does not report roles: upgrade it to Spinney 0.4, or omit --roles",
+        ));
+    };
+    let role = if is_voter { "voter" } else { "standby" };
+    Ok(format!(" role={role} isReachable={}", member.is_reachable))
 }
 
 fn add(context: &CommandContext, names: &[String]) -> Result<(), Failure> {

@@ -23,6 +23,7 @@ mod recovery;
 mod refusals;
 mod registers;
 mod removal;
+mod roles;
 mod rolling;
 mod secrets;
 mod snapshots;

@@ -25,8 +25,14 @@ pub(crate) struct ClusterHealth {
 #[command(disable_help_subcommand = true, after_help = "Examples:\n  spinney member list")]
 pub(crate) enum MemberCommand {
     /// List the members
-    #[command(after_help = "Examples:\n  spinney member list")]
-    List(Names),
+    #[command(after_help = "Examples:\n  spinney member list\n  spinney member list --roles")]
+    List {
+        /// Show which members vote and which stand by, and include absent standbys
+        #[arg(long)]
+        roles: bool,
+        #[command(flatten)]
+        names: Names,
+    },
     /// Add a member
     #[command(
         override_usage = "spinney member add <NAME> <PEER-URL>",

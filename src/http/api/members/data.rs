@@ -22,6 +22,9 @@ pub(in crate::http) struct MemberEntry {
     pub(in crate::http) client_urls: Vec<String>,
     /// Number of committed log entries that the member lacks, if this member knows it.
     pub(in crate::http) lag: Option<u64>,
+    pub(super) is_voter: bool,
+    /// Whether it is this member, or connected to this member.
+    pub(super) is_reachable: bool,
 }
 
 /// The members and the leader, as this member knows them.
@@ -71,6 +74,8 @@ impl Membership {
             peer_urls: info.peer_urls.clone(),
             client_urls: info.client_urls.clone(),
             lag: Some(0),
+            is_voter: true,
+            is_reachable: true,
         };
         Self { members: vec![member], leader: Some(id), leader_for: None }
     }
@@ -78,6 +83,16 @@ impl Membership {
     pub(in crate::http) fn member(&self, id: MemberId) -> Option<&MemberEntry> {
         self.members.iter().find(|member| member.id == id)
     }
+}
+
+/// Returns all members, including the absent standbys that [`Membership::of`] hides from clients.
+pub(super) fn all_members(context: &ApiContext) -> Vec<MemberEntry> {
+    #[cfg(feature = "cluster")]
+    if let Some(cluster) = context.store().cluster() {
+        let entry = |member| cluster_member(context, cluster.peer_url_scheme(), member);
+        return cluster.members().into_iter().map(entry).collect();
+    }
+    Membership::of(context).members
 }
 
 #[cfg(feature = "cluster")]
@@ -88,7 +103,15 @@ fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::Memb
         client_urls.clone_from(&context.info().client_urls);
     }
     let peer_urls = member.peer_addresses.iter().map(|address| format!("{scheme}://{address}")).collect();
-    MemberEntry { id: member.id, name: member.name, peer_urls, client_urls, lag: member.lag }
+    MemberEntry {
+        id: member.id,
+        name: member.name,
+        peer_urls,
+        client_urls,
+        lag: member.lag,
+        is_voter: member.is_voter,
+        is_reachable: member.is_reachable,
+    }
 }
 
 /// Result of a change of the membership, with the id of an added member.

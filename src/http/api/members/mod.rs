@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::model::ids::MemberId;
 use crate::raft::LeaderError;
-use data::{MemberChange, change_members};
+use data::{MemberChange, all_members, change_members};
 pub(in crate::http) use data::{MemberEntry, Membership, rejected_connections};
 
 /// Handles a request to `/v2/members`. `path` is the rest of its path.
@@ -26,7 +26,7 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
         return response;
     }
     let mut response = match parts.method {
-        Method::GET => list(context, path),
+        Method::GET => list(context, path, parts.uri.query()),
         _ if !auth::is_root(context, parts).await => {
             // As in etcd, this response lacks the cluster's id.
             return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
@@ -38,17 +38,24 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
     response
 }
 
-fn list(context: &ApiContext, path: &[u8]) -> ApiResponse {
+fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
     let membership = Membership::of(context);
     let mut out = Vec::new();
     match path {
         b"" | b"/" => {
+            // Without the parameter, the response is exactly that of etcd.
+            let with_roles = query.is_some_and(|query| query.split('&').any(|pair| pair == "roles=true"));
+            let members = if with_roles { all_members(context) } else { membership.members };
             out.extend_from_slice(b"{\"members\":[");
-            for (position, member) in membership.members.iter().enumerate() {
+            for (position, member) in members.iter().enumerate() {
                 if position > 0 {
                     out.push(b',');
                 }
-                write_member(&mut out, member);
+                if with_roles {
+                    write_member_with_role(&mut out, member);
+                } else {
+                    write_member(&mut out, member);
+                }
             }
             out.extend_from_slice(b"]}\n");
         }
@@ -72,8 +79,15 @@ async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Api
     }
     match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() }).await? {
         Ok(Some(id)) => {
-            let added =
-                MemberEntry { id, name: String::new(), peer_urls, client_urls: Vec::new(), lag: None };
+            let added = MemberEntry {
+                id,
+                name: String::new(),
+                peer_urls,
+                client_urls: Vec::new(),
+                lag: None,
+                is_voter: false,
+                is_reachable: false,
+            };
             let mut out = Vec::new();
             write_member(&mut out, &added);
             out.push(b'\n');
@@ -152,13 +166,25 @@ fn parse_peer_urls(body: &[u8]) -> Result<Vec<String>, String> {
 }
 
 fn write_member(out: &mut Vec<u8>, member: &MemberEntry) {
-    out.extend_from_slice(format!("{{\"id\":\"{}\",\"name\":", member.id).as_bytes());
+    out.push(b'{');
+    write_etcd_fields(out, member);
+    out.push(b'}');
+}
+
+fn write_member_with_role(out: &mut Vec<u8>, member: &MemberEntry) {
+    let MemberEntry { is_voter, is_reachable, .. } = member;
+    out.push(b'{');
+    write_etcd_fields(out, member);
+    out.extend_from_slice(format!(",\"isVoter\":{is_voter},\"isReachable\":{is_reachable}}}").as_bytes());
+}
+
+fn write_etcd_fields(out: &mut Vec<u8>, member: &MemberEntry) {
+    out.extend_from_slice(format!("\"id\":\"{}\",\"name\":", member.id).as_bytes());
     json_writer::string(out, member.name.as_bytes());
     out.extend_from_slice(b",\"peerURLs\":");
     json_writer::strings(out, &member.peer_urls);
     out.extend_from_slice(b",\"clientURLs\":");
     json_writer::strings(out, &member.client_urls);
-    out.push(b'}');
 }
 
 fn no_content() -> ApiResponse {

@@ -57,7 +57,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
     let successor = request.member.map(find).transpose()?;
     match change_members(context, MemberChange::Transfer(successor)).await? {
         // The member is the leader already.
-        Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader")),
+        Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader", None)),
         Err(error) => Err(error_response(context, &error, successor.unwrap_or_default())),
     }
 }

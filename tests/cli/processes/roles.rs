@@ -1,0 +1,45 @@
+//! `member list --roles`.
+
+use super::cluster::{Cluster, spinney, url};
+use crate::support::run::Run as _;
+use crate::support::wait_until;
+
+fn member_list(cluster: &Cluster, flags: &[&str]) -> String {
+    let endpoint = url(cluster.members[0].clients);
+    let output = spinney().args(["--endpoints", &endpoint, "--no-sync", "member", "list"]).args(flags).run();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn wait_for_lines(cluster: &Cluster, endings: [&str; 2]) {
+    wait_until(format!("the lines {endings:?}"), || {
+        let list = member_list(cluster, &["--roles"]);
+        list.lines().count() == 2 && list.lines().zip(endings).all(|(line, end)| line.ends_with(end))
+    });
+}
+
+#[test]
+fn roles_and_absent_standbys_are_listed_only_on_request() {
+    let mut cluster = Cluster::prepared(1, &["--voters", "1"]);
+    cluster.bootstrap();
+    let standby = cluster.new_member();
+    cluster.start(standby, "existing");
+    let voter = " isLeader=true role=voter isReachable=true";
+    wait_for_lines(&cluster, [voter, " isLeader=false role=standby isReachable=true"]);
+
+    cluster.kill(standby);
+    wait_for_lines(&cluster, [voter, " role=standby isReachable=false"]);
+    wait_until("the plain list ends with the voter", || {
+        member_list(&cluster, &[]).ends_with(" isLeader=true\n")
+    });
+}
+
+#[test]
+fn roles_show_the_missing_voter_of_a_cluster_without_a_leader() {
+    let mut cluster = Cluster::prepared(2, &[]);
+    cluster.bootstrap();
+    cluster.kill(1);
+    wait_for_lines(
+        &cluster,
+        [" isLeader=false role=voter isReachable=true", " role=voter isReachable=false"],
+    );
+}
