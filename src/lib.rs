@@ -352,7 +352,7 @@ pub mod internals {
     pub mod mirror {
         #[cfg(feature = "connect")]
         pub use crate::engine::mirror::{
-            Address, Attempt, Cache, CacheHeader, CachedSettings, Session, Setback,
+            Address, Attempt, Cache, CacheHeader, CachedSettings, Greeting, Session, Setback,
         };
         pub use crate::mirror::*;
     }

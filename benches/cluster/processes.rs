@@ -151,6 +151,15 @@ impl Trio {
         self.rest(member)
     }
 
+    /// Kills all members and starts them again, without waiting until they serve.
+    pub(crate) fn restart_all(&mut self) -> Result<()> {
+        for mut child in self.members.iter_mut().filter_map(|member| member.child.take()) {
+            child.kill()?;
+            child.wait()?;
+        }
+        (0..3).try_for_each(|member| self.open(member))
+    }
+
     /// Freezes the leader, whose connections stay open. Returns the milliseconds until another member has
     /// written.
     pub(crate) fn freeze_leader(&mut self) -> Result<f64> {

@@ -63,6 +63,7 @@ pub struct Server {
     limits: Limits,
     listeners: Vec<Listener>,
     name_settings: Option<fn(&str) -> String>,
+    log: Option<fn(&str)>,
     #[cfg(feature = "ui")]
     has_ui: bool,
 }
@@ -81,6 +82,7 @@ impl Server {
             limits: Limits::default(),
             listeners: Vec::new(),
             name_settings: None,
+            log: None,
             #[cfg(feature = "ui")]
             has_ui: false,
         }
@@ -132,6 +134,13 @@ impl Server {
         };
         self.listeners.push(Listener::unix(path).map_err(with_path)?);
         Ok(self)
+    }
+
+    /// Sets a function that writes a line to the program's log.
+    #[cfg(feature = "cli")]
+    pub(crate) fn log(mut self, log: fn(&str)) -> Self {
+        self.log = Some(log);
+        self
     }
 
     /// Sets a function that replaces the library's names of settings in messages.
@@ -306,6 +315,7 @@ impl Server {
             client_urls,
             peer_urls,
             name_settings,
+            log: self.log,
             #[cfg(feature = "ui")]
             has_ui: self.has_ui,
             #[cfg(feature = "tls")]

@@ -16,8 +16,11 @@ use crate::os::threads::spawn;
 use crate::store::{Service, Store, Unpark};
 use crate::tree::{Command, Transaction};
 
-/// Addition to the minimum TTL on a mirror. It leaves a silent member after 1.5 s, and one without a leader after 2 s.
-const MIRROR_FAILOVER: Duration = Duration::from_secs(3);
+/// Addition to the minimum TTL on a mirror. A renewal is sent after 1/3 of the TTL, and must be answered by 9/10 of it.
+/// So a change of the member has to fit into the 17/30 in between.
+#[cfg(feature = "connect")]
+const MIRROR_FAILOVER: Duration =
+    Duration::from_millis(crate::mirror::FAILOVER_TIME.as_millis() as u64 * 30 / 17);
 
 /// Renewer of a store, with its thread. It starts with the first lease and ends with the store.
 struct Leases {
@@ -38,8 +41,9 @@ pub(super) struct Member {
 /// Checks that a lease with this TTL outlasts a change of the leader. `key` is the one that the error names.
 pub(super) fn check_ttl(store: &Store, ttl: Duration, key: Option<&Key>) -> Result<(), Error> {
     let (failover, more) = match store.engine().is_mirror() {
+        #[cfg(feature = "connect")]
         true => (MIRROR_FAILOVER, ", and the time that a mirror needs to change its member"),
-        false => (Duration::ZERO, ""),
+        _ => (Duration::ZERO, ""),
     };
     let ttl_min = 3 * store.election_timeout() + failover;
     if ttl < ttl_min {

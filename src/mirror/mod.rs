@@ -66,6 +66,13 @@ pub const HEARTBEAT_IDLE: Duration = Duration::from_secs(5);
 /// Maximum interval between two frames of a member while a request waits, or the mirror waits for an image.
 pub const HEARTBEAT_BUSY: Duration = Duration::from_millis(500);
 
+/// Time without progress after which a mirror leaves its member for one that works.
+pub const PROGRESS_TIMEOUT: Duration = HEARTBEAT_BUSY.saturating_mul(3);
+
+/// Time from a request that a failed member does not answer until another member has answered it again. The mirror has
+/// found that member by the time it leaves, so only a new connection and the request itself remain.
+pub const FAILOVER_TIME: Duration = PROGRESS_TIMEOUT.saturating_add(Duration::from_millis(200));
+
 /// Maximum length of the name of a mirror.
 pub const NAME_BYTES_MAX: usize = 256;
 

@@ -77,6 +77,11 @@ impl ClientTls {
         Ok(Self { last_valid: Arc::new(Mutex::new(files.read()?)), files: Arc::new(files) })
     }
 
+    /// Whether the mirror has a certificate of its own.
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.files.own.is_some()
+    }
+
     /// Runs the handshake with the server called `host`, within the timeouts of `socket`.
     ///
     /// With TLS 1.3, the first read reports that the server refuses the client's certificate.

@@ -2,6 +2,7 @@
 
 pub(crate) mod broadcast;
 mod crowd;
+mod passwords;
 mod verdict;
 
 use std::net::SocketAddr;
@@ -47,6 +48,10 @@ pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> R
         let mut cluster = Mirrored::start(count, &scratch.join(format!("mirrors-{count}")))?;
         let frame = cluster.resources(table)?;
         cluster.times(options.rounds, &frame, table)?;
+    }
+    if options.wants(passwords::NAME) {
+        allow_descriptors(4 * OWN_DESCRIPTORS)?;
+        passwords::measure(options.rounds, &scratch.join("passwords"), table)?;
     }
     Ok(())
 }

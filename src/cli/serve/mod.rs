@@ -111,7 +111,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         }
     }
 
-    let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone());
+    let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone()).log(log);
     let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags).ui(serve.ui);
     startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
     // The server's own threads handle connections. This thread waits for the end.

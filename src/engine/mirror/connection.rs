@@ -8,12 +8,10 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::members::Setback;
-use super::session::BUSY_SILENCE_MAX;
-use super::{Address, Attempt};
+use super::{Address, Attempt, Greeting, Setback};
 use crate::engine::Clock;
 use crate::error::excerpt;
-use crate::mirror::{self, HELLO_BYTES_MAX, PATH, ToMember, ToMirror, UPGRADE, UPGRADE_1, Welcome};
+use crate::mirror::{self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE, UPGRADE_1};
 use crate::model::redact::Redacted;
 #[cfg(feature = "connect-tls")]
 use crate::tls::mirror::{ClientTls, TlsStream};
@@ -37,6 +35,18 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
+    /// Returns the end of a message about a missing right. It tells a mirror without a password which user it has.
+    fn hint(&self) -> &'static str {
+        if self.user.is_some() {
+            return "";
+        }
+        #[cfg(feature = "connect-tls")]
+        if self.tls.as_ref().is_some_and(ClientTls::has_certificate) {
+            return "; with `--client-cert-auth`, the user of this mirror is the common name of its certificate";
+        }
+        "; this mirror is a guest: set a user with `Connector::user`"
+    }
+
     pub(crate) fn has_tls(&self) -> bool {
         #[cfg(feature = "connect-tls")]
         return self.tls.is_some();
@@ -77,27 +87,29 @@ macro_rules! with_raw {
 /// Reading side of a connection.
 pub(super) struct Connection {
     pub(super) socket: Socket,
-    /// Whether the member has chosen version 1 of the protocol.
-    pub(super) is_old_member: bool,
     /// Received bytes, of which the first `decoded` are used up.
     buffer: Vec<u8>,
     decoded: usize,
 }
 
 impl Connection {
-    /// Connects, upgrades, and exchanges the first frames.
-    pub(super) fn open(attempt: &Attempt, credentials: &Credentials) -> Result<(Self, Welcome), Setback> {
+    /// Connects, upgrades, and exchanges the first frames. `on_socket` gets the socket before the wait for the member.
+    pub(super) fn open(
+        attempt: &Attempt,
+        credentials: &Credentials,
+        on_socket: impl FnOnce(&Socket),
+    ) -> Result<(Self, Greeting), Setback> {
         let Attempt { timeout, hello, .. } = attempt;
         let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}, {UPGRADE_1}\r\n");
         if let Some((user, password)) = &credentials.user {
             headers +=
                 &format!("Authorization: Basic {}\r\n", base64(format!("{user}:{}", password.0).as_bytes()));
         }
-        let (mut connection, status) = Self::get(attempt, credentials, PATH, &headers)?;
+        let (mut connection, status) = Self::get(attempt, credentials, PATH, &headers, on_socket)?;
         if status != 101 {
             return Err(refusal(status, attempt, credentials));
         }
-        connection.is_old_member = !has_chosen(&connection.buffer[..connection.decoded], UPGRADE);
+        let is_old_member = !has_chosen(&connection.buffer[..connection.decoded], UPGRADE);
         let mut bytes = Vec::new();
         mirror::encode(&ToMember::Hello(hello.clone()), &mut bytes)
             .map_err(|error| Setback::Unfit(error.to_string()))?;
@@ -108,14 +120,12 @@ impl Connection {
                 None => connection.receive_until(deadline)?,
                 Some(ToMirror::Welcome(welcome)) => {
                     with_raw!(&connection.socket, raw => raw.set_read_timeout(None))?;
-                    with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(BUSY_SILENCE_MAX)))?;
-                    return Ok((connection, welcome));
+                    with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(PROGRESS_TIMEOUT)))?;
+                    return Ok((connection, Greeting { welcome, is_old_member }));
                 }
                 Some(ToMirror::Goodbye(reason)) => {
                     return Err(match reason.into() {
-                        Setback::Unauthorized(why) if credentials.user.is_none() => Setback::Unauthorized(
-                            format!("{why}; this mirror is a guest: set a user with `Connector::user`"),
-                        ),
+                        Setback::Unauthorized(why) => Setback::Unauthorized(why + credentials.hint()),
                         setback => setback,
                     });
                 }
@@ -130,11 +140,13 @@ impl Connection {
         credentials: &Credentials,
         path: &str,
         headers: &str,
+        on_socket: impl FnOnce(&Socket),
     ) -> Result<(Self, u16), Setback> {
         let mut socket = Socket::connect(&attempt.address, credentials, attempt.timeout)?;
+        on_socket(&socket);
         let host = attempt.address.authority();
         socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes())?;
-        let mut connection = Self { socket, is_old_member: false, buffer: Vec::new(), decoded: 0 };
+        let mut connection = Self { socket, buffer: Vec::new(), decoded: 0 };
         let deadline = Clock::deadline(attempt.timeout);
         loop {
             connection.receive_until(deadline).map_err(|setback| match setback {
@@ -168,6 +180,11 @@ impl Connection {
             self.decoded += bytes;
             frame
         }))
+    }
+
+    /// Whether bytes are left after [`Connection::next_frame`] has returned all complete frames.
+    pub(super) fn has_partial_frame(&self) -> bool {
+        self.buffer.len() > self.decoded
     }
 
     /// Waits for more bytes.
@@ -216,7 +233,7 @@ fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Setback
         (401, None) => {
             Setback::Unauthorized(format!("{address} needs a user: set one with `Connector::user`"))
         }
-        (404, _) => match Connection::get(attempt, credentials, PATH_OF_ALL_VERSIONS, "") {
+        (404, _) => match Connection::get(attempt, credentials, PATH_OF_ALL_VERSIONS, "", |_| {}) {
             Ok((_, 404)) => {
                 unfit("it is etcd or another server, and only Spinney serves mirrors: use `spinney serve`")
             }

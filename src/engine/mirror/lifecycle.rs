@@ -1,9 +1,8 @@
 //! Opening and closing a mirror.
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::Shutdown;
 use std::sync::Arc;
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::bounded;
@@ -29,9 +28,6 @@ use crate::watch::History;
 /// Maximum time that closing waits for a connection, if writes are left.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Name of the thread that connects and reads.
-const READER: &str = "spinney-mirror";
-
 impl MirrorEngine {
     /// Starts a mirror, and waits for its content.
     pub(crate) fn connect(store: StoreConfig, config: MirrorConfig) -> Result<Arc<Self>, Error> {
@@ -56,7 +52,7 @@ impl MirrorEngine {
         let mut settings = Remembered::default();
         if let Ok(Some(cache)) = &loaded {
             settings = Remembered::restore(&cache.image, &cache.header.settings, cache.states.clone());
-            session.has_cache(cache.image.position);
+            session.set_cache_position(cache.image.position);
         }
         // The edits stay on the member: those of a mirror reach no index.
         let edits = EditLog::new(store.edits, Index::new(u64::MAX));
@@ -71,7 +67,8 @@ impl MirrorEngine {
                 session,
                 socket: None,
                 wake_at: None,
-                is_dialing: false,
+                accepted: None,
+                dialers: Vec::new(),
                 to_cache: None,
                 settings,
                 cache_failure: None,
@@ -94,8 +91,8 @@ impl MirrorEngine {
             self.inner.lock().to_cache = Some(to_cache);
             self.start_thread("spinney-cache", move |engine| engine.run_cache(&path, &changes))?;
         }
-        self.start_thread("spinney-send", |engine| engine.run_writer())?;
-        self.start_thread(READER, Self::run_reader)
+        self.start_thread("spinney-send", Self::run_writer)?;
+        self.start_thread("spinney-mirror", Self::run_reader)
     }
 
     /// Waits for current content. After `request_timeout`, takes a member's old content, or else the cache.
@@ -105,7 +102,7 @@ impl MirrorEngine {
         while !inner.session.is_ready() {
             let end = match inner.session.welcome() {
                 Some(_) => timeout + LONG_WAIT,
-                None if inner.session.members().is_hopeless() => break,
+                None if inner.session.search().is_hopeless() => break,
                 None => timeout,
             };
             let Some(left) = end.checked_sub(self.running()) else { break };
@@ -153,10 +150,12 @@ impl MirrorEngine {
 
     /// Completes the writes while there is a connection, ends all watches, and stops the threads.
     pub(in crate::engine) fn close(&self) {
-        let threads = std::mem::take(&mut *self.threads.lock());
+        let mut threads = std::mem::take(&mut *self.threads.lock());
         // A waker may have had the last handle of the store. Its thread cannot wait for the mirror.
-        let is_own_thread = threads.iter().any(|thread| thread.thread().id() == thread::current().id());
+        let is_current = |thread: &JoinHandle<()>| thread.thread().id() == thread::current().id();
         let mut inner = self.inner.lock();
+        let is_own_thread =
+            threads.iter().any(is_current) || inner.dialers.iter().any(|dialer| is_current(&dialer.thread));
         let give_up_at = self.running() + CLOSE_TIMEOUT;
         while !is_own_thread
             && inner.session.requests().has_writes()
@@ -165,16 +164,15 @@ impl MirrorEngine {
             self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
         }
         drop(inner);
-        let is_dialing = self.step(|inner, _| {
+        self.step(|inner, _| {
             inner.session.close();
-            inner.socket.take().inspect(|socket| socket.shut_down(Shutdown::Both));
             inner.to_cache = None;
-            inner.is_dialing
+            // A thread that is still connecting ends by itself when that attempt does.
+            threads.extend(inner.dialers.extract_if(.., |dialer| dialer.is_done).map(|dialer| dialer.thread));
         });
         self.shared.state.close();
-        for thread in threads.into_iter().filter(|_| !is_own_thread) {
-            // A reader that is connecting ends by itself when that attempt does.
-            if !(is_dialing && thread.thread().name() == Some(READER)) {
+        if !is_own_thread {
+            for thread in threads {
                 let _ = thread.join();
             }
         }

@@ -6,7 +6,7 @@
 //!      └── results ─────────┴── `spinney-mirror` ◄── frames ─────────────┘
 //!                                     └─► tree, watchers ──► `spinney-cache`, if there is a cache
 //! ```
-//! [`Session`] makes the decisions. The threads do what it says: see [`threads`]. The frames are in
+//! [`Session`] makes the decisions. The threads do what it says: see [`threads`] and [`dialing`]. The frames are in
 //! [`mirror`](crate::mirror).
 //!
 //! Lock order: `content`, then `inner` or the tree. No caller is woken under `inner`.
@@ -14,10 +14,12 @@
 mod address;
 mod cache;
 mod connection;
+mod dialing;
 mod lifecycle;
-mod members;
+mod progress;
 mod remembered;
 mod requests;
+mod search;
 mod session;
 mod threads;
 
@@ -33,9 +35,9 @@ use parking_lot::{Condvar, Mutex};
 pub use address::Address;
 pub use cache::{Cache, CacheHeader};
 pub(crate) use connection::Credentials;
-pub use members::Setback;
 pub use remembered::CachedSettings;
-pub use session::{Attempt, Session};
+pub use search::Setback;
+pub use session::{Attempt, Greeting, Session};
 
 use super::admission::Ticket;
 use super::clock::TIMEOUT_MAX;
@@ -44,7 +46,7 @@ use super::result::responder::{Responder, ResultIfDropped};
 use super::shared::{Deadline, Shared};
 use super::{LogStats, StoreConfig};
 use crate::error::Error;
-use crate::mirror::{Ask, Followed, Prefixes, Reply};
+use crate::mirror::{Ask, ConnectionId, Followed, Prefixes, Reply};
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
@@ -53,7 +55,8 @@ use crate::os::calls::Process;
 use crate::problem::{Problem, ProblemKind};
 use crate::tree::{Command, Expect};
 use crate::watch::{CatchUp, Watch, WatchRequest};
-use connection::Socket;
+use connection::{Connection, Socket};
+use dialing::Dialer;
 use remembered::Remembered;
 
 /// Maximum time beyond `request_timeout` for the first image, and for `Live::applied`.
@@ -98,8 +101,9 @@ struct Inner {
     socket: Option<Socket>,
     /// Time until which the writer sleeps.
     wake_at: Option<Duration>,
-    /// Whether the reader is connecting, which nothing can interrupt.
-    is_dialing: bool,
+    /// The session's connection, until the reader takes it.
+    accepted: Option<(ConnectionId, Connection)>,
+    dialers: Vec<Dialer>,
     to_cache: Option<Sender<()>>,
     settings: Remembered,
     cache_failure: Option<String>,
@@ -151,6 +155,7 @@ impl MirrorEngine {
         let result = action(inner, now);
         let is_earlier =
             inner.session.tick(now).is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
+        inner.close_unwanted_sockets();
         if is_earlier || inner.session.needs_writer() {
             self.wake_writer.notify_one();
         }

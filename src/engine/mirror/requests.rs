@@ -29,6 +29,13 @@ const ANSWER_GRACE: Duration = Duration::from_millis(250);
 /// Time by which a fence outlasts the deadlines of its writes. The log times of members differ by less.
 pub(super) const FENCE_MARGIN: Duration = Duration::from_secs(1);
 
+/// Maximum time that a member gets for a write, whatever `request_timeout` is. A fence has to outlast the deadlines of
+/// its writes, and members create none for more than ten minutes.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Time that a member gets for the read that checks its progress.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Minimum interval between two searches for requests that have timed out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -43,6 +50,8 @@ pub(super) struct Requests<T> {
     /// Requests of the current connection without an answer, by number, with their deadlines in log time.
     sent: BTreeMap<u64, (Entry<T>, Timestamp)>,
     sent_bytes: usize,
+    /// Number of the unanswered read that checks the member's progress. It has no caller, and is not in `sent`.
+    check: Option<u64>,
     /// Last deadline of the writes whose outcome the member does not know. They may still be on their way to the leader.
     unknown_until: Option<Timestamp>,
     next_number: u64,
@@ -104,6 +113,7 @@ impl<T> Requests<T> {
             held: VecDeque::new(),
             sent: BTreeMap::new(),
             sent_bytes: 0,
+            check: None,
             unknown_until: None,
             next_number: 0,
             next_expiry: None,
@@ -117,6 +127,11 @@ impl<T> Requests<T> {
 
     pub(super) fn awaits_answer(&self) -> bool {
         !self.sent.is_empty()
+    }
+
+    /// Size of the oldest write that was sent and is not answered yet.
+    pub(super) fn oldest_sent_write_bytes(&self) -> Option<usize> {
+        self.sent.values().find(|(entry, _)| entry.is_write()).map(|(entry, _)| entry.bytes)
     }
 
     pub(super) fn has_held(&self) -> bool {
@@ -161,7 +176,12 @@ impl<T> Requests<T> {
             {
                 self.held.push_back(entry);
             } else {
-                let (number, deadline) = (self.next_number, channel.log_time.after(entry.deadline - now));
+                let mut time_left = entry.deadline - now;
+                if entry.is_write() {
+                    time_left = time_left.min(WRITE_TIME_MAX);
+                }
+                let number = self.next_number;
+                let deadline = channel.log_time.after(time_left);
                 let frame = ToMember::Request(Request { number, deadline, ask: entry.ask });
                 mirror::encode(&frame, channel.outbox).expect("the size was checked");
                 let ToMember::Request(Request { ask, .. }) = frame else { unreachable!("it was just made") };
@@ -172,8 +192,32 @@ impl<T> Requests<T> {
         }
     }
 
+    /// Asks the member for a linearizable read, unless it still has to answer the previous one.
+    pub(super) fn send_check(&mut self, log_time: Timestamp, outbox: &mut Vec<u8>) {
+        if self.check.is_none() {
+            let number = self.next_number;
+            let request = Request { number, deadline: log_time.after(CHECK_TIMEOUT), ask: Ask::Latest };
+            mirror::encode(&ToMember::Request(request), outbox).expect("the frame is small");
+            self.check = Some(number);
+            self.next_number += 1;
+        }
+    }
+
+    /// Whether `answer` proves that the member works with a majority. A member can answer other requests by itself.
+    pub(super) fn shows_progress(&self, answer: &Answer) -> bool {
+        let needs_majority = match self.sent.get(&answer.number) {
+            Some((entry, _)) => matches!(entry.ask, Ask::Write(_) | Ask::Latest | Ask::Node(_)),
+            None => self.check == Some(answer.number),
+        };
+        needs_majority && answer.result.is_ok()
+    }
+
     /// Takes an answer. Returns whether it fits a request.
     pub(super) fn answered(&mut self, Answer { number, result }: Answer) -> bool {
+        if self.check == Some(number) {
+            self.check = None;
+            return true;
+        }
         let fits = |ask: &Ask, reply: &Reply| match (ask, reply) {
             (Ask::Write(command), Reply::Changes(changes)) => command.operations().count() == changes.len(),
             (Ask::Revert(..), Reply::Changes(_))
@@ -203,6 +247,7 @@ impl<T> Requests<T> {
     /// Ends the connection. Its writes fail with `cause`, unless the member has said that it `has_run_none`. Returns
     /// the last deadline of all its writes that need a fence.
     pub(super) fn disconnect(&mut self, has_run_none: bool, cause: impl Fn() -> Error) -> Option<Timestamp> {
+        self.check = None;
         self.release_held();
         self.sent_bytes = 0;
         let (mut last, mut again) = (self.unknown_until.take(), VecDeque::new());

@@ -3,10 +3,14 @@
 //! ```text
 //!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready
 //!      ▲                   │           │                           │
-//!      └── pause ◄─────────┴───────────┴── refusal, break, silence, Goodbye
+//!      └── pause ◄─────────┴───────────┴── refusal, break, no progress, Goodbye
 //! ```
 //! A mirror that has content sends its requests from the first heartbeat on: without one, the member may let its image
 //! wait for longer than a lease lasts.
+//!
+//! [`Progress`] decides when the mirror doubts its member, and [`Search`] which addresses it tries. An attempt that is made
+//! while there is still a connection only asks whether that member works. The mirror connects to it again after it has left,
+//! because only then does it know the position and the fence for its `Hello`.
 //!
 //! Times of the type `Duration` count from the start of the mirror, by its monotonic clock.
 //!
@@ -20,34 +24,30 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Address;
-use super::members::{Members, Setback, TIMEOUT_MIN};
+use super::progress::Progress;
 use super::requests::{Channel, FENCE_MARGIN, Requests};
+use super::search::{RunningAttempt, Search, Setback, Urgency};
 use crate::error::Error;
 use crate::mirror::{
-    self, Answer, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed, HEARTBEAT_BUSY,
-    HEARTBEAT_IDLE, Hello, Position, Prefixes, REASON_CHARS_MAX, Reply, Report, ToMember, Welcome,
+    self, Answer, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed, Hello, Position,
+    Prefixes, REASON_CHARS_MAX, Reply, Report, ToMember, Welcome,
 };
 use crate::model::ids::{Index, Timestamp, millis};
 use crate::model::key::Key;
 use crate::tree::OperationRef;
 
-/// Maximum silence of a member, while a request waits and otherwise: three heartbeats.
-pub(super) const BUSY_SILENCE_MAX: Duration = HEARTBEAT_BUSY.saturating_mul(3);
-const IDLE_SILENCE_MAX: Duration = HEARTBEAT_IDLE.saturating_mul(3);
+/// Time that the own member still gets after another one has answered. An election ends for all members at about the
+/// same time, and is no reason to move.
+const ELECTION_GRACE: Duration = Duration::from_millis(200);
 
-/// Time without a leader after which a mirror moves to a member that has one, and the interval between its probes for
-/// such a member. The first probe is a heartbeat earlier.
-const LEADERLESS_MAX: Duration = Duration::from_secs(2);
-
-/// Time after a probe has found a leader until the frames of the own member count. Earlier ones may be from before the
-/// election.
-const PROBE_GRACE: Duration = Duration::from_millis(100);
+/// Minimum age of a connection that the mirror replaces in order to ask for a fence again.
+const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// State of a mirror, whose callers have the type `T`.
 pub struct Session<T> {
     name: String,
     prefixes: Prefixes,
-    members: Members,
+    search: Search,
     requests: Requests<T>,
     link: Option<Link>,
     /// Position of the content; `None` before the first image.
@@ -83,21 +83,24 @@ struct Link {
     has_time: bool,
     /// Whether a position has come.
     is_ready: bool,
-    /// Start of the silence; `None` while the mirror does not listen.
-    quiet_since: Option<Duration>,
-    is_silent: bool,
     has_leader: bool,
-    search: Search,
+    opened_at: Duration,
+    /// Time that the member gets for each part of an image.
+    timeout: Duration,
+    progress: Progress,
+    alternative: Alternative,
 }
 
-/// Search for a member with a leader, while the own one has none.
-#[derive(Default)]
-struct Search {
-    /// Time of the next probe, and its number.
-    probe_at: Duration,
-    probes: usize,
-    /// Address at which a probe has found one, and the time from which a frame without a leader causes the move.
-    found: Option<(Address, Duration)>,
+/// State of the search for a better member than the connected one.
+#[derive(PartialEq, Eq)]
+enum Alternative {
+    NotNeeded,
+    Wanted,
+    /// The member at `address` works. The mirror does not leave for it before `move_at`.
+    Found {
+        address: Address,
+        move_at: Duration,
+    },
 }
 
 /// Reason why a mirror connects no more.
@@ -117,6 +120,15 @@ pub struct Attempt {
     pub hello: Hello,
 }
 
+/// A member's response to an [`Attempt`].
+#[derive(Clone, Debug)]
+pub struct Greeting {
+    /// The member's introduction.
+    pub welcome: Welcome,
+    /// Whether the member knows only version 1 of the protocol.
+    pub is_old_member: bool,
+}
+
 impl<T> Session<T> {
     /// Creates a mirror without content. `addresses` must not be empty.
     pub fn new(
@@ -129,7 +141,7 @@ impl<T> Session<T> {
         Self {
             name,
             prefixes,
-            members: Members::new(addresses, seed),
+            search: Search::new(addresses, seed),
             requests: Requests::new(),
             link: None,
             position: None,
@@ -145,8 +157,8 @@ impl<T> Session<T> {
         }
     }
 
-    /// Records that there is a cache at `position`. Only a member with a leader is preferred to newer content.
-    pub fn has_cache(&mut self, position: Position) {
+    /// Records that there is a cache at `position`. The mirror prefers it to older data of a member without a leader.
+    pub fn set_cache_position(&mut self, position: Position) {
         self.cached = Some(position);
     }
 
@@ -183,93 +195,102 @@ impl<T> Session<T> {
         }
     }
 
-    /// Returns the next attempt to connect.
-    ///
-    /// # Errors
-    ///
-    /// The time until which to pause.
-    pub fn attempt(&mut self, now: Duration) -> Result<Attempt, Duration> {
-        let address = self.members.next(now, self.requests.len() > 0 || now < self.leases_until)?;
-        let mut attempt = self.empty_attempt(address, self.members.timeout());
-        attempt.hello.prefixes = self.prefixes.clone();
-        attempt.hello.position = self.position.filter(|_| !self.needs_image);
-        attempt.hello.fence = self.fence;
-        Ok(attempt)
+    /// Returns an attempt to connect if one is due. Several can run at a time.
+    pub fn attempt(&mut self, now: Duration) -> Option<Attempt> {
+        if !self.is_searching() {
+            return None;
+        }
+        let RunningAttempt { id, address, timeout, .. } = self.search.start(now, self.urgency(now))?;
+        let mut hello = Hello {
+            connection: id,
+            name: self.name.clone(),
+            prefixes: Prefixes::default(),
+            position: None,
+            fence: None,
+            timeout_ms: millis(timeout / 2),
+        };
+        if !self.needs_image {
+            hello.position = self.position;
+        }
+        if self.link.is_none() {
+            hello.prefixes = self.prefixes.clone();
+            hello.fence = self.fence;
+        }
+        Some(Attempt { address, timeout, hello })
     }
 
-    /// Returns an attempt that only asks another member whether it has a leader, if this one has long had none.
-    pub fn probe(&mut self, now: Duration) -> Option<Attempt> {
-        let link = self.link.as_ref().filter(|link| link.is_ready && !link.has_leader)?;
-        let is_due = link.search.found.is_none() && now >= link.search.probe_at;
-        let address = is_due.then(|| self.members.for_probe(&link.address, link.search.probes))?;
-        // No frame is read during a probe, so its timeout never grows.
-        Some(self.empty_attempt(address, TIMEOUT_MIN))
+    fn is_searching(&self) -> bool {
+        self.end.is_none() && self.link.as_ref().is_none_or(|link| link.alternative == Alternative::Wanted)
     }
 
-    /// Takes the answer to a probe, if there is one.
-    pub fn probed(&mut self, now: Duration, Attempt { address, .. }: Attempt, welcome: Option<Welcome>) {
-        let Some(link) = &mut self.link else { return };
-        let is_wanted = |cluster| cluster == link.welcome.cluster || self.members.is_configured(&address);
-        let has_leader = welcome.is_some_and(|welcome| welcome.has_leader && is_wanted(welcome.cluster));
-        let found = has_leader.then_some((address, now + PROBE_GRACE));
-        link.search = Search { probe_at: now + LEADERLESS_MAX, probes: link.search.probes + 1, found };
-    }
-
-    /// Ends the connection if a probe has found a leader, and the member still has none. Returns whether it has. Call
-    /// this after all frames that have arrived, because they may have answers.
-    pub fn moves(&mut self, now: Duration) -> bool {
-        let (_, heard_at) = self.log_time;
-        let found =
-            self.link.as_mut().and_then(|link| link.search.found.take_if(|(_, from)| *from <= heard_at));
-        let Some((address, _)) = found else { return false };
-        self.disconnect(now, Setback::Passing("it has no leader".to_owned()), false, Some(&address));
-        true
+    fn urgency(&self, now: Duration) -> Urgency {
+        if self.requests.len() > 0 {
+            Urgency::RequestWaits
+        } else if now < self.leases_until {
+            Urgency::LeaseRuns
+        } else {
+            Urgency::Idle
+        }
     }
 
     /// Takes the result of `attempt`. Returns whether the connection is to be used.
-    pub fn attempted(&mut self, now: Duration, attempt: Attempt, result: Result<Welcome, Setback>) -> bool {
-        let Attempt { address, hello, .. } = attempt;
-        match result.and_then(|welcome| self.check(&address, &welcome).map(|()| welcome)) {
-            Ok(welcome) if self.end.is_none() => {
-                self.members.learn(&address, &welcome.client_urls);
-                self.link = Some(Link {
-                    id: hello.connection,
-                    address,
-                    is_old_member: false,
-                    outbox: Vec::new(),
-                    has_time: false,
-                    is_ready: false,
-                    quiet_since: Some(now),
-                    is_silent: false,
-                    has_leader: welcome.has_leader,
-                    search: Search::default(),
-                    welcome,
-                });
+    pub fn attempted(&mut self, now: Duration, attempt: Attempt, result: Result<Greeting, Setback>) -> bool {
+        let Attempt { address, hello, timeout } = attempt;
+        if !self.awaits_attempt(hello.connection) {
+            return false;
+        }
+        let checked =
+            result.and_then(|greeting| self.check(&address, &hello, &greeting.welcome).map(|()| greeting));
+        let Greeting { welcome, is_old_member } = match checked {
+            Ok(_) if self.end.is_some() => return false,
+            Ok(greeting) => greeting,
+            Err(setback) => {
+                self.search.record_failure(now, hello.connection, &address, setback);
+                return false;
             }
-            Ok(_) => {}
-            Err(setback) => self.members.failed(now, setback),
-        }
-        self.link.is_some()
-    }
+        };
+        self.search.cancel();
 
-    /// Records that the member that has just accepted the connection knows only version 1 of the protocol.
-    pub fn mark_member_as_old(&mut self) {
         if let Some(link) = &mut self.link {
-            link.is_old_member = true;
+            link.alternative = Alternative::Found { address, move_at: now + ELECTION_GRACE };
+            // The previous check may have timed out just before an election ended.
+            self.send_check(now);
+            return false;
         }
+
+        self.search.learn(&address, &welcome.client_urls);
+        self.link = Some(Link {
+            id: hello.connection,
+            address,
+            is_old_member,
+            outbox: Vec::new(),
+            has_time: false,
+            is_ready: false,
+            has_leader: welcome.has_leader,
+            opened_at: now,
+            timeout,
+            progress: Progress::new(now, timeout),
+            alternative: Alternative::NotNeeded,
+            welcome,
+        });
+        true
     }
 
     /// Checks that the member at `address` can continue the content.
-    fn check(&mut self, address: &Address, welcome: &Welcome) -> Result<(), Setback> {
+    fn check(&mut self, address: &Address, hello: &Hello, welcome: &Welcome) -> Result<(), Setback> {
         let passing = |why: &str| Err(Setback::Passing(why.to_owned()));
-        let own = self.position.unwrap_or(Position { cluster: welcome.cluster, ..Position::default() });
+        // The current connection may have delivered changes since the member answered.
+        let own = hello
+            .position
+            .or(self.position)
+            .unwrap_or(Position { cluster: welcome.cluster, ..Position::default() });
         let is_other = own.cluster != welcome.cluster;
         let is_behind = welcome.index < own.index || (is_other && welcome.index == own.index);
-        if is_other && !self.members.is_configured(address) {
+        if is_other && !self.search.is_configured(address) {
             return passing("it belongs to another cluster");
         }
         // Old content is better than none. A mirror that has some looks for a leader first.
-        let can_wait = self.position.is_some() && !self.members.has_tried_all();
+        let can_wait = self.link.is_some() || (self.position.is_some() && !self.search.has_tried_all());
         let is_better = |cached: Position| cached.cluster != welcome.cluster || cached.index > welcome.index;
         let prefers_cache = self.position.is_none() && self.cached.is_some_and(is_better);
         if !welcome.has_leader && (is_other || is_behind || can_wait || prefers_cache) {
@@ -306,30 +327,62 @@ impl<T> Session<T> {
     }
 
     /// Records that the content is at `position` now.
-    pub fn reached(&mut self, position: Position) {
+    pub fn reached(&mut self, now: Duration, position: Position) {
         if self.position.is_some_and(|own| own.cluster != position.cluster) {
             self.fence = None;
         }
-        (self.position, self.needs_image) = (Some(position), false);
+        // A mirror without requests only needs changes, so it checks no member whose index advances.
+        if let Some(link) = &mut self.link
+            && link.progress.is_idle()
+            && self.position.is_some_and(|own| own.index < position.index)
+        {
+            link.progress.confirm(now);
+        }
+        self.position = Some(position);
+        self.needs_image = false;
     }
 
     /// Takes the state of the member from `frame`, whose position was reached if it has one.
     pub fn heard(&mut self, now: Duration, frame: &Changes) {
         let Some(link) = &mut self.link else { return };
-        (self.log_time, self.version) = ((frame.time, now), Some(frame.version));
-        if link.has_leader || frame.has_leader {
-            link.search = Search { probe_at: now + LEADERLESS_MAX - HEARTBEAT_BUSY, ..Search::default() };
+        self.log_time = (frame.time, now);
+        self.version = Some(frame.version);
+        link.has_time = true;
+        link.has_leader = frame.has_leader;
+        if link.welcome.is_fenced {
+            self.fence = None;
         }
-        (link.has_time, link.has_leader) = (true, frame.has_leader);
-        self.fence = self.fence.filter(|_| !link.welcome.is_fenced);
-        if frame.position.is_some() {
-            self.current_at = frame.has_leader.then_some(now).or(self.current_at);
-            let is_first = !std::mem::replace(&mut link.is_ready, true);
-            if is_first {
-                self.followed().into_keys().for_each(|directory| self.send_report(directory, true));
+
+        let is_first_position = frame.position.is_some() && !link.is_ready;
+        if is_first_position {
+            link.is_ready = true;
+            link.progress.confirm(now);
+        }
+        if frame.position.is_none() && !self.requests.awaits_answer() {
+            // The mirror is queued for an image, and would be at any other member, too.
+            link.progress.expect_within(now, link.timeout);
+        } else if !frame.has_leader || (is_first_position && !link.welcome.has_leader) {
+            link.progress.expect(now);
+        } else if let Some(bytes) = self.requests.oldest_sent_write_bytes() {
+            link.progress.allow_for_upload(now, bytes);
+        }
+        if frame.position.is_some() && frame.has_leader && !link.progress.is_doubted() {
+            self.current_at = Some(now);
+        }
+
+        if is_first_position {
+            for directory in self.followed().into_keys() {
+                self.send_report(directory, true);
             }
         }
         self.send(now);
+    }
+
+    /// Records that a part of an image has arrived. That is progress, because all answers have to follow the image.
+    pub fn mark_image_part(&mut self, now: Duration) {
+        if let Some(link) = &mut self.link {
+            link.progress.expect_within(now, link.timeout);
+        }
     }
 
     /// Takes an answer.
@@ -338,22 +391,31 @@ impl<T> Session<T> {
     ///
     /// If it fits no request.
     pub fn answered(&mut self, now: Duration, answer: Answer) -> Result<(), Setback> {
+        if let Some(link) = &mut self.link
+            && self.requests.shows_progress(&answer)
+        {
+            link.progress.confirm(now);
+            self.current_at = Some(now);
+        }
         let fits = self.requests.answered(answer);
         self.send(now);
         fits.then_some(())
             .ok_or_else(|| Setback::Invalid("it has sent an answer that fits no request".to_owned()))
     }
 
-    /// Begins a silence at `now`. `None` while the mirror is busy, which is not the member's fault.
-    pub fn listen(&mut self, now: Option<Duration>) {
+    /// Records that bytes have arrived. `continues_transfer` tells whether the previous bytes ended in the middle of a
+    /// frame or of a batch of changes. The session keeps the connection at least until [`Session::mark_listening`].
+    pub fn mark_received(&mut self, now: Duration, continues_transfer: bool) {
         if let Some(link) = &mut self.link {
-            link.quiet_since = now;
+            link.progress.mark_received(now, continues_transfer);
         }
     }
 
-    /// Records that a long request is still on its way, so that the member cannot know of it yet.
-    pub fn is_sending(&mut self, now: Duration) {
-        self.listen(self.link.as_ref().and_then(|link| link.quiet_since).and(Some(now)));
+    /// Records that all received frames are applied, and that the mirror waits for more.
+    pub fn mark_listening(&mut self, now: Duration) {
+        if let Some(link) = &mut self.link {
+            link.progress.mark_listening(now);
+        }
     }
 
     /// Ends the connection after the member's `Goodbye`.
@@ -363,8 +425,7 @@ impl<T> Session<T> {
 
     /// Ends the connection after a failure.
     pub fn broke(&mut self, now: Duration, setback: Setback) {
-        let silent = || Setback::Passing("it has fallen silent".to_owned());
-        self.disconnect(now, if self.is_silent() { silent() } else { setback }, false, None);
+        self.disconnect(now, setback, false, None);
     }
 
     fn disconnect(
@@ -378,38 +439,118 @@ impl<T> Session<T> {
         let is_invalid = matches!(setback, Setback::Invalid(_));
         self.needs_image |= is_invalid;
         if link.is_ready && !is_invalid {
-            self.members.lost(now, &link.address, setback, preferred);
+            self.search.restart_after(now, &link.address, setback, preferred);
         } else {
-            self.members.failed(now, setback);
+            self.search.cancel();
+            self.search.record_failure(now, link.id, &link.address, setback);
         }
-        if let Some(last) = self.requests.disconnect(has_run_none, || self.members.error()) {
+        if let Some(last) = self.requests.disconnect(has_run_none, || self.search.error()) {
             self.fence = Some(Fence { connection: link.id, until: last.after(FENCE_MARGIN) });
         }
     }
 
-    /// Fails requests that have timed out, and notices silence. Returns the time of the next tick. A call that adds
-    /// to the outbox or queues a request can make it earlier.
+    /// Fails requests that have timed out, and judges the member, which can end the connection.
+    ///
+    /// Returns the time of the next tick or [attempt](Session::attempt). Any other call can make that time earlier.
     pub fn tick(&mut self, now: Duration) -> Option<Duration> {
-        let (link, members) = (self.link.as_ref().filter(|link| link.is_ready), &self.members);
-        self.requests.expire(now, || match link {
-            Some(link) if link.has_leader => Error::TimedOut,
-            Some(_) => Error::NoLeader,
-            None => members.error(),
+        self.requests.expire(now, || match &self.link {
+            Some(link) if link.is_ready && link.has_leader => Error::TimedOut,
+            Some(link) if link.is_ready => Error::NoLeader,
+            _ => self.search.error(),
         });
+        self.judge_member(now);
         self.send(now);
-        let fence = self.fence.filter(|_| self.requests.has_held() && self.is_ready());
-        let fence = fence.map(|fence| now + fence.until.since(self.log_time(now)));
-        let silence = self.link.as_mut().filter(|link| !link.is_silent).map(|link| {
-            let limit = match link.is_ready {
-                true if self.requests.awaits_answer() => BUSY_SILENCE_MAX,
-                true => IDLE_SILENCE_MAX,
-                false => self.members.timeout(),
-            };
-            let end = link.quiet_since.unwrap_or(now) + limit;
-            link.is_silent = end <= now;
-            end
-        });
-        [self.requests.next_expiry, fence, silence].into_iter().flatten().filter(|next| *next > now).min()
+        self.retry_fence(now);
+        self.next_tick(now)
+    }
+
+    /// Takes the steps that [`Progress`] asks for: checks the member, asks the others, and leaves.
+    fn judge_member(&mut self, now: Duration) {
+        if self.link.as_mut().is_some_and(|link| link.progress.advance(now)) {
+            self.send_check(now);
+        }
+
+        let Some(link) = &mut self.link else { return };
+        if !link.progress.is_doubted() {
+            link.alternative = Alternative::NotNeeded;
+            self.search.cancel();
+        } else if link.alternative == Alternative::NotNeeded {
+            link.alternative = Alternative::Wanted;
+            // Before the first content, the previous search goes on, so that its timeouts keep growing.
+            if link.is_ready {
+                self.search.restart_beside(now, &link.address);
+            }
+        }
+
+        if !link.progress.is_overdue() || !link.progress.is_listening() {
+            return;
+        }
+        let (found, may_move) = match &link.alternative {
+            Alternative::Found { address, move_at } => (Some(address.clone()), *move_at <= now),
+            Alternative::NotNeeded | Alternative::Wanted => (None, false),
+        };
+        let why = if link.progress.is_silent(now) {
+            "it has fallen silent"
+        } else if !may_move {
+            return;
+        } else if link.has_leader {
+            "it completes no requests"
+        } else {
+            "it has no leader"
+        };
+        self.disconnect(now, Setback::Passing(why.to_owned()), false, found.as_ref());
+    }
+
+    fn send_check(&mut self, now: Duration) {
+        let log_time = self.log_time(now);
+        // Before the first content, a request would let this mirror jump the member's queue for images.
+        if let Some(link) = &mut self.link
+            && link.is_ready
+        {
+            self.requests.send_check(log_time, &mut link.outbox);
+        }
+    }
+
+    /// Reconnects if writes wait for a fence that the member could not create, for example during an election. Only
+    /// `Hello` can ask for one, and without it the writes would wait for a whole `request_timeout`.
+    fn retry_fence(&mut self, now: Duration) {
+        if let Some(link) = &self.link
+            && self.requests.has_held()
+            && now >= link.opened_at + FENCE_RETRY_INTERVAL
+            && link.progress.is_idle()
+            && link.progress.is_listening()
+        {
+            let setback =
+                Setback::Passing("it could not cancel the writes of the previous connection".to_owned());
+            let address = link.address.clone();
+            self.disconnect(now, setback, false, Some(&address));
+        }
+    }
+
+    fn next_tick(&self, now: Duration) -> Option<Duration> {
+        let mut next = None;
+        if self.is_searching() {
+            next = self.search.next_start_at(self.urgency(now));
+        }
+        let mut wake_at = |time: Duration| {
+            if time > now && next.is_none_or(|next| time < next) {
+                next = Some(time);
+            }
+        };
+        if let Some(expiry) = self.requests.next_expiry {
+            wake_at(expiry);
+        }
+        if let Some(link) = &self.link {
+            wake_at(link.progress.next_step_at());
+            if let Alternative::Found { move_at, .. } = link.alternative {
+                wake_at(move_at);
+            }
+            if let Some(fence) = self.fence {
+                wake_at(now + fence.until.since(self.log_time(now)));
+                wake_at(link.opened_at + FENCE_RETRY_INTERVAL);
+            }
+        }
+        next
     }
 
     /// Fails all requests and refuses later ones.
@@ -427,29 +568,31 @@ impl<T> Session<T> {
 
     fn finish(&mut self, end: End) {
         self.requests.end(|| end.error());
-        (self.link, self.end) = (None, Some(end));
+        self.search.cancel();
+        self.link = None;
+        self.end = Some(end);
     }
 
     fn send(&mut self, now: Duration) {
         let (log_time, cluster) = (self.log_time(now), self.position.map(|own| own.cluster));
-        let is_usable =
-            |link: &Link| link.has_time && !link.is_silent && cluster == Some(link.welcome.cluster);
+        let is_usable = |link: &Link| link.has_time && cluster == Some(link.welcome.cluster);
         let Some(link) = self.link.as_mut().filter(|link| is_usable(link)) else { return };
         self.fence = self.fence.filter(|fence| log_time < fence.until);
-        let was_idle = !self.requests.awaits_answer();
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
         let holds_writes = self.fence.is_some();
         let old_member = link.is_old_member.then_some(link.welcome.member.as_str());
         let outbox = &mut link.outbox;
         self.requests.send(now, Channel { outbox, frame_bytes_max, log_time, holds_writes, old_member });
-        if was_idle && self.requests.awaits_answer() {
-            link.quiet_since = link.quiet_since.and(Some(now));
+        if self.requests.awaits_answer() {
+            link.progress.expect(now);
         }
     }
 
     fn send_report(&mut self, directory: Key, with_keys: bool) {
         let mut state = self.followed().remove(&directory);
-        state.iter_mut().filter(|_| !with_keys).for_each(|state| state.keys.clear());
+        if !with_keys && let Some(state) = &mut state {
+            state.keys.clear();
+        }
         if let Some(problem) = state.as_mut().and_then(|state| state.problem.as_mut()) {
             problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
         }
@@ -458,21 +601,6 @@ impl<T> Session<T> {
             // Only a key of many megabytes does not fit.
             let _ = mirror::encode(&report, &mut link.outbox);
         }
-    }
-
-    fn empty_attempt(&mut self, address: Address, timeout: Duration) -> Attempt {
-        let random = &mut self.members.random;
-        let connection = ConnectionId(u128::from(random.next()) << 64 | u128::from(random.next()));
-        let (name, timeout_ms) = (self.name.clone(), millis(timeout / 2));
-        let hello = Hello {
-            connection,
-            name,
-            prefixes: Prefixes::default(),
-            position: None,
-            fence: None,
-            timeout_ms,
-        };
-        Attempt { address, timeout, hello }
     }
 }
 
@@ -488,14 +616,19 @@ impl<T> Session<T> {
         std::mem::take(&mut self.requests.done)
     }
 
-    /// Whether the writer has work: bytes to send, a connection to close, or its own end.
+    /// Whether the writer has work: bytes to send, or its own end.
     pub(super) fn needs_writer(&self) -> bool {
-        self.has_ended() || self.link.as_ref().is_some_and(|link| link.is_silent || !link.outbox.is_empty())
+        self.has_ended() || self.link.as_ref().is_some_and(|link| !link.outbox.is_empty())
     }
 
-    /// Whether the member has missed its heartbeats. The connection is to be closed then.
-    pub fn is_silent(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.is_silent)
+    /// Id of the connection that the session uses. An earlier one is to be closed.
+    pub fn connection(&self) -> Option<ConnectionId> {
+        self.link.as_ref().map(|link| link.id)
+    }
+
+    /// Whether the session still wants the result of the attempt `id`. Otherwise its socket is to be closed.
+    pub fn awaits_attempt(&self, id: ConnectionId) -> bool {
+        self.search.is_running(id)
     }
 
     /// Whether the content has reached a position on the current connection.
@@ -536,19 +669,23 @@ impl<T> Session<T> {
         &self.requests
     }
 
-    pub(super) fn members(&self) -> &Members {
-        &self.members
+    pub(super) fn search(&self) -> &Search {
+        &self.search
     }
 
     /// Returns the reason why the content may be old.
-    pub(super) fn problem(&self) -> Option<Error> {
+    pub fn problem(&self) -> Option<Error> {
         match (&self.end, &self.link) {
             (Some(end), _) => Some(end.error()),
-            (None, Some(link)) if link.is_ready => (!link.has_leader).then_some(Error::NoLeader),
+            (None, Some(link)) if link.is_ready && !link.has_leader => Some(Error::NoLeader),
+            (None, Some(link)) if link.progress.is_overdue() => {
+                Some(Error::NotConnected { why: format!("{}: it completes no requests", link.address) })
+            }
+            (None, Some(link)) if link.is_ready => None,
             (None, Some(link)) => {
                 Some(Error::NotConnected { why: format!("{} is sending its content", link.address) })
             }
-            (None, None) => Some(self.members.error()),
+            (None, None) => Some(self.search.error()),
         }
     }
 

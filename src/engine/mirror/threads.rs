@@ -1,5 +1,5 @@
-//! The two threads of a mirror. One connects, reads and applies. The other writes and keeps the deadlines, so that
-//! no attempt to connect delays a timeout.
+//! The two permanent threads of a mirror. One reads and applies frames. The other writes, keeps the deadlines, and
+//! starts the [attempts to connect](super::dialing).
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -8,11 +8,10 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 
 use super::connection::Connection;
-use super::members::Setback;
-use super::{Attempt, Inner, MirrorEngine, content_bytes_max};
-use crate::mirror::{Changes, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror, Welcome};
+use super::{MirrorEngine, Setback, content_bytes_max};
+use crate::mirror::{Changes, ConnectionId, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror};
 use crate::model::event::Change;
-use crate::model::ids::{Index, millis};
+use crate::model::ids::Index;
 use crate::tree::Tree;
 use crate::watch::History;
 
@@ -28,67 +27,31 @@ struct Incoming {
 }
 
 impl MirrorEngine {
-    /// Connects to one member after the other, until the mirror ends.
+    /// Follows one connection after the other, until the mirror ends.
     pub(super) fn run_reader(self: &Arc<Self>) {
-        while let Some(attempt) = self.next_attempt() {
-            let (connection, welcome) = match self.dial(&attempt) {
-                Ok((connection, welcome)) => (Some(connection), Ok(welcome)),
-                Err(setback) => (None, Err(setback)),
-            };
-            let accepted = self.step(|inner, now| {
-                let is_accepted = inner.session.attempted(now, attempt, welcome);
-                let connection = connection.filter(|_| is_accepted)?;
-                if connection.is_old_member {
-                    inner.session.mark_member_as_old();
-                }
-                inner.socket = Some(connection.socket.clone());
-                Some(connection)
-            });
-            let Some(mut connection) = accepted else {
-                self.trace_problems();
-                continue;
-            };
-            let result = self.follow(&mut connection);
-            connection.socket.shut_down(Shutdown::Both);
-            self.step(|inner, now| {
-                inner.socket = None;
-                result.unwrap_or_else(|setback| inner.session.broke(now, setback));
-            });
-        }
-    }
-
-    /// Waits for the end of the pause. Returns `None` if the mirror has ended.
-    fn next_attempt(&self) -> Option<Attempt> {
-        let mut inner = self.inner.lock();
-        while !inner.session.has_ended() {
-            let now = self.running();
-            match inner.session.attempt(now) {
-                Ok(attempt) => return Some(attempt),
-                Err(end) => _ = self.changed.wait_for(&mut inner, end - now),
+        while let Some((id, mut connection)) = self.next_connection() {
+            if let Err(setback) = self.follow(id, &mut connection) {
+                self.step(|inner, now| {
+                    if inner.session.connection() == Some(id) {
+                        inner.session.broke(now, setback);
+                    }
+                });
             }
         }
-        None
     }
 
-    fn dial(&self, attempt: &Attempt) -> Result<(Connection, Welcome), Setback> {
-        self.step(|inner, _| {
-            inner.is_dialing = !inner.session.has_ended();
-            inner.is_dialing.then_some(()).ok_or_else(|| Setback::from(None))
-        })?;
-        // A member without a leader must answer before `connect` gives up.
-        let mut attempt = attempt.clone();
-        attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
-        let result = Connection::open(&attempt, &self.config.credentials);
-        self.inner.lock().is_dialing = false;
-        result
+    /// Waits until the session has accepted a member. Returns `None` if the mirror has ended.
+    fn next_connection(&self) -> Option<(ConnectionId, Connection)> {
+        let mut inner = self.inner.lock();
+        self.changed.wait_while(&mut inner, |inner| inner.accepted.is_none() && !inner.session.has_ended());
+        inner.accepted.take()
     }
 
     /// Reads and applies frames until the session has left the member, or the connection fails.
-    fn follow(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Setback> {
+    fn follow(self: &Arc<Self>, id: ConnectionId, connection: &mut Connection) -> Result<(), Setback> {
         let image = ImageLoader::within(self.shared.config.history);
         let mut incoming = Incoming { changes: Vec::new(), image, bytes: 0 };
         loop {
-            self.inner.lock().session.listen(None);
             while let Some(frame) = connection.next_frame(FRAME_BYTES_MAX)? {
                 match frame {
                     ToMirror::Changes(changes) => self.take_changes(changes, &mut incoming)?,
@@ -105,17 +68,17 @@ impl MirrorEngine {
                     }
                 }
             }
-            let (has_left, probe) =
-                self.step(|inner, now| (inner.session.moves(now), inner.session.probe(now)));
-            if has_left {
+
+            let is_in_transfer = connection.has_partial_frame() || !incoming.changes.is_empty();
+            self.step(|inner, now| inner.session.mark_listening(now));
+            connection.receive()?;
+
+            // The session may have left the member while this thread was waiting.
+            let mut inner = self.inner.lock();
+            if inner.session.connection() != Some(id) {
                 return Ok(());
             }
-            if let Some(probe) = probe {
-                let welcome = self.dial(&probe).ok().map(|(_, welcome)| welcome);
-                self.step(|inner, now| inner.session.probed(now, probe, welcome));
-            }
-            self.step(|inner, now| inner.session.listen(Some(now)));
-            connection.receive()?;
+            inner.session.mark_received(self.running(), is_in_transfer);
         }
     }
 
@@ -141,7 +104,7 @@ impl MirrorEngine {
                 are_mirrored.then(|| self.shared.state.follow(&changes, position.index, frame.time));
             let misfit = || Setback::Invalid("it has sent a change that does not fit".to_owned());
             self.start_catch_up(followed.flatten().ok_or_else(misfit)?);
-            self.inner.lock().session.reached(position);
+            self.inner.lock().session.reached(self.running(), position);
             if !changes.is_empty() {
                 self.cache_changed();
             }
@@ -154,6 +117,7 @@ impl MirrorEngine {
     }
 
     fn take_image_part(self: &Arc<Self>, part: ImagePart, incoming: &mut Incoming) -> Result<(), Setback> {
+        self.inner.lock().session.mark_image_part(self.running());
         if !std::mem::take(&mut incoming.changes).is_empty() {
             incoming.bytes = 0;
         }
@@ -189,24 +153,22 @@ impl MirrorEngine {
         history.pass_to(position.index);
         let tree = Tree::from_root(self.config.prefixes.select(&root), 0, position.index, time);
         // Leases end by the new id of a cluster, before they can see its content.
-        self.step(|inner, _| {
-            inner.session.reached(position);
+        self.step(|inner, now| {
+            inner.session.reached(now, position);
             inner.settings.forget_foreign(position);
         });
         self.start_catch_up(self.shared.state.replace(tree, history));
     }
 
-    /// Writes requests, fails those that time out, and closes a silent connection, until the mirror ends.
-    pub(super) fn run_writer(&self) {
+    /// Writes requests, fails those that time out, and starts attempts to connect, until the mirror ends.
+    pub(super) fn run_writer(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         loop {
             let now = self.running();
+            self.start_attempts(&mut inner, now);
             inner.wake_at = inner.session.tick(now);
-            if inner.session.is_silent()
-                && let Some(socket) = inner.socket.take()
-            {
-                socket.shut_down(Shutdown::Both);
-            }
+            inner.close_unwanted_sockets();
+
             let (done, bytes) = (inner.session.take_done(), inner.session.take_outbox());
             if !done.is_empty() || !bytes.is_empty() {
                 let socket = inner.socket.clone();
@@ -222,30 +184,23 @@ impl MirrorEngine {
             } else if inner.session.has_ended() {
                 return;
             } else if let Some(wake_at) = inner.wake_at {
-                self.wake_writer.wait_for(&mut inner, wake_at - now);
+                self.wake_writer.wait_for(&mut inner, wake_at.saturating_sub(now));
             } else {
                 self.wake_writer.wait(&mut inner);
             }
         }
     }
 
-    /// Writes in steps, so that a member that reads nothing counts as silent.
-    fn write(&self, socket: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
+    /// Writes in steps, so that the session can leave a member that reads slowly. The next step then fails.
+    fn write(self: &Arc<Self>, socket: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let count = match socket.write(&bytes[..bytes.len().min(WRITE_BYTES_MAX)]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
                 written => written?,
             };
             bytes = &bytes[count..];
-            let is_silent = |inner: &mut Inner, now| {
-                if count == WRITE_BYTES_MAX {
-                    inner.session.is_sending(now);
-                }
-                inner.session.tick(now);
-                inner.session.is_silent()
-            };
-            if !bytes.is_empty() && self.step(is_silent) {
-                return Err(io::ErrorKind::TimedOut.into());
+            if !bytes.is_empty() {
+                self.step(|inner, now| self.start_attempts(inner, now));
             }
         }
         Ok(())

@@ -46,6 +46,8 @@ pub(crate) struct ServerInfo {
     /// Replaces the names of settings in a message by those that the user of this program can set. `None`
     /// keeps the library's names.
     pub(crate) name_settings: Option<fn(&str) -> String>,
+    /// Writes a line to the log of the program, if it has one.
+    pub(crate) log: Option<fn(&str)>,
     #[cfg(feature = "ui")]
     pub(crate) has_ui: bool,
     /// TLS settings of the listeners.

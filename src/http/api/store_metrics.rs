@@ -83,6 +83,11 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
         "Mirrors that are connected to this server.",
         context.mirrors().connected(),
     );
+    text.counter(
+        "spinney_mirrors_refused_total",
+        "Connections of mirrors that were refused for their credentials or rights.",
+        context.mirrors().refused(),
+    );
     text.gauge("spinney_writes_waiting", "Writes in the queue.", status.waiting);
     text.gauge("spinney_problems", "Number of current problems; the log names them.", status.problems.len());
     text.gauge("spinney_applied_index", "Log position up to which entries are applied.", applied);

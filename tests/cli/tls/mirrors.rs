@@ -98,4 +98,8 @@ fn the_certificate_names_the_user_also_through_a_proxy() {
         connect(url, tls_of(&ca, "root")).unwrap().set("/app/a", url.as_str()).unwrap();
         wait_until("the reader has the change", || reader.get("/app/a").unwrap().value() == url.as_bytes());
     }
+
+    let connector = Store::connector([&server.url]).tls(tls_of(&ca, "reader")).request_timeout(FOREVER);
+    let error = connector.mirror("/jobs").connect().unwrap_err().to_string();
+    assert!(error.contains("common name") && !error.contains("guest"), "{error}");
 }

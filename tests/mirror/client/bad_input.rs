@@ -115,6 +115,12 @@ fn wrong_credentials_and_missing_rights_are_named() {
         assert!(matches!(error, Error::Unauthorized { .. }), "{error}");
         assert_says(&error, parts);
     }
+    let mut client = Client::new(member.server.addresses()[0]).unwrap();
+    client.send("GET", "/metrics", &[], None).unwrap();
+    let metrics = client.reply("GET").unwrap().text().to_string();
+    let refused = metrics.lines().find_map(|line| line.strip_prefix("spinney_mirrors_refused_total "));
+    assert!(refused.unwrap().parse::<u64>().unwrap() >= 3, "{refused:?}");
+
     let mirror = web().mirror("/app").connect().unwrap();
     mirror.set("/app/a", 1).unwrap();
     assert!(matches!(mirror.set("/jobs/a", 1), Err(Error::Unauthorized { .. })));

@@ -4,6 +4,7 @@ mod bad_input;
 mod cache;
 mod calls;
 mod edits;
+mod failover;
 mod failures;
 mod golden;
 mod model;

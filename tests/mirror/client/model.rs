@@ -61,7 +61,11 @@ fn run(seed: u64, steps: u32) {
     let member = Member::of("n1", Store::builder().history(10).open().unwrap());
     let prefixes: Vec<String> = (0..=random.below(3)).map(|_| key(&mut random)).collect();
     let prefixes = if random.one_in(5) { vec!["/a".to_owned(), "/".to_owned()] } else { prefixes };
-    let connector = prefixes.iter().fold(member.connector().history(10), |all, prefix| all.mirror(prefix));
+    // This test counts connections. A mirror with a single URL would open a second one whenever the first is slow.
+    let spare = Proxy::start(member.server.addresses()[0]);
+    spare.cut();
+    let connector = Store::connector([member.url(), url(spare.address())]).request_timeout(PATIENCE);
+    let connector = prefixes.iter().fold(connector.history(10), |all, prefix| all.mirror(prefix));
     let mirror = connector.connect().unwrap();
     let watch = mirror.watch(&prefixes[0]).recursive().hidden().buffer(4).start().unwrap();
     let mut copy = Content::new();

@@ -9,9 +9,11 @@ use base64::engine::general_purpose::STANDARD;
 use super::passwords::Stored;
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{Registry, Versioned};
+use crate::error::excerpt;
 use crate::http::api::context::ApiContext;
 use crate::http::api::error::ApiError;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
+use crate::http::transport::connection::Client;
 use crate::model::edit::Author;
 
 /// Maximum length of a user's name in an edit. A longer one might not fit into a log record beside the write.
@@ -188,6 +190,24 @@ pub(in crate::http) async fn whoami(context: &ApiContext, parts: &Parts) -> Opti
         "read": Vec::from_iter(rights.patterns(false)),
         "write": Vec::from_iter(rights.patterns(true)),
     }))
+}
+
+/// Describes the sender of a request for the log, without verifying its password.
+pub(in crate::http) fn describe_sender(context: &ApiContext, parts: &Parts) -> String {
+    let registry = Registry(context.store());
+    let named = |user: User| format!("user {:?}", excerpt(&user.user));
+    let user = match credentials(&parts.headers) {
+        RequestCredentials::Absent => certificate_user(&registry, parts).map_or("a guest".to_owned(), named),
+        // A name that does not exist is left out, because it may be a password in the wrong field.
+        RequestCredentials::User { name, .. } => {
+            registry.user(&name).map_or("an unknown user".to_owned(), |user| named(user.record))
+        }
+        RequestCredentials::Malformed => "an unknown user".to_owned(),
+    };
+    match parts.extensions.get::<Client>().and_then(|client| client.address) {
+        Some(address) => format!("{user} at {address}"),
+        None => user,
+    }
 }
 
 /// Returns the user that the client's certificate names. etcd also accepts the names of the CAs that have

@@ -29,7 +29,7 @@ use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 #[cfg(feature = "ui")]
 pub(super) use access::whoami;
-pub(in crate::http) use access::{KeyRights, WriteRights, authorize, is_root};
+pub(in crate::http) use access::{KeyRights, WriteRights, authorize, describe_sender, is_root};
 use failure::Failure;
 
 /// Resource below `/v2/auth`.

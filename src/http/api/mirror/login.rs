@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request};
 
 use crate::error::Error;
-use crate::http::api::auth::KeyRights;
+use crate::http::api::auth::{KeyRights, describe_sender};
 use crate::http::api::context::ApiContext;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 use crate::http::transport::connection::Client;
@@ -18,6 +18,8 @@ use crate::watch::{Watch, WatchRequest};
 
 /// Directory with the users, the roles, and the flag that enables them.
 const AUTH_DIRECTORY: &str = "/_spinney/auth";
+
+pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or has another password";
 
 /// Credentials and rights of a mirror.
 pub(super) struct Login {
@@ -41,6 +43,11 @@ impl Login {
 
     pub(super) fn rights(&self) -> &KeyRights {
         &self.rights
+    }
+
+    /// Describes the user and the address of the mirror, for the log.
+    pub(super) fn describe(&self, context: &ApiContext) -> String {
+        describe_sender(context, &self.credentials)
     }
 
     /// Polls for a change of users or roles. It is also ready when the store is closed.
@@ -69,9 +76,8 @@ impl Login {
     pub(super) async fn renew(&mut self, context: &ApiContext) -> Result<(), Error> {
         // A new watch cannot lag behind the rights.
         (self.changes, self.has_changed) = (watch_users(context.store()), false);
-        let reason = "the user does not exist, or has another password";
         let rights = KeyRights::of(context, &self.credentials).await;
-        self.rights = rights.ok_or_else(|| Error::Unauthorized { reason: reason.to_owned() })?;
+        self.rights = rights.ok_or_else(|| Error::Unauthorized { reason: WRONG_CREDENTIALS.to_owned() })?;
         Ok(())
     }
 }

@@ -21,6 +21,7 @@ mod deadlines;
 mod feed;
 mod greeting;
 mod login;
+mod refusals;
 mod requests;
 mod rights;
 mod session;
@@ -33,12 +34,14 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use tokio::sync::Semaphore;
 
+use super::auth::describe_sender;
 use super::context::ApiContext;
 use super::error::ApiError;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::transport::upgrade::{self, Upgrade};
 use crate::mirror;
-use login::Login;
+use login::{Login, WRONG_CREDENTIALS};
+use refusals::Refusals;
 use socket::SharedFrames;
 
 /// Maximum number of images that are sent at the same time to mirrors without a request. After a restart of the
@@ -51,6 +54,7 @@ pub(super) struct Mirrors {
     sessions: Arc<()>,
     image_permits: Semaphore,
     frames: SharedFrames,
+    refusals: Refusals,
 }
 
 impl Mirrors {
@@ -59,12 +63,18 @@ impl Mirrors {
             sessions: Arc::new(()),
             image_permits: Semaphore::new(IMAGES_MAX),
             frames: SharedFrames::default(),
+            refusals: Refusals::default(),
         }
     }
 
     /// Number of mirrors that this server has accepted and still serves.
     pub(super) fn connected(&self) -> usize {
         Arc::strong_count(&self.sessions) - 1
+    }
+
+    /// Number of connections that this server has refused or ended for their credentials or rights.
+    pub(super) fn refused(&self) -> u64 {
+        self.refusals.total()
     }
 }
 
@@ -90,6 +100,7 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         return response::message(StatusCode::NOT_IMPLEMENTED, message);
     };
     let Some(login) = Login::new(context, parts).await else {
+        refusals::record(context, &describe_sender(context, parts), WRONG_CREDENTIALS);
         return ApiError::unauthorized().into_response();
     };
     let shared = Arc::clone(context);

@@ -15,8 +15,8 @@ use super::feed::{Feed, Taken};
 use super::greeting::{self, Start};
 use super::login::Login;
 use super::requests::{Finished, Requests, Timing};
-use super::rights;
 use super::socket::{InputError, Socket};
+use super::{refusals, rights};
 use crate::error::Error;
 use crate::http::api::context::ApiContext;
 use crate::http::transport::memory::SMALL_BYTES_MAX;
@@ -79,10 +79,13 @@ pub(super) async fn serve(context: &ApiContext, mut login: Login, stream: Upgrad
         Ok((_, Start::Nothing)) => Abort::Refused(None),
         Ok((hello, start)) => {
             let _counted = Arc::clone(&context.mirrors().sessions);
-            Session::new(context, &hello, &mut socket, login, stop).serve(start).await
+            Session::new(context, &hello, &mut socket, &mut login, stop).serve(start).await
         }
         Err(abort) => abort,
     };
+    if let Abort::Refused(Some(Error::Unauthorized { reason })) = &end {
+        refusals::record(context, &login.describe(context), reason);
+    }
     if let Abort::Refused(reason) = end {
         // After an error, the mirror notices the end of the connection.
         let _ = socket.close_with(&ToMirror::Goodbye(reason.map(Failure::from))).await;
@@ -106,7 +109,7 @@ struct Session<'a, 'b> {
     context: &'a ApiContext,
     hello: &'a Hello,
     socket: &'a mut Socket<'b>,
-    login: Login,
+    login: &'a mut Login,
     /// `None` before the first content, and after a gap.
     feed: Option<Feed<'a>>,
     requests: Requests<'a>,
@@ -126,7 +129,7 @@ impl<'a, 'b> Session<'a, 'b> {
         context: &'a ApiContext,
         hello: &'a Hello,
         socket: &'a mut Socket<'b>,
-        login: Login,
+        login: &'a mut Login,
         stop: Stop,
     ) -> Self {
         Self {

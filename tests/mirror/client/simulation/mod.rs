@@ -2,15 +2,19 @@
 //! say goodbye, let images wait, and cannot always create a fence. A seed replays a run.
 //!
 //! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back. No
-//! renewal waits for an image, or for the write of another key. The mirror looks for a leader while its member has none, and leaves only then.
+//! renewal waits for an image, or for the write of another key.
+//!
+//! These promises hold under any faults. [`liveness`] has those that need a working majority.
+
+mod liveness;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::mirror::{
-    self, Address, Answer, Ask, Attempt, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Position, Prefixes,
-    Reply, Request, Session, Setback, ToMember, ToMirror, Welcome,
+    self, Address, Answer, Ask, Attempt, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Greeting, Position,
+    Prefixes, Reply, Request, Session, Setback, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
@@ -74,10 +78,8 @@ struct World {
     has_heard: bool,
     /// Time of the first request after the last frame.
     waiting_since: Option<u64>,
-    /// Time of the first frame without a leader since the last probe.
-    leaderless_since: Option<u64>,
-    /// Attempt or probe, and the time of its result.
-    dialing: Option<(Attempt, u64)>,
+    /// Attempts, each with the time of its result.
+    dialing: Vec<(Attempt, u64)>,
     session: Session<usize>,
     calls: Vec<Call>,
     change: Arc<Change>,
@@ -89,6 +91,25 @@ const fn time(milliseconds: u64) -> Duration {
 
 fn position(index: u64) -> Position {
     Position { cluster: ClusterId::new(1), index: Index::new(index), newest: None }
+}
+
+fn greeting(index: u64, has_leader: bool) -> Greeting {
+    let welcome = Welcome {
+        cluster: ClusterId::new(1),
+        member: String::new(),
+        index: Index::new(index),
+        has_leader,
+        is_fenced: false,
+        client_urls: Vec::new(),
+        frame_bytes_max: 1_000,
+        election_timeout_ms: 600,
+    };
+    Greeting { welcome, is_old_member: false }
+}
+
+fn port_of(attempt: &Attempt) -> u16 {
+    let Address::Tcp { port, .. } = attempt.address else { panic!("{attempt:?}") };
+    port
 }
 
 fn number_of(put: &Put) -> usize {
@@ -110,8 +131,7 @@ impl World {
             current: None,
             has_heard: false,
             waiting_since: None,
-            leaderless_since: None,
-            dialing: None,
+            dialing: Vec::new(),
             // The mirror's own wall clock is far ahead.
             session: Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(9_000_000), seed),
             calls: Vec::new(),
@@ -145,7 +165,7 @@ impl World {
             self.cut_off = [0, 1, 2].map(|member| Some((end, self.state_of(member).0)));
         }
         if self.fault(600) {
-            (self.offset, self.dialing) = (self.offset - 3_000, None);
+            self.offset -= 3_000;
             self.connections.clear();
             self.leave(|session, now| session.broke(now, Setback::Passing(String::new())));
         }
@@ -155,15 +175,14 @@ impl World {
         connections.retain(|one| Some(one.id) == self.current || one.unread.len() + one.running.len() > 0);
         self.connections = connections;
         if self.current.is_some() {
-            self.read()
-        } else {
-            self.dial()
+            self.read();
         }
+        self.dial();
         self.session.tick(time(self.now));
-        if self.session.is_silent() || self.fault(150) {
+        if self.session.connection().is_none() || self.fault(150) {
             self.leave(|session, now| session.broke(now, Setback::Passing(String::new())));
         }
-        assert!(self.waiting_since.is_none_or(|since| self.now <= since + 1_500), "the mirror bears silence");
+        assert!(self.waiting_since.is_none_or(|since| self.now <= since + 2_000), "the mirror bears silence");
         self.write();
         self.check_results();
     }
@@ -186,45 +205,43 @@ impl World {
     }
 
     fn leave(&mut self, how: impl FnOnce(&mut Session<usize>, Duration)) {
-        (self.waiting_since, self.leaderless_since, self.has_heard) = (None, None, false);
+        self.waiting_since = None;
+        self.has_heard = false;
         if self.current.take().is_some() {
-            self.dialing = None;
             how(&mut self.session, time(self.now));
         }
     }
 
-    fn welcome(&self, attempt: &Attempt) -> (usize, Welcome) {
-        let Address::Tcp { port, .. } = attempt.address else { panic!("{attempt:?}") };
-        let member =
-            if port == BALANCER { attempt.hello.connection.0 % 3 } else { u128::from(port - 1) } as usize;
-        let (index, has_leader) = self.state_of(member);
-        let welcome = Welcome {
-            cluster: ClusterId::new(1),
-            member: String::new(),
-            index: Index::new(index),
-            has_leader,
-            is_fenced: false,
-            client_urls: Vec::new(),
-            frame_bytes_max: 1_000,
-            election_timeout_ms: 600,
-        };
-        (member, welcome)
+    fn dial(&mut self) {
+        let ended: Vec<_> = self.dialing.extract_if(.., |(_, end)| *end <= self.now).collect();
+        for (attempt, _) in ended {
+            self.end_attempt(attempt);
+        }
+        while let Some(attempt) = self.session.attempt(time(self.now)) {
+            // The result of a slow attempt can arrive after the session has used and left another connection.
+            let takes_max = if self.fault(4) { 3_000 } else { 200 };
+            self.dialing.push((attempt, self.now + self.random.below(takes_max)));
+        }
     }
 
-    fn dial(&mut self) {
-        let Some((attempt, _)) = self.dialing.take_if(|(_, end)| *end <= self.now) else {
-            let end = self.now + self.random.below(200);
-            self.dialing =
-                self.dialing.take().or_else(|| Some((self.session.attempt(time(self.now)).ok()?, end)));
-            return;
+    fn end_attempt(&mut self, attempt: Attempt) {
+        let id = attempt.hello.connection;
+        let member = match port_of(&attempt) {
+            BALANCER => (id.0 % 3) as usize,
+            port => usize::from(port - 1),
         };
-        let ((member, mut welcome), id) = (self.welcome(&attempt), attempt.hello.connection);
-        if let Some(fence) = attempt.hello.fence.filter(|_| welcome.has_leader && !self.random.one_in(3)) {
+        let (index, has_leader) = self.state_of(member);
+        let mut greeting = greeting(index, has_leader);
+        if let Some(fence) = attempt.hello.fence
+            && has_leader
+            && !self.random.one_in(3)
+        {
             self.fences.insert(fence.connection.0, fence.until);
-            welcome.is_fenced = true;
+            greeting.welcome.is_fenced = true;
         }
-        let result = if self.fault(4) { Err(Setback::Passing(String::new())) } else { Ok(welcome) };
+        let result = if self.fault(4) { Err(Setback::Passing(String::new())) } else { Ok(greeting) };
         if self.session.attempted(time(self.now), attempt, result) {
+            self.session.mark_listening(time(self.now));
             let (unread, running, to_mirror) = Default::default();
             let (frozen_until, is_leaving) = (0, false);
             let image_at = if self.fault(3) { self.now + self.random.below(4_000) } else { 0 };
@@ -306,46 +323,25 @@ impl World {
     /// Does what the thread does that reads.
     fn read(&mut self) {
         let now = time(self.now);
-        if let Some((probe, _)) = self.dialing.take_if(|(_, end)| *end <= self.now) {
-            let (_, welcome) = self.welcome(&probe);
-            self.session.probed(now, probe, Some(welcome));
-            self.session.listen(Some(now));
-        } else if self.dialing.is_some() {
-            return;
-        }
         let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
-        let (member, mut was_leaderless_for) = (connection.member, 0);
         for frame in std::mem::take(&mut connection.to_mirror) {
             self.waiting_since = None;
-            self.session.listen(Some(now));
+            self.session.mark_received(now, false);
             match frame {
                 ToMirror::Changes(changes) => {
                     if let Some(position) = changes.position {
                         let own = self.session.position();
                         assert!(own.is_none_or(|own| own.index <= position.index), "the mirror goes back");
                         self.session.check_position(position, own.is_none()).unwrap();
-                        self.session.reached(position);
+                        self.session.reached(now, position);
                     }
                     self.has_heard = true;
-                    let is_leaderless = !changes.has_leader && changes.position.is_some();
-                    self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(self.now));
-                    was_leaderless_for = self.leaderless_since.map_or(0, |since| self.now - since);
                     self.session.heard(now, &changes);
                 }
                 ToMirror::Answer(answer) => self.session.answered(now, answer).unwrap(),
                 _ => return self.leave(|session, now| session.goodbye(now, None)),
             }
-        }
-        if self.session.moves(now) {
-            assert!(!self.state_of(member).1, "the mirror leaves a member that has a leader");
-            self.leave(|_, _| {});
-        } else if let Some(probe) = self.session.probe(now) {
-            assert!(probe.timeout <= time(2_000), "a probe can keep the mirror from reading for long");
-            self.session.listen(None);
-            self.dialing = Some((probe, self.now + self.random.below(1_000)));
-            (self.waiting_since, self.leaderless_since) = (None, None);
-        } else {
-            assert!(was_leaderless_for <= 2_000, "the mirror bears a member without a leader");
+            self.session.mark_listening(now);
         }
     }
 
@@ -370,9 +366,7 @@ impl World {
                 own[0].is_sent = true;
             }
             connection.unread.push_back(request);
-            self.waiting_since = self
-                .waiting_since
-                .or((self.session.is_ready() && self.dialing.is_none()).then_some(self.now));
+            self.waiting_since = self.waiting_since.or(self.session.is_ready().then_some(self.now));
             rest = &rest[length..];
         }
     }
@@ -435,7 +429,7 @@ quick_and_long!(faults_break_no_promise, 30, 3_000);
 
 #[test]
 fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
-    let pauses = |seed, is_waiting| {
+    let pauses = |seed, is_waiting, setback: &Setback| {
         let addresses = vec!["member:1".parse().unwrap()];
         let mut session = Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(0), seed);
         if is_waiting {
@@ -443,16 +437,25 @@ fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
         }
         let mut now = Duration::ZERO;
         [(); 10].map(|()| {
-            let pause = session.attempt(now).err().map_or(Duration::ZERO, |end| end - now);
+            let pause = session.tick(now).unwrap().saturating_sub(now);
             now += pause;
             let attempt = session.attempt(now).unwrap();
-            session.attempted(now, attempt, Err(Setback::Passing(String::new())));
+            session.attempted(now, attempt, Err(setback.clone()));
             pause.as_millis()
         })
     };
-    for (is_waiting, round, limit) in [(false, 1, 100), (false, 3, 400), (false, 9, 5_000), (true, 9, 500)] {
+    let down = Setback::Passing(String::new());
+    let refused = Setback::Unauthorized(String::new());
+    for (is_waiting, setback, round, limit) in [
+        (false, &down, 1, 100),
+        (false, &down, 3, 400),
+        (false, &down, 9, 5_000),
+        (true, &down, 9, 500),
+        (true, &refused, 9, 5_000),
+    ] {
         let mut quarters = [0; 5];
-        (0..200).for_each(|seed| quarters[(pauses(seed, is_waiting)[round] * 4 / limit) as usize] += 1);
+        (0..200)
+            .for_each(|seed| quarters[(pauses(seed, is_waiting, setback)[round] * 4 / limit) as usize] += 1);
         assert!(quarters[..4].iter().all(|&count| count > 25) && quarters[4] == 0, "{limit}: {quarters:?}");
     }
 }
@@ -462,9 +465,8 @@ fn a_member_without_a_leader_is_not_preferred_to_a_newer_cache() {
     let change = Store::in_memory().set("/a", "").unwrap();
     for (cached, has_leader, is_taken) in [(3, false, true), (4, false, false), (4, true, true)] {
         let mut world = World::new(0, &change);
-        world.session.has_cache(position(cached));
+        world.session.set_cache_position(position(cached));
         let attempt = world.session.attempt(Duration::ZERO).unwrap();
-        let welcome = Welcome { has_leader, ..world.welcome(&attempt).1 };
-        assert_eq!(world.session.attempted(Duration::ZERO, attempt, Ok(welcome)), is_taken);
+        assert_eq!(world.session.attempted(Duration::ZERO, attempt, Ok(greeting(3, has_leader))), is_taken);
     }
 }

@@ -1,0 +1,82 @@
+//! Rows about a restart of all servers under real mirrors, each of which has a lock and a password of its own.
+//!
+//! A server that starts has no verified passwords in its cache, so each mirror costs it one Argon2 hash.
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use spinney::Store;
+
+use crate::Result;
+use crate::processes::{Kind, Trio, until};
+use crate::shared::load::Connection;
+use crate::table::{Reach, Row, Table, Unit};
+use crate::turns::Series;
+
+pub(super) const NAME: &str = "200 mirrors with their own passwords";
+
+const MIRRORS: usize = 200;
+
+/// The default TTL of a lock.
+const TTL: Duration = Duration::from_secs(10);
+
+pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Result<()> {
+    let mut trio = Trio::start(Kind::Spinney, directory)?.ok_or("no spinney")?;
+    add_users(&trio)?;
+    let urls: Vec<_> = trio.addresses().iter().map(|address| format!("http://{address}")).collect();
+    let mut mirrors = Vec::new();
+    for number in 0..MIRRORS {
+        let connector = Store::connector(&urls).user(format!("user-{number}"), format!("password-{number}"));
+        mirrors.push(connector.mirror(format!("/jobs/{number}")).connect()?);
+    }
+
+    let mut times = Vec::new();
+    let mut losses = Vec::new();
+    for round in 0..rounds {
+        let mut locks = Vec::new();
+        for (number, mirror) in mirrors.iter().enumerate() {
+            locks.push(mirror.lock(format!("/jobs/{number}/{round}")).ttl(TTL).acquire().wait()?);
+            // Spread the renewals over their interval, as they are in a real fleet.
+            sleep(TTL / 3 / MIRRORS as u32);
+        }
+
+        let began = Instant::now();
+        trio.restart_all()?;
+        for mirror in &mirrors {
+            until("a mirror is back", || mirror.latest().wait().is_ok())?;
+        }
+        times.push(began.elapsed().as_secs_f64() * 1e3);
+        sleep(TTL.saturating_sub(began.elapsed()));
+        losses.push(locks.iter().filter(|lock| !lock.is_held()).count() as f64);
+    }
+
+    for (what, unit, values) in [
+        ("all servers restart, until the last is back", Unit::Milliseconds, times),
+        ("locks that this costs", Unit::Plain, losses),
+    ] {
+        let what = format!("{NAME}: {what}");
+        table.add(Row { what, unit, spinney: Series::of(values), limit: None, reach: Reach::ToCompare });
+    }
+    Ok(())
+}
+
+fn add_users(trio: &Trio) -> Result<()> {
+    let mut connection = Connection::new(trio.addresses()[0])?;
+    let mut put = |path: &str, json: &str| -> Result<()> {
+        let length = json.len();
+        let request =
+            format!("PUT /v2/auth/{path} HTTP/1.1\r\nHost: bench\r\nContent-Length: {length}\r\n\r\n{json}");
+        match connection.call(request.as_bytes())? {
+            200 | 201 => Ok(()),
+            status => Err(format!("{path}: status {status}").into()),
+        }
+    };
+    put("users/root", r#"{"user": "root", "password": "root"}"#)?;
+    for number in 0..MIRRORS {
+        let user =
+            format!(r#"{{"user": "user-{number}", "password": "password-{number}", "roles": ["root"]}}"#);
+        put(&format!("users/user-{number}"), &user)?;
+    }
+    put("enable", "")
+}
