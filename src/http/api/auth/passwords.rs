@@ -35,7 +35,7 @@ const CACHED_MAX: usize = 10_000;
 pub(crate) struct Passwords {
     /// Random key of the fingerprints. It never leaves this process.
     key: [u8; 32],
-    cache: Mutex<Cache>,
+    cache: Arc<Mutex<Cache>>,
     sources: Turns<Source>,
     addresses: Turns<Option<IpAddr>>,
     users: Turns<String>,
@@ -100,7 +100,7 @@ impl Passwords {
         }
         Self {
             key,
-            cache: Mutex::default(),
+            cache: Arc::default(),
             sources: Turns::new(),
             addresses: Turns::new(),
             users: Turns::new(),
@@ -121,14 +121,20 @@ impl Passwords {
 
     /// Whether `password` is the stored one.
     pub(crate) async fn verify(&self, client: Option<&Client>, stored: Stored<'_>, password: &[u8]) -> bool {
+        let fingerprint = self.fingerprint(stored, password);
         let argon2 = || {
             let (hash, password) = (stored.hash.to_owned(), password.to_vec());
+            let user = stored.user.to_owned();
+            let cache = Arc::clone(&self.cache);
             self.run_blocking(move || {
-                PasswordHash::new(&hash)
-                    .is_ok_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok())
+                let is_correct = PasswordHash::new(&hash)
+                    .is_ok_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok());
+                // In a long queue, many clients time out just when it is their turn. This thread outlives the request,
+                // so that the client's next attempt finds the result.
+                cache.lock().insert(&user, fingerprint, is_correct);
+                is_correct
             })
         };
-        let fingerprint = self.fingerprint(stored, password);
         let is_correct = match self.cached(stored.user, fingerprint) {
             Some(is_correct) => is_correct,
             // The box keeps the rare case out of the future of each request.
@@ -140,7 +146,7 @@ impl Passwords {
         is_correct
     }
 
-    /// Waits in the queues, then calls `verify` unless the cache has the result by then.
+    /// Waits in the queues, then calls `verify` unless the cache has the result by then. `verify` fills the cache.
     async fn verify_in_turn<F: Future<Output = bool>>(
         &self,
         client: Option<&Client>,
@@ -160,9 +166,7 @@ impl Passwords {
         if let Some(is_correct) = self.cached(user, fingerprint) {
             return is_correct;
         }
-        let is_correct = verify().await;
-        self.cache.lock().insert(user, fingerprint, is_correct);
-        is_correct
+        verify().await
     }
 
     fn cached(&self, user: &str, fingerprint: blake3::Hash) -> Option<bool> {
@@ -213,6 +217,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_result_is_cached_although_its_client_has_left() {
+        let passwords = Passwords::new();
+        let hash = passwords.hash("right".to_owned()).await;
+        // Start the verification, and drop it at once.
+        tokio::select! {
+            biased;
+            _ = passwords.verify(None, stored(1, &hash), b"right") => {}
+            () = std::future::ready(()) => {}
+        }
+        drop(passwords.hashing_permits.acquire_many(HASHING_MAX as u32).await);
+        assert!(passwords.verify(None, stored(1, ""), b"right").await);
+    }
+
+    #[tokio::test]
     async fn an_invalid_hash_matches_no_password() {
         assert!(!Passwords::new().verify(None, stored(1, ""), b"").await);
         assert!(!Passwords::new().verify(None, stored(1, "right"), b"right").await);
@@ -237,6 +255,7 @@ mod tests {
                 let verify = || async {
                     let _permit = gate.acquire().await;
                     hashed.lock().push(password.clone());
+                    passwords.cache.lock().insert(&user, fingerprint, password == "right");
                     password == "right"
                 };
                 let is_correct = passwords.verify_in_turn(Some(&client), &user, fingerprint, verify).await;
