@@ -179,6 +179,7 @@ mod engine;
 pub mod error;
 #[cfg(feature = "http")]
 pub mod http;
+mod lineage;
 pub mod locks;
 #[cfg(any(feature = "connect", feature = "http"))]
 mod mirror;
@@ -282,6 +283,8 @@ pub use deprecated::{Denied, Survivor};
 ///
 /// The ids are here without the feature `cluster`, too: a single store is a cluster of one.
 pub mod cluster {
+    #[cfg(feature = "cluster")]
+    pub use crate::lineage::{StopKind, StopReason};
     pub use crate::model::ids::{ClusterId, LogIndex, MemberId, Term};
     #[cfg(all(feature = "cluster", feature = "tls"))]
     pub use crate::net::PeerTls;
@@ -328,6 +331,7 @@ pub mod internals {
     }
     /// Whose data a process has.
     pub mod lineage {
+        pub use crate::lineage::*;
         pub use crate::model::lineage::*;
         pub use crate::model::term_history::*;
     }

@@ -35,6 +35,8 @@ pub(crate) enum ProblemKind {
     Bootstrapping,
     NotCaughtUp,
     NoLeader,
+    /// What the member waits for, and what the operator can do about it.
+    Waiting,
     Learner,
     MembershipChange,
     ClockDiffers,
@@ -48,6 +50,8 @@ pub(crate) enum ProblemKind {
     PeerUnreachable,
     PeerRefused,
     PeerLags,
+    /// It has applied writes that this member lacks, and the two can never agree again.
+    PeerForked,
     /// It has another setting `voters`.
     VotersDiffer,
     SnapshotUndeliverable,

@@ -47,7 +47,7 @@ pub use api::cors::Cors;
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};
 #[cfg(feature = "cli")]
-pub(crate) use startup::Startup;
+pub(crate) use startup::{NotReadyReason, Startup};
 #[cfg(feature = "cli")]
 pub(crate) use transport::hosts::HostWhitelist;
 pub use transport::limits::Limits;

@@ -17,6 +17,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::header::{CONNECTION, HeaderValue};
 use axum::http::{Method, Request, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
@@ -51,6 +52,16 @@ pub(crate) struct Startup {
     running: Vec<Running>,
 }
 
+/// Why the member is not ready, in more detail than its phase tells. `/health` and refused requests show it.
+#[derive(Clone, Default)]
+pub(crate) struct NotReadyReason(Arc<Mutex<Option<String>>>);
+
+impl NotReadyReason {
+    pub(crate) fn set(&self, reason: Option<String>) {
+        *self.0.lock() = reason;
+    }
+}
+
 impl Startup {
     /// Starts the threads that serve `clients` and `metrics`.
     pub(crate) fn begin(
@@ -63,6 +74,7 @@ impl Startup {
             phase: watch::Sender::new(Phase::Opening),
             is_ready: AtomicBool::new(false),
             router: OnceLock::new(),
+            reason: NotReadyReason::default(),
             hosts,
             waiting: Semaphore::new(limits.connections.div_ceil(2).min(Semaphore::MAX_PERMITS)),
         });
@@ -79,6 +91,11 @@ impl Startup {
         }
         startup.running.push(start_threads(clients, Clients(gate), limits, threads())?);
         Ok(startup)
+    }
+
+    /// Returns the handle with which the caller explains a delay.
+    pub(crate) fn not_ready_reason(&self) -> NotReadyReason {
+        self.gate.reason.clone()
     }
 
     /// Passes the requests of monitoring to `server`, which has the open store and no listeners.
@@ -117,6 +134,7 @@ struct Gate {
     /// Whether the phase has been [`Phase::Ready`]. Reading it takes no lock.
     is_ready: AtomicBool,
     router: OnceLock<ApiRouter>,
+    reason: NotReadyReason,
     hosts: HostWhitelist,
     /// Permits of waiting requests: half of the connections. The other half is left for monitoring.
     waiting: Semaphore,
@@ -147,7 +165,7 @@ impl Gate {
         match Route::of(&method, path.as_bytes()) {
             Route::Status(Report::Health) => {
                 let _ = timeout(MONITORING_WAIT_MAX, self.reached(Phase::Ready)).await;
-                self.ready_router().ok_or_else(|| status::unhealthy(self.why_not_ready()))
+                self.ready_router().ok_or_else(|| status::unhealthy(&self.why_not_ready()))
             }
             Route::Metrics => {
                 let _ = timeout(MONITORING_WAIT_MAX, self.reached(Phase::CatchingUp)).await;
@@ -171,11 +189,15 @@ impl Gate {
         let _ = self.phase.subscribe().wait_for(|current| *current >= phase).await;
     }
 
-    fn why_not_ready(&self) -> &'static str {
-        match *self.phase.borrow() {
+    fn why_not_ready(&self) -> String {
+        let phase = match *self.phase.borrow() {
             Phase::Opening => "this member is opening its data directory, or joining its cluster",
             Phase::CatchingUp | Phase::Ready => "this member has not caught up with a leader since its start",
             Phase::Stopping => "this member is stopping",
+        };
+        match &*self.reason.0.lock() {
+            Some(reason) => format!("{phase}; {reason}"),
+            None => phase.to_owned(),
         }
     }
 

@@ -82,6 +82,12 @@ impl AppliedProposals {
         self.rows.get(&member).is_some_and(|row| row.boot != BootId::default())
     }
 
+    /// Returns the newest boot of `member` from which a proposal was applied, or 0.
+    #[must_use]
+    pub fn newest_boot(&self, member: MemberId) -> BootId {
+        self.rows.get(&member).map(|row| row.boot).unwrap_or_default()
+    }
+
     /// Whether a proposal of `member` from a later boot was applied.
     #[must_use]
     pub fn has_later_boot(&self, member: MemberId, boot: BootId) -> bool {

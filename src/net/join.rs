@@ -16,13 +16,24 @@ use super::event::{Event, JoinRequest};
 use super::frame::{Decoder, Encoder, Kind};
 use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
 use super::secret::Secret;
-use crate::model::ids::ClusterId;
+use crate::model::ids::{ClusterId, MemberId};
 
 /// Maximum size of a request and of a response: 1 MiB.
 pub const JOIN_BYTES_MAX: usize = 1 << 20;
 
 /// Size of the read buffer.
 const READ_BYTES: usize = 4 << 10;
+
+/// The member that answers a request, as the handshake has shown it.
+#[derive(Clone, Copy, Debug)]
+pub struct Responder {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its id.
+    pub member: MemberId,
+    /// Newest version of the protocol that both sides know.
+    pub version: u16,
+}
 
 /// Sends a request to the member at `address` (`127.0.0.1:7001`, `host:7001`), whichever member that is, and
 /// returns its response.
@@ -47,17 +58,17 @@ pub fn join(
     if request.len() > JOIN_BYTES_MAX {
         return Err(NetError::TooLarge { bytes: request.len(), limit: JOIN_BYTES_MAX });
     }
-    ask(address, &|_| request, secret, config).map(|(_, response)| response)
+    ask(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
 }
 
-/// Does the same as [`join`], with the request that `request_for` chooses for the member's cluster. Returns that
-/// cluster, too.
-pub fn ask<'a>(
+/// Does the same as [`join`], with the request that `request_for` chooses for the member that answers. Returns
+/// that member, too.
+pub fn ask(
     address: &str,
-    request_for: &dyn Fn(ClusterId) -> &'a [u8],
+    request_for: &dyn Fn(Responder) -> Vec<u8>,
     secret: Option<&Secret>,
     config: &NetConfig,
-) -> Result<(ClusterId, Vec<u8>), NetError> {
+) -> Result<(Responder, Vec<u8>), NetError> {
     config.check()?;
     let mut failed = None;
     for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
@@ -75,13 +86,13 @@ pub fn ask<'a>(
 }
 
 /// Does the same as [`ask`] at `candidate`, one of the addresses that `address` resolves to.
-pub(crate) fn ask_at<'a>(
+pub(crate) fn ask_at(
     address: &str,
     candidate: SocketAddr,
-    request_for: &dyn Fn(ClusterId) -> &'a [u8],
+    request_for: &dyn Fn(Responder) -> Vec<u8>,
     secret: Option<&Secret>,
     config: &NetConfig,
-) -> Result<(ClusterId, Vec<u8>), NetError> {
+) -> Result<(Responder, Vec<u8>), NetError> {
     let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
     Secret::dial_with_each(secret, is_refused, |secret| {
         let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
@@ -115,17 +126,18 @@ pub fn is_family_unsupported(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EAFNOSUPPORT)
 }
 
-fn ask_on<'a>(
+fn ask_on(
     connection: &Connection,
-    request_for: &dyn Fn(ClusterId) -> &'a [u8],
+    request_for: &dyn Fn(Responder) -> Vec<u8>,
     secret: Option<&Secret>,
     config: &NetConfig,
-) -> Result<(ClusterId, Vec<u8>), NetError> {
+) -> Result<(Responder, Vec<u8>), NetError> {
     let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
     let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
-    let cluster = handshake.cluster;
-    let response = exchange(&mut stream, handshake, request_for(cluster), config);
-    response.map(|response| (cluster, response)).map_err(|failure| match failure {
+    let responder =
+        Responder { cluster: handshake.cluster, member: handshake.member, version: handshake.version };
+    let response = exchange(&mut stream, handshake, &request_for(responder), config);
+    response.map(|response| (responder, response)).map_err(|failure| match failure {
         HandshakeError::Io(_) | HandshakeError::Invalid(_) => NetError::Unanswered,
         other => other.into(),
     })

@@ -84,7 +84,7 @@ pub use endpoint::{Endpoint, check};
 pub use error::{NetError, Refusal, RefusedConnection, SendError};
 pub use event::{Event, Frames, JoinRequest, SessionId};
 pub(crate) use join::ask_at;
-pub use join::{JOIN_BYTES_MAX, ask, is_family_unsupported, join};
+pub use join::{JOIN_BYTES_MAX, Responder, ask, is_family_unsupported, join};
 pub use queue::Priority;
 pub use resolve::Resolver;
 pub use secret::Secret;

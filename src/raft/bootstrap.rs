@@ -64,6 +64,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::{COUNTER_MAX, Output, Raft, StopReason, is_initial_member};
 use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::model::ids::{MemberId, Term};
@@ -85,7 +87,7 @@ impl LogPosition {
 }
 
 /// Result of asking an initial member for its log position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum InitialMemberReply {
     /// The member has reported its position.
     Position(LogPosition),

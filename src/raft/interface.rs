@@ -83,8 +83,8 @@ pub enum Input {
     BootstrapReplies(BTreeMap<MemberId, InitialMemberReply>),
     /// The log shows a later boot of this member, so its data is an old copy.
     LaterBootFound,
-    /// A peer runs in another cluster, which was meant to be the same as this one.
-    OtherClusterFound,
+    /// Stop, because the owner has found that the data of this member conflicts with that of a peer.
+    Retire,
     /// Answer to [`Output::Load`].
     Loaded {
         /// Member that needs the entries.
@@ -311,8 +311,8 @@ pub enum StopReason {
     /// The member has an empty disk, and another initial member knows it from before or knows of a membership
     /// change. It can only join as a new member.
     MustRejoin,
-    /// A peer runs in another cluster, which was meant to be the same as this one. Both must not serve.
-    OtherCluster,
+    /// The owner has asked for the stop with [`Input::Retire`].
+    Retired,
 }
 
 /// Role of a member in its term.

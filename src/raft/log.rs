@@ -60,6 +60,10 @@ impl Log {
         self.terms.time()
     }
 
+    pub(super) fn terms(&self) -> &Terms {
+        &self.terms
+    }
+
     /// Returns the first position in memory, or the one after the last entry if there is none.
     pub(super) fn first_in_memory(&self) -> LogIndex {
         self.memory.front().map_or(self.last.index.next(), |slot| slot.entry.id.index)

@@ -105,8 +105,9 @@ pub(crate) use quorum::is_quorum;
 use reads::Reads;
 use snapshots::Receiving;
 
-use crate::model::entry::{EntryId, HardState, LogAppend, Membership};
+use crate::model::entry::{Entry, EntryId, HardState, LogAppend, Membership};
 use crate::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
+use crate::model::term_history::EntryMark;
 
 /// Maximum plausible value of a counter that starts at 0. A greater one in a message or in the log is an
 /// error.
@@ -253,7 +254,7 @@ impl Raft {
             Input::PersistFailed => self.stop(None, outputs),
             Input::BootstrapReplies(answers) => self.handle_initial_member_replies(answers, outputs),
             Input::LaterBootFound => self.stop(Some(StopReason::LostData), outputs),
-            Input::OtherClusterFound => self.stop(Some(StopReason::OtherCluster), outputs),
+            Input::Retire => self.stop(Some(StopReason::Retired), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::Backlog(bytes) => self.proposals.backlog = bytes,
             Input::Space { member, space } => self.note_space(member, space),
@@ -422,6 +423,23 @@ impl Raft {
     #[must_use]
     pub fn last(&self) -> EntryId {
         self.log.last()
+    }
+
+    /// Returns the term of the entry at `index`, if the log has it.
+    #[must_use]
+    pub fn term_at(&self, index: LogIndex) -> Option<Term> {
+        self.log.term_at(index)
+    }
+
+    /// Returns the entry at `index`, unless it is only on disk.
+    #[must_use]
+    pub fn entry_in_memory(&self, index: LogIndex) -> Option<&Entry> {
+        self.log.from(index).next().filter(|entry| entry.id.index == index)
+    }
+
+    /// Iterates over the first entries of the terms after `term`, which is that of the last applied entry or a later one.
+    pub fn term_starts_after(&self, term: Term) -> impl Iterator<Item = EntryMark> {
+        self.log.terms().starts_after(term)
     }
 
     /// Returns the last position up to which the log is durable here.

@@ -7,11 +7,14 @@ use std::collections::VecDeque;
 
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, Term, Timestamp};
+use crate::model::term_history::EntryMark;
 
 /// Entries of one term, which are consecutive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Run {
     first: EntryId,
+    /// Log time of the entry with which the run began.
+    began: Timestamp,
     /// Log time of the last entry, or a later one of the same leader.
     time: Timestamp,
 }
@@ -32,10 +35,11 @@ impl Terms {
 
     /// Adds the next entry of the log.
     pub(super) fn push(&mut self, id: EntryId, time: Timestamp) {
+        let began = time;
         let time = time.max(self.time());
         match self.runs.back_mut() {
             Some(run) if run.first.term == id.term => run.time = time,
-            _ => self.runs.push_back(Run { first: id, time }),
+            _ => self.runs.push_back(Run { first: id, began, time }),
         }
     }
 
@@ -53,6 +57,12 @@ impl Terms {
     /// Returns the first entry of a later term than `term`.
     pub(super) fn first_after(&self, term: Term) -> Option<EntryId> {
         self.runs.get(self.runs.partition_point(|run| run.first.term <= term)).map(|run| run.first)
+    }
+
+    /// Iterates over the first entries of the terms after `term`. No entry of those terms may have been released.
+    pub(super) fn starts_after(&self, term: Term) -> impl Iterator<Item = EntryMark> {
+        let later = self.runs.partition_point(|run| run.first.term <= term);
+        self.runs.range(later..).map(|run| EntryMark { time: run.began, id: run.first })
     }
 
     /// Drops the entries from `from` on.

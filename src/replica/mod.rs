@@ -35,6 +35,7 @@
 //! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
 //! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
 //! | How does a removed member go on as a new one? | `rejoin` |
+//! | What do members compare to find a fork? | `log_marks` |
 //! | Where does log time come from? | `clock` |
 //! | What is encoded between members? | `wire` |
 //!
@@ -49,6 +50,7 @@ mod admission;
 mod apply;
 mod background;
 mod clock;
+mod log_marks;
 mod log_space;
 #[cfg(feature = "connect")]
 mod mirrored;
@@ -73,7 +75,7 @@ pub use apply::ApplyObserver;
 pub use background::{BackgroundJob, JobResult, SyncJob};
 pub use clock::ClockReading;
 pub use log_space::LOG_SIZES_MAX;
-pub use open::{OpenError, StartMode};
+pub use open::{OpenError, StartMode, UnopenedReplica};
 pub(crate) use open::{Recovered, recover};
 pub use revisions::{
     BATCH_BYTES_MAX, Cursor, HistoryError, KeyEvent, RevisionEvents, RevisionLog, Revisions,
@@ -184,8 +186,8 @@ pub enum Input {
     /// One round of replies of the other initial members: see
     /// [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers). All of them were asked together.
     BootstrapReplies(BTreeMap<MemberId, raft::InitialMemberReply>),
-    /// A peer runs in another cluster, so this member stops.
-    OtherClusterFound,
+    /// Stop, because the data of this member conflicts with that of a peer.
+    Retire,
     /// A [`SyncJob`] has ended.
     Synced(Result<u64, WalError>),
     /// A [`BackgroundJob`] has ended.

@@ -16,7 +16,7 @@ use super::{Replica, ReplicaConfig};
 use crate::model::codec::{self, DecodeError};
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{Entry, EntryId, HardState, Membership};
-use crate::model::ids::{Index, LogIndex, MemberId, Timestamp};
+use crate::model::ids::{BootId, Index, LogIndex, MemberId, Timestamp};
 use crate::model::term_history::TermHistory;
 use crate::raft::{InitialState, Raft};
 use crate::tree::{Command, EditLog, Effect, Tree};
@@ -84,6 +84,94 @@ pub(crate) struct Recovered {
     pub(crate) snapshot: EntryId,
 }
 
+/// A replica that was read from its disk, which is still unchanged. So a member can compare its data with that of its
+/// peers before it writes to a directory that may be the wrong one.
+pub struct UnopenedReplica {
+    replica: Replica,
+    disk: Arc<dyn Disk>,
+    recovery: Recovery,
+}
+
+impl UnopenedReplica {
+    /// Reads the replica of `identity` from `disk`, and applies the entries that are known to be committed. `seed` must be
+    /// random.
+    pub fn read(
+        disk: Arc<dyn Disk>,
+        config: ReplicaConfig,
+        identity: Identity,
+        founding: StartMode,
+        seed: u64,
+    ) -> Result<Self, OpenError> {
+        let (recovery, mut recovered) = scan(&disk, &config, identity, founding, Recovery::committed)?;
+        if recovered.known.membership().is_alone(identity.member) {
+            // The only member records no commit index, because each entry in its log is committed.
+            let mut effects = Vec::new();
+            let next = recovered.known.applied.index.next();
+            replay(&disk, &recovery, next, |entry| recovered.apply(&entry, &mut effects))?;
+        }
+        Ok(Self { replica: Replica::new(identity, recovered, None, config, seed), disk, recovery })
+    }
+
+    /// Returns the replica for reading.
+    #[must_use]
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Returns the boot id of the last start that the disk has recorded.
+    #[must_use]
+    pub fn stored_boot(&self) -> Option<BootId> {
+        self.recovery.hard_state().map(|stored| stored.boot)
+    }
+
+    /// Opens the log for writing, and creates one if there is none.
+    pub fn open(self) -> Result<Replica, WalError> {
+        let Self { mut replica, disk, recovery } = self;
+        replica.wal = Some(match recovery.identity() {
+            None => Wal::create(Arc::clone(&disk), replica.config.wal, replica.identity, None)?,
+            Some(_) => recovery.into_wal(replica.config.wal)?,
+        });
+        remove_other_snapshots(&disk, replica.last_snapshot())?;
+        Ok(replica)
+    }
+}
+
+/// Reads the disk of the member `identity`, and applies its log up to the index that `apply_to` returns.
+fn scan(
+    disk: &Arc<dyn Disk>,
+    config: &ReplicaConfig,
+    identity: Identity,
+    founding: StartMode,
+    apply_to: impl FnOnce(&Recovery) -> LogIndex,
+) -> Result<(Recovery, Recovered), OpenError> {
+    let recovery = Recovery::scan(Arc::clone(disk))?;
+    if let Some(found) = recovery.identity().filter(|found| *found != identity) {
+        return Err(OpenError::OtherMember { found });
+    }
+    let start = match founding {
+        StartMode::Found(membership) => InitialState::found(membership),
+        StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
+        StartMode::Join => InitialState::join(),
+    };
+    let recovered = recover(disk, &recovery, config, start, apply_to(&recovery))?;
+    Ok((recovery, recovered))
+}
+
+/// Passes the entries from `first` on to `apply`.
+fn replay(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    first: LogIndex,
+    apply: impl FnMut(Entry) -> Result<(), DecodeError>,
+) -> Result<(), WalError> {
+    recovery.replay(first, apply).map_err(|error| match error {
+        ReplayError::Log(error) => error,
+        ReplayError::Receiver(_) => {
+            WalError::damaged(disk.path(""), 0_u64, "a log entry cannot be decoded as a command")
+        }
+    })
+}
+
 impl Replica {
     /// Opens the replica of `identity` on `disk`, and creates a log if there is none. `seed` must be random.
     ///
@@ -95,22 +183,9 @@ impl Replica {
         founding: StartMode,
         seed: u64,
     ) -> Result<Self, OpenError> {
-        let recovery = Recovery::scan(Arc::clone(&disk))?;
-        if let Some(found) = recovery.identity().filter(|found| *found != identity) {
-            return Err(OpenError::OtherMember { found });
-        }
-        let start = match founding {
-            StartMode::Found(membership) => InitialState::found(membership),
-            StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
-            StartMode::Join => InitialState::join(),
-        };
-        let recovered = recover(&disk, &recovery, &config, start, LogIndex::default())?;
-        let wal = match recovery.identity() {
-            None => Wal::create(Arc::clone(&disk), config.wal, identity, None)?,
-            Some(_) => recovery.into_wal(config.wal)?,
-        };
-        remove_other_snapshots(&disk, recovered.snapshot)?;
-        Ok(Self::new(identity, recovered, Some(wal), config, seed))
+        let (recovery, recovered) = scan(&disk, &config, identity, founding, |_| LogIndex::default())?;
+        let replica = Self::new(identity, recovered, None, config, seed);
+        Ok(UnopenedReplica { replica, disk, recovery }.open()?)
     }
 
     /// Creates the replica of `identity` with recovered state. Without `wal`, it is in memory.
@@ -178,16 +253,12 @@ pub(crate) fn recover(
         return Err(damaged("the snapshot before the first log entry is missing"));
     }
     let mut effects = Vec::new();
-    let replayed = recovery.replay(next, |entry| {
+    replay(disk, recovery, next, |entry| {
         recovered.known.push(&entry);
         if entry.id.index > apply_to {
             return Ok(());
         }
-        let applied = recovered.apply(&entry, &mut effects);
-        applied.map_err(|_| damaged("a log entry cannot be decoded as a command"))
-    });
-    replayed.map_err(|error| match error {
-        ReplayError::Log(error) | ReplayError::Receiver(error) => error,
+        recovered.apply(&entry, &mut effects)
     })?;
     let known = &mut recovered.known;
     let first_life = HardState { boot: config.boot_id_base, ..HardState::default() };

@@ -64,7 +64,7 @@ impl Replica {
             Input::BootstrapReplies(answers) => {
                 self.step_raft(now, raft::Input::BootstrapReplies(answers), outputs)
             }
-            Input::OtherClusterFound => self.step_raft(now, raft::Input::OtherClusterFound, outputs),
+            Input::Retire => self.step_raft(now, raft::Input::Retire, outputs),
             Input::Synced(Ok(sequence)) => self.synced(now, sequence, outputs),
             Input::Synced(Err(error)) => {
                 if let Some(input) = self.fail(error, outputs) {

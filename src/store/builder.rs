@@ -149,15 +149,15 @@ impl Builder {
     /// A member of a cluster first applies everything that the cluster has committed so far. If it cannot
     /// reach a majority within `Builder::request_timeout`, it opens with the data that it has. This data may
     /// be old, and [`Status::problems`](super::Status::problems) says so. The same holds for a member that
-    /// learns meanwhile that it was removed, or that its directory is an old copy: see `Cluster::is_removed`
-    /// and `Cluster::has_lost_data`.
+    /// learns meanwhile that it was removed, or that its directory is an old copy: see `Cluster::stop_reason`.
     ///
     /// A new member of a new cluster does not wait for the others. Writes fail until a majority of the members
     /// runs: `Cluster::wait_for_leader` waits for that.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidSetting`] if a setting is invalid, and those of [`Store::open`].
+    /// [`Error::InvalidSetting`] if a setting is invalid or leads to another cluster; [`Error::Stopped`] if the member
+    /// has stopped for good before, or its peers show that it must not take part; and those of [`Store::open`].
     pub fn open(self) -> Result<Store, Error> {
         let store = self.start()?;
         store.engine().catch_up()?;

@@ -7,12 +7,13 @@ use std::time::Duration;
 use super::{Status, Store};
 use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic};
 use crate::error::Error;
+use crate::lineage::{StopKind, StopReason};
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::{ClusterId, LogIndex, MemberId, Term};
 #[cfg(feature = "tls")]
 use crate::net::PeerTls;
 use crate::net::RejectedConnections;
-use crate::raft::{Role, StopReason};
+use crate::raft::Role;
 
 impl Store {
     /// Returns the cluster that this store is a member of. `None` if it has no cluster.
@@ -186,18 +187,38 @@ impl Cluster {
         self.engine.address()
     }
 
+    /// Returns why this member no longer takes part, or `None` while it does. Its data stays readable, but gets old.
+    ///
+    /// If the member was removed, has lost data, was superseded or has forked, the reason is stored in its directory, and
+    /// the next [`Builder::open`](super::Builder::open) fails with it.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// let store = spinney::Store::builder().dir(directory.path()).member("n1").listen("127.0.0.1:0").open()?;
+    /// let cluster = store.cluster().expect("a member of a cluster");
+    /// if let Some(reason) = cluster.stop_reason() {
+    ///     eprintln!("{reason}");
+    ///     std::process::exit(1);
+    /// }
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn stop_reason(&self) -> Option<StopReason> {
+        self.head().stop_reason()
+    }
+
     /// Whether this member has learned that it was removed. It no longer takes part. To use it again, empty
     /// its directory and let it join as a new member.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.head().stopped == Some(StopReason::Removed)
+        self.head().has_stopped_as(StopKind::Removed)
     }
 
     /// Whether this member has learned that its disk lost acknowledged data. It no longer takes part. To use
     /// it again, empty its directory and let it join as a new member.
     #[must_use]
     pub fn has_lost_data(&self) -> bool {
-        self.head().stopped == Some(StopReason::LostData)
+        self.head().has_stopped_as(StopKind::LostData)
     }
 
     /// Whether this initial member must join as a new one. Its directory was empty, but another member
@@ -205,16 +226,20 @@ impl Cluster {
     /// [`Builder::open`](super::Builder::open) returns [`Error::Forgotten`] if it learns this in time.
     #[must_use]
     pub fn must_rejoin(&self) -> bool {
-        self.head().stopped == Some(StopReason::MustRejoin)
+        self.head().has_stopped_as(StopKind::MustRejoin)
     }
 
-    /// Whether this member has stopped, because one of its [`peers`](super::Builder::peers) runs in another cluster.
-    /// Both clusters would accept writes and grant each lock. [`Status::problems`] names the peer and the way out.
+    /// Whether this member has stopped, because one of its [`peers`](super::Builder::peers) runs in another cluster,
+    /// or has continued theirs with other writes. Both would accept writes and grant each lock.
+    /// [`stop_reason`](Self::stop_reason) names the peer and the way out.
     ///
     /// Do not empty the directory without a look: it may have the only copy of the data.
     #[must_use]
     pub fn has_found_other_cluster(&self) -> bool {
-        self.head().stopped == Some(StopReason::OtherCluster)
+        let head = self.head();
+        [StopKind::OtherCluster, StopKind::Superseded, StopKind::Forked]
+            .into_iter()
+            .any(|kind| head.has_stopped_as(kind))
     }
 
     /// Names of the initial members that this one waits for. Its directory was empty, so it takes part only
@@ -301,7 +326,7 @@ impl Cluster {
     #[cfg(feature = "cli")]
     pub(crate) fn is_caught_up(&self) -> bool {
         let head = self.head();
-        head.is_caught_up && !head.is_checking_peers && !self.has_found_other_cluster()
+        head.is_caught_up && !head.is_checking_peers && head.stopped.is_none()
     }
 
     /// Whether this member stands by, although its cluster lacks a voter: see [`Builder::voters`](super::Builder::voters).
@@ -324,17 +349,10 @@ impl Cluster {
         members
     }
 
-    /// The other cluster that has stopped this member, as the reason why the setting `peers` is invalid.
-    #[cfg(feature = "cli")]
-    pub(crate) fn other_cluster(&self) -> Option<String> {
-        self.head().other_cluster
-    }
-
-    /// Whether this member cannot catch up, because another one has seen a later boot of it. So the directory
-    /// is an old copy, or the member runs elsewhere, too.
-    #[cfg(feature = "cli")]
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.engine.has_later_boot() && !self.is_caught_up()
+    /// What this member waits for, if anything.
+    #[cfg(feature = "http")]
+    pub(crate) fn wait_reason(&self) -> Option<crate::lineage::WaitReason> {
+        self.head().wait_reason()
     }
 
     /// Whether the client URLs of all connected members, including this one, are known.

@@ -134,6 +134,16 @@ impl Builder {
         self
     }
 
+    /// Calls `listener` again and again while [`wait_for_peers`](Self::wait_for_peers) delays the opening.
+    #[cfg(feature = "cli")]
+    pub(crate) fn on_wait(
+        mut self,
+        listener: impl Fn(&crate::lineage::WaitReason) + Send + Sync + 'static,
+    ) -> Self {
+        self.cluster.set_wait_listener(listener);
+        self
+    }
+
     /// Joins the cluster of the member at `address`. Any member of the cluster will do. The new member is a
     /// learner at first, and a voter when it has caught up. Can be called several times; the addresses are
     /// tried in order. So is each address of a host name, such as that of a headless service in Kubernetes.

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use super::Cluster;
 use crate::engine::ClusterStatus;
 use crate::error::Error;
+use crate::lineage::StopKind;
 use crate::model::entry::{MemberAddresses, Membership};
 use crate::model::ids::MemberId;
-use crate::raft::{Change, LeaderError, LeaderResponse, Request, Role, StopReason};
+use crate::raft::{Change, LeaderError, LeaderResponse, Request, Role};
 use crate::voters::Intent;
 
 /// Maximum time that a fail-fast request waits for a condition that may change.
@@ -197,8 +198,7 @@ impl Cluster {
         let unknown = |cause| Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) };
         // A leader that removes itself may learn of its removal, but not that the change was committed.
         let is_gone = |head: &ClusterStatus| {
-            *change == Change::Remove(self.engine.identity().member)
-                && head.stopped == Some(StopReason::Removed)
+            *change == Change::Remove(self.engine.identity().member) && head.has_stopped_as(StopKind::Removed)
         };
         let is_complete = |head: &ClusterStatus| {
             head.membership_index >= entry.index

@@ -83,6 +83,12 @@ pub use snapshot_receiver::{SnapshotReceiver, install_snapshot, read_snapshot_pa
 pub use space::Reserve;
 pub use sync::Syncer;
 
+/// Name of the file that records why the member has stopped for good.
+pub(crate) const STOP_FILE: &str = "stop-reason";
+
+/// Name of the file that records that `--force-new-cluster` has done its work.
+pub(crate) const FORCED_FILE: &str = "forced-new-cluster";
+
 /// Suffix of a file's name until the file is complete.
 const UNFINISHED_SUFFIX: &str = ".tmp";
 

@@ -12,7 +12,7 @@ const LAYERS: &[&[&str]] = &[
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
     &["store"],
     &["engine"],
-    &["mirror"],
+    &["mirror", "lineage"],
     &["replica", "error", "voters"],
     &["tree", "watch", "raft", "wal", "net"],
     &["tls", "node"],

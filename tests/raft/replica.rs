@@ -325,7 +325,7 @@ fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with
         replicas.write(LEADER, 10);
         replicas.save(LEADER);
         replicas.write(LEADER, 10);
-        replicas.step(LEADER, Input::OtherClusterFound);
+        replicas.step(LEADER, Input::Retire);
         let it = replicas.member(LEADER);
         let applied = it.replica.applied();
         it.disk.stop_after(operations);

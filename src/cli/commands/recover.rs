@@ -21,11 +21,11 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
         .map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;
     let mut out = anstream::stdout();
     before_change(describe(&recovery).iter().try_for_each(|line| writeln!(out, "{line}")))?;
-    // No error: the directory may be a copy, or be meant to leave its cluster.
+    // No error: the directory may be a copy that is meant for another network.
     for member in &recovery.lost {
         if let Some(address) = member.peer_addresses.iter().find(|address| accepts_connections(address)) {
             eprintln!(
-                "warning: {} seems to run at {address}, and would stay in the old cluster; recover only if the \
+                "warning: {} seems to run at {address}, and stops for good when it meets the recovered member; recover only if the \
                  majority is lost, and stop the other members first",
                 member.name
             );

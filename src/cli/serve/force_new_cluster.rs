@@ -1,5 +1,9 @@
 //! `--force-new-cluster`: recovers the data directory before the start, unless other members still run.
+//!
+//! The flag is easily left in a unit file. A second recovery would split the cluster that has grown since, so a file in
+//! the directory records that the flag has done its work. A start without the flag removes that file.
 
+use std::fs;
 use std::path::Path;
 
 use super::log;
@@ -14,12 +18,41 @@ use crate::model::entry::LogPosition;
 use crate::model::ids::ClusterId;
 use crate::net::{self, Secret};
 use crate::store::{ClusterRecovery, LostMember, Store};
+use crate::wal::{Disk, FORCED_FILE, FileDisk};
 
 const FLAG: &str = "--force-new-cluster";
 
-/// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if another
-/// member answers, as when the flag was left in a unit.
+/// Recovers the data directory at `path`, unless an earlier start with the flag has done so.
 pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> {
+    if path.join(FORCED_FILE).exists() {
+        log(&format!(
+            "note: {FLAG} is ignored: it has recovered {0} at an earlier start; remove the flag; to recover again, run \
+             `spinney recover {0}`",
+            path.display()
+        ));
+        return Ok(());
+    }
+    recover(path, membership)?;
+
+    // After a crash at this point, the next start finds a cluster of one, and only creates the file.
+    let disk = FileDisk::open(path, false)
+        .map_err(|error| Failure::plain(format_args!("{FLAG}: {}", explain(&error))))?;
+    let created =
+        disk.create(FORCED_FILE).and_then(|mut file| file.sync()).and_then(|()| disk.sync_directory());
+    created.map_err(|error| {
+        Failure::plain(format_args!("{FLAG}: cannot create {}: {error}", disk.path(FORCED_FILE).display()))
+    })
+}
+
+/// Lets the flag recover again when the operator adds it the next time.
+pub(super) fn note_flag_removed(path: &Path) {
+    // Usually there is no such file. If it cannot be removed, the flag stays without effect, and says so.
+    let _ = fs::remove_file(path.join(FORCED_FILE));
+}
+
+/// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if another
+/// member answers.
+fn recover(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> {
     let failed = |error: &Error| Failure::plain(format_args!("{FLAG}: {}", explain(error)));
     let recovery = match Store::recover_cluster(path) {
         Ok(recovery) => recovery,
@@ -56,9 +89,7 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     }
     describe(&recovery).iter().for_each(|line| log(&format!("{FLAG}: {line}")));
     recovery.recover().map_err(|error| failed(&error))?;
-    log(&format!(
-        "{FLAG}: done; remove the flag before the next start, which could recover again and lose changes of other members"
-    ));
+    log(&format!("{FLAG}: done; further starts with the flag do not recover again"));
     Ok(())
 }
 
@@ -75,7 +106,8 @@ fn cluster_of(
         JoinQuestion::CheckInitialMember { cluster: recovery.cluster, from: recovery.member, to: member.id };
     let question = codec::encode(&JoinMessage::new(question));
     member.peer_addresses.iter().find_map(|address| {
-        let (cluster, response) = net::ask(address, &|_| &question, secret, config).ok()?;
+        let (net::Responder { cluster, .. }, response) =
+            net::ask(address, &|_| question.clone(), secret, config).ok()?;
         match codec::decode(&response).ok()? {
             JoinResponse::AlreadyMember => Some(cluster),
             JoinResponse::NotSeen { position, .. } if position != LogPosition::default() => Some(cluster),

@@ -14,8 +14,8 @@ mod ready;
 mod service_manager;
 mod store_limits;
 mod v3;
+mod wait_log;
 
-use std::fmt;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::pin::pin;
@@ -35,9 +35,10 @@ use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
 use crate::cli::signals;
 use crate::cli::transfer::reject_etcd_directory;
-use crate::engine::has_refusal;
+use crate::engine::{OTHER_CLUSTER_PREFIX, has_refusal};
 use crate::error::Error;
 use crate::http::{Limits, Server, Startup};
+use crate::lineage::{StopKind, StopReason};
 use crate::model::ids::MemberId;
 use crate::net::{NetError, Refusal, RejectedConnections, Rejection};
 use crate::problem::ProblemKind;
@@ -47,6 +48,7 @@ use config::ServeConfig;
 use descriptors::Descriptors;
 use listen::{Listener, Url};
 use service_manager::MoreTime;
+use wait_log::WaitLog;
 
 /// Runs the server until SIGTERM or SIGINT. Returns after the requests in progress. `notes` are logged first.
 pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
@@ -89,7 +91,8 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     for url in metrics_urls {
         log(&format!("member {} serves /health and /metrics on {url}", config.name));
     }
-    let store = open(serve, &config, &client_urls)?;
+    let wait_log = Arc::new(WaitLog::new(startup.not_ready_reason()));
+    let store = open(serve, &config, &client_urls, Arc::clone(&wait_log))?;
     let Status { index, files, warnings, .. } = store.status();
     for warning in warnings {
         log(&format!("warning: {warning}"));
@@ -124,13 +127,14 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
                 never = problem_log::report(&store, &tls, descriptors) => match never {},
                 reason = until_exit_reason(store.cluster(), serve.voters.is_some()) => {
                     service_manager::stopping();
-                    log(&format!("this member {reason}: stopping after the requests in progress"));
+                    startup.not_ready_reason().set(Some(store_limits::with_flags(&reason.to_string())));
+                    log("this member no longer takes part: stopping after the requests in progress");
                 }
             }
         });
         let mut enabling = pin!(v3::enable(&store, serve));
         let ready = async {
-            ready::until_ready(store.cluster()).await;
+            ready::until_ready(store.cluster(), &wait_log).await;
             tokio::time::timeout(v3::CLIENTS_WAIT_MAX, &mut enabling).await.is_ok()
         };
         let has_enabled = runtime.block_on(async {
@@ -153,9 +157,8 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         }
     }
     drop(startup);
-    let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| ExitReason::of(&cluster)));
+    let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| exit_reason(&cluster)));
     let (_, problems) = store.engine().log_status();
-    let other_cluster = store.cluster().and_then(|cluster| cluster.other_cluster());
     if let Some(cluster) = store.cluster().filter(|_| serve.leave_on_stop && exit_reason.is_none()) {
         match cluster.leave() {
             Ok(()) => log(&format!("member {} has left the cluster", config.name)),
@@ -173,23 +176,8 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         }
     }
     drop(store);
-    if let Some(reason) = other_cluster {
-        // The directory may have the only copy of the data, so the advice to delete it would be wrong.
-        return Err(Failure::plain(open_error(
-            &config.data_dir,
-            &Error::InvalidSetting { setting: "peers", reason },
-        )));
-    }
     if let Some(reason) = exit_reason {
-        let first = match reason {
-            ExitReason::Outdated => "stop the other process and start this one again, or, ",
-            _ => "",
-        };
-        return Err(Failure::plain(format_args!(
-            "member {} {reason}; {first}to join as a new member, delete {} and start with --initial-cluster-state existing",
-            config.name,
-            config.data_dir.display()
-        )));
+        return Err(Failure::plain(store_limits::with_flags(&reason.to_string())));
     }
     if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
         let (index, path, failure) = (index.get(), config.data_dir.display(), &problem.text);
@@ -254,93 +242,27 @@ pub(super) fn until_signal() -> Result<impl Future<Output = ()>, Failure> {
 /// Interval between checks of the membership and of rejected connections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Reason for which a member leaves its cluster.
-#[derive(Clone, Copy)]
-enum ExitReason {
-    Removed,
-    LostData,
-    MustRejoin,
-    OtherCluster,
-    /// The member has not caught up, and never will. The next start may find out more.
-    Outdated,
+/// Returns why the server has to exit. After a failure of its disk it stays, because it can still answer reads.
+fn exit_reason(cluster: &Cluster) -> Option<StopReason> {
+    cluster.stop_reason().filter(|reason| reason.kind() != StopKind::DiskFailed)
 }
 
-impl ExitReason {
-    fn of(cluster: &Cluster) -> Option<Self> {
-        let removed = cluster.is_removed().then_some(Self::Removed);
-        let lost = || cluster.has_lost_data().then_some(Self::LostData);
-        let must_rejoin = || cluster.must_rejoin().then_some(Self::MustRejoin);
-        let outdated = || cluster.is_outdated().then_some(Self::Outdated);
-        let other_cluster = || cluster.has_found_other_cluster().then_some(Self::OtherCluster);
-        removed.or_else(lost).or_else(must_rejoin).or_else(other_cluster).or_else(outdated)
-    }
-}
-
-impl fmt::Display for ExitReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Removed => "has been removed from the cluster",
-            Self::LostData => "has lost data that it had acknowledged",
-            Self::MustRejoin => "has an empty data directory, but the cluster already exists",
-            Self::OtherCluster => "has found one of its peers in another cluster",
-            Self::Outdated => {
-                "has an old copy of its data directory, or runs elsewhere, too: another member has seen a newer process of it"
-            }
-        })
-    }
-}
-
-/// Completes when this member has to leave its cluster. Until then, it logs rejected connections and the
-/// progress of the bootstrap.
-async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> ExitReason {
+/// Completes when this member has to leave its cluster. Until then, it logs rejected connections and changes of the voters.
+async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopReason {
     let Some(cluster) = cluster else { return std::future::pending().await };
     let mut logged = 0;
-    let mut bootstrap_log = BootstrapLog::default();
     let mut voters_log = logs_voters.then(|| VotersLog { id: cluster.member_id(), line: String::new() });
     loop {
-        bootstrap_log.update(&cluster);
         if let Some(voters_log) = &mut voters_log {
             voters_log.update(&cluster);
         }
         let rejected = cluster.rejected_connections();
         rejected[logged..].iter().for_each(log_rejection);
         logged = rejected.len();
-        if let Some(reason) = ExitReason::of(&cluster) {
+        if let Some(reason) = exit_reason(&cluster) {
             return reason;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-}
-
-/// Logs how long an initial member with an empty directory waits for the others.
-#[derive(Default)]
-struct BootstrapLog {
-    /// Number of consecutive checks that found the member waiting.
-    checks: u32,
-}
-
-impl BootstrapLog {
-    /// Number of checks before the wait is logged, 10 seconds: the other members may still be starting.
-    const CHECKS_MIN: u32 = 40;
-
-    /// Logs the names of the awaited members after [`CHECKS_MIN`](Self::CHECKS_MIN) checks, and the end of
-    /// the wait.
-    fn update(&mut self, cluster: &Cluster) {
-        let awaited = cluster.bootstrap_waiting_for();
-        if awaited.is_empty() {
-            if self.checks >= Self::CHECKS_MIN {
-                log("the other initial members have answered: this member takes part");
-            }
-            self.checks = 0;
-            return;
-        }
-        self.checks += 1;
-        if self.checks == Self::CHECKS_MIN {
-            log(&format!(
-                "the data directory was empty: waiting for {} to confirm that this member has lost no data",
-                awaited.join(" and ")
-            ));
-        }
     }
 }
 
@@ -393,7 +315,12 @@ fn log_rejection(rejected: &RejectedConnections) {
     }
 }
 
-fn open(serve: &Serve, config: &ServeConfig, client_urls: &[String]) -> Result<Store, Failure> {
+fn open(
+    serve: &Serve,
+    config: &ServeConfig,
+    client_urls: &[String],
+    wait_log: Arc<WaitLog>,
+) -> Result<Store, Failure> {
     reject_etcd_directory(&config.data_dir)?;
     if config.force_new_cluster {
         force_new_cluster::run(&config.data_dir, config.peers.membership.as_ref())?;
@@ -404,13 +331,21 @@ fn open(serve: &Serve, config: &ServeConfig, client_urls: &[String]) -> Result<S
     if let Some(membership) = &config.peers.membership {
         builder = membership.build(builder, &config.data_dir, client_urls).map_err(Failure::plain)?;
     }
-    builder.start().map_err(|error| Failure::plain(open_error(&config.data_dir, &error)))
+    builder = builder.on_wait(move |reason| wait_log.report(Some(reason)));
+    let store = builder.start().map_err(|error| Failure::plain(open_error(&config.data_dir, &error)))?;
+    if !config.force_new_cluster {
+        force_new_cluster::note_flag_removed(&config.data_dir);
+    }
+    Ok(store)
 }
 
 /// Describes an error of the store with the names of the flags, and adds a hint.
 fn open_error(path: &Path, error: &Error) -> String {
     if let Error::InvalidSetting { setting, reason } = error {
         let reason = store_limits::with_flags(reason);
+        if let Some(stop_reason) = reason.strip_prefix(OTHER_CLUSTER_PREFIX) {
+            return stop_reason.to_owned();
+        }
         return match *setting {
             // The path may be the default, without a flag.
             "dir" => format!("{} {reason}", path.display()),
@@ -437,6 +372,8 @@ fn open_error(path: &Path, error: &Error) -> String {
         Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })
         | Error::Net(NetError::Io { .. })
         | Error::NoThread { .. } => reason,
+        // The same text as when the member stopped.
+        Error::Stopped { .. } => reason,
         _ => format!("cannot open {}: {reason}{hint}", path.display()),
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::log;
+use super::wait_log::WaitLog;
 use crate::store::Cluster;
 
 /// Interval between checks of the member. It is short, since clients wait.
@@ -18,13 +19,17 @@ const URLS_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// It then has applied all entries that the cluster had committed at its start, and knows the client URLs of
 /// the other members. An earlier response could be older than one that a client got before the restart.
-pub(super) async fn until_ready(cluster: Option<Cluster>) {
+pub(super) async fn until_ready(cluster: Option<Cluster>, wait_log: &WaitLog) {
     let Some(cluster) = cluster else { return };
-    if !until(LOG_AFTER, || cluster.is_caught_up()).await {
+    let is_caught_up = || {
+        wait_log.report(cluster.wait_reason().as_ref());
+        cluster.is_caught_up()
+    };
+    if !until(LOG_AFTER, is_caught_up).await {
         log(
             "waiting for a majority of the members before serving clients: without it, the data here may be old",
         );
-        until(Duration::MAX, || cluster.is_caught_up()).await;
+        until(Duration::MAX, is_caught_up).await;
         log("a majority of the members has answered");
     }
     // A rolling replacement stops the next member when this one is ready.

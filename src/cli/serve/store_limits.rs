@@ -93,6 +93,7 @@ pub(super) fn flag(setting: &str) -> String {
         "cluster_token" => "initial-cluster-token",
         "dir" => "data-dir",
         "heartbeat" => "heartbeat-interval",
+        "join" => "initial-cluster-state existing",
         "listen" => "listen-peer-urls",
         "member" => "name",
         "peers" => "initial-cluster",

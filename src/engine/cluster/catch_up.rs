@@ -11,8 +11,23 @@ use std::time::Duration;
 use super::ClusterEngine;
 use super::status::ClusterStatus;
 use crate::error::Error;
+use crate::lineage::{StopKind, StopReason};
 use crate::model::entry::EntryId;
 use crate::raft::is_initial_member;
+
+/// Comes before the stop reason in an [`Error::InvalidSetting`], whose text begins with the name of the setting.
+pub(crate) const OTHER_CLUSTER_PREFIX: &str = "leads to another cluster: ";
+
+/// Returns the error of `open` for a member that has stopped.
+pub(super) fn open_error(reason: &StopReason, peers_setting: Option<&'static str>) -> Error {
+    match (reason.kind(), peers_setting) {
+        // Programs match on this variant to find out that a peer runs in another cluster.
+        (StopKind::OtherCluster | StopKind::Superseded, Some(setting)) => {
+            Error::InvalidSetting { setting, reason: format!("{OTHER_CLUSTER_PREFIX}{reason}") }
+        }
+        _ => Error::Stopped { why: reason.to_string() },
+    }
+}
 
 impl ClusterEngine {
     /// Waits until this member has applied all that its cluster had committed when it was opened. Gives up if
@@ -20,7 +35,7 @@ impl ClusterEngine {
     /// may be old.
     ///
     /// Fails with [`Error::NoDataYet`] if a new member has received nothing, because its empty store is no copy of the
-    /// cluster's, and with [`Error::InvalidSetting`] if a peer runs in another cluster.
+    /// cluster's, and with [`open_error`] if its data conflicts with a peer's.
     pub(crate) fn catch_up(&self) -> Result<(), Error> {
         // Each question to a peer has a timeout of its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
@@ -28,10 +43,11 @@ impl ClusterEngine {
         // A rolling replacement stops the next member when this one is open.
         let _ =
             self.wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote);
-        let ClusterStatus { other_cluster, peers_setting, .. } = self.status.get();
-        match other_cluster {
-            Some(reason) => Err(Error::InvalidSetting { setting: peers_setting, reason }),
-            None => Ok(()),
+        let Some(reason) = self.status.get().stopped else { return Ok(()) };
+        match reason.kind() {
+            // The data is old at worst, so the program may still read it.
+            StopKind::Removed | StopKind::LostData | StopKind::MustRejoin => Ok(()),
+            _ => Err(open_error(&reason, self.peers_setting)),
         }
     }
 

@@ -1,11 +1,16 @@
 //! Config of a cluster's member, besides that of every store.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::clock::ClockFaults;
+use super::place::MEMBERS_MAX;
+use crate::engine::clock::{Clock, ClockFaults};
+use crate::engine::ids::random;
 use crate::error::Error;
+use crate::lineage::WaitReason;
 use crate::model::redact::Redacted;
-use crate::net::{NetError, PeerTls, Resolver, Secret};
+use crate::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
 use crate::raft;
 use crate::voters::VotersConfig;
 
@@ -69,6 +74,17 @@ pub(crate) struct ClusterConfig {
     pub(crate) clock_faults: ClockFaults,
     /// Resolver of a test, in place of the system's.
     pub(crate) resolver: Option<Resolver>,
+    pub(crate) on_wait: Option<WaitListener>,
+}
+
+/// Learns what a member waits for while it is being opened, when it has no status yet.
+#[derive(Clone)]
+pub(crate) struct WaitListener(pub(crate) Arc<dyn Fn(&WaitReason) + Send + Sync>);
+
+impl fmt::Debug for WaitListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WaitListener")
+    }
 }
 
 impl Default for ClusterConfig {
@@ -97,6 +113,7 @@ impl Default for ClusterConfig {
             request_timeout: Duration::from_secs(5),
             clock_faults: ClockFaults::NONE,
             resolver: None,
+            on_wait: None,
         }
     }
 }
@@ -114,6 +131,30 @@ impl ClusterConfig {
     /// Timeout of the setting `wait_for_peers`, if there are peers to wait for.
     pub(super) fn waits_for_peers(&self) -> Option<Duration> {
         self.peers_timeout.filter(|_| self.peers.iter().any(|(name, _)| *name != self.name))
+    }
+
+    /// Name of the setting that has the addresses of other members, if there is one.
+    pub(super) fn peers_setting(&self) -> Option<&'static str> {
+        if !self.join.is_empty() {
+            Some("join")
+        } else if !self.peers.is_empty() {
+            Some("peers")
+        } else {
+            None
+        }
+    }
+
+    /// Sets the function that [`report_wait`](Self::report_wait) calls.
+    #[cfg(feature = "cli")]
+    pub(crate) fn set_wait_listener(&mut self, listener: impl Fn(&WaitReason) + Send + Sync + 'static) {
+        self.on_wait = Some(WaitListener(Arc::new(listener)));
+    }
+
+    /// Reports what the member waits for while it is being opened.
+    pub(super) fn report_wait(&self, reason: &WaitReason) {
+        if let Some(WaitListener(listener)) = &self.on_wait {
+            listener(reason);
+        }
     }
 
     /// Checks the range of each option, and the options that need or exclude each other.
@@ -201,6 +242,19 @@ impl ClusterConfig {
             secret = secret.with_previous(Secret::new(previous)?);
         }
         Ok(Some(secret))
+    }
+
+    /// Config of the connections to other members.
+    pub(super) fn net(&self) -> NetConfig {
+        NetConfig {
+            seed: random(),
+            tls: self.tls.clone(),
+            allow_insecure: self.allow_insecure,
+            // All members dial a new one before it knows any of them.
+            unlisted_members_max: MEMBERS_MAX,
+            resolver: self.resolver.clone().unwrap_or_default(),
+            ..NetConfig::new(Clock::instant)
+        }
     }
 
     /// Config of the Raft core, with times in ticks.

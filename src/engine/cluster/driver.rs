@@ -4,13 +4,13 @@
 //! One call of [`Driver::turn`] handles the waiting events, lets one sync cover what they append to the log,
 //! sends messages and results, and publishes the member's status.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Receiver;
 
 use super::config::TICK;
+use super::discovery::Discovery;
 use super::events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use super::forwarded::ForwardedWrites;
 use super::join::{JoinState, Rejoin};
@@ -25,14 +25,13 @@ use crate::engine::result::pending::WriteResult;
 use crate::engine::result::responder::Responder;
 use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
+use crate::lineage::{Reply, StopKind};
 use crate::model::codec;
 use crate::model::entry::EntryId;
 use crate::model::ids::{LogIndex, MemberId};
 use crate::model::lineage::Lineage;
 use crate::net::{self, LocalIdentity};
-use crate::raft::{
-    InitialMemberReply, LeaderError, Message, ProposalError, Request, Role, StopReason, is_initial_member,
-};
+use crate::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
 use crate::replica::wire::{Extras, SpaceReport};
 use crate::replica::{Answer, Input, Output};
 use crate::tree::{Command, VERSION_WITH_LINEAGE};
@@ -66,8 +65,7 @@ pub(super) struct Driver {
     /// `None` without the setting `voters`.
     pub(super) rejoin: Option<Rejoin>,
     pub(super) shared: Arc<Shared>,
-    /// Dropping this ends the thread of the bootstrap probe.
-    pub(super) probe: Option<Sender<()>>,
+    pub(super) discovery: Discovery,
     pub(super) publisher: Publisher,
     /// Latch of the callers whose writes gather for the next batch.
     pub(super) next_latch: Arc<NextLatch>,
@@ -78,6 +76,8 @@ pub(super) struct Driver {
     /// Newest log index that a leader has sent, and size of a snapshot in transfer: see
     /// [`catch_up`](super::catch_up).
     pub(super) received: (LogIndex, u64),
+    /// The commit index at the last tick, and whether the log has recorded it.
+    pub(super) last_commit: (LogIndex, bool),
 }
 
 /// Number of results sent in one turn.
@@ -176,13 +176,19 @@ impl Driver {
 
     fn tick(&mut self) {
         self.local.step(Input::Tick);
-        if self.local.replica.raft().leader().is_some() || self.has_stopped() {
+        if self.local.replica.raft().leader().is_some() || self.local.has_stopped() {
             self.local.requests.resume();
         }
         self.note_progress();
         self.local.endpoint.require_version(self.local.required_version());
+        self.record_commit_index();
+        self.local.standing.phases.tick(&self.local.replica);
+        self.local.gate.tick();
+        self.local.greet_peers();
+        self.discovery.tick(&mut self.local);
         self.join.tick(&mut self.local);
-        if let Some(member) = self.rejoin.as_mut().and_then(|rejoin| rejoin.tick(&mut self.local)) {
+        let found = self.discovery.take_rejoin_addresses();
+        if let Some(member) = self.rejoin.as_mut().and_then(|rejoin| rejoin.tick(&mut self.local, found)) {
             self.go_on_as(member);
         }
         if self.local.close_deadline.is_some() {
@@ -194,11 +200,16 @@ impl Driver {
         }
     }
 
-    /// Whether this member takes no part any more. Requests of a member that joins anew wait, as during an election.
-    fn has_stopped(&self) -> bool {
-        let rejoins = self.rejoin.as_ref().is_some_and(Rejoin::is_in_progress)
-            && self.local.replica.failure().is_none();
-        self.local.replica.raft().is_stopped() && !rejoins
+    /// Records the commit index once it has not moved for a tick. While writes flow, their entries record it.
+    fn record_commit_index(&mut self) {
+        let committed = self.local.replica.raft().committed();
+        let (before, is_recorded) = self.last_commit;
+        if committed != before {
+            self.last_commit = (committed, false);
+        } else if !is_recorded {
+            self.local.replica.record_commit_index();
+            self.last_commit = (committed, true);
+        }
     }
 
     /// Starts again as `member`, which the cluster has added in place of this one.
@@ -248,7 +259,6 @@ impl Driver {
                 self.local.step(Input::Synced(result));
             }
             DriverEvent::JobDone(result) => self.local.step(Input::Done(result)),
-            DriverEvent::ProbeReplies(replies) => self.handle_probe_replies(replies),
             DriverEvent::Request(HandleRequest::Close) => {
                 self.local.close_deadline.get_or_insert_with(|| Clock::deadline(CLOSE_TIMEOUT));
                 self.transfer_leadership();
@@ -269,23 +279,6 @@ impl Driver {
         }
     }
 
-    fn handle_probe_replies(&mut self, mut replies: BTreeMap<MemberId, InitialMemberReply>) {
-        // A member that is connected to this one is running. A connected member that is not an initial one
-        // shows that the membership has changed. Then any initial member may be running at an unknown
-        // address.
-        let has_later_member = self.local.sessions.keys().any(|&member| !is_initial_member(member));
-        for (member, reply) in &mut replies {
-            let is_running = has_later_member || self.local.sessions.contains_key(member);
-            if is_running && *reply == InitialMemberReply::Unreachable {
-                *reply = InitialMemberReply::NoPosition;
-            }
-        }
-        self.local.step(Input::BootstrapReplies(replies));
-        if self.local.replica.raft().bootstrap_peers().is_empty() {
-            self.probe = None;
-        }
-    }
-
     /// Fails the requests whose deadlines have passed, and gives the queued ones to the replica with the time that
     /// they have left. A batch of writes takes one log record, one sync, and one message to each peer. A batch of
     /// reads takes one heartbeat round.
@@ -301,6 +294,10 @@ impl Driver {
             Stage::Parked => Error::NoLeader,
             _ => replica.why_blocked().map_or(Error::TimedOut, |what| Error::NoSpace { what }),
         });
+        if self.local.standing.phases.is_contested() && !self.local.has_stopped() {
+            // A member with other data claims to serve. The requests wait until it is clear whether this one has to stop.
+            return;
+        }
         // In the replica, reads would wait for the end of a heartbeat round, too. But then the next round would
         // begin at once, with few reads.
         let has_round = self.local.requests.reads() > 0;
@@ -322,28 +319,22 @@ impl Driver {
     fn handle_peer_event(&mut self, event: net::Event) {
         match event {
             net::Event::Connected { member, session, version, .. } => {
-                self.local.versions.insert(member, version);
-                self.local.space_reporters.remove(&member);
-                // The new session ends the old one, whose last messages may be lost.
-                if self.local.sessions.insert(member, session).is_some() {
-                    self.local.step(Input::Disconnected(member));
-                }
-                self.local.votes.connected(&self.local.endpoint, member, version);
-                self.local.step(Input::Connected(member));
+                self.local.connection_opened(member, session, version);
             }
-            net::Event::Disconnected { member, session } => {
-                if self.local.sessions.get(&member) == Some(&session) {
-                    self.local.sessions.remove(&member);
-                    self.local.votes.disconnected(member);
-                }
-                self.local.stats.disconnected(member);
-                self.local.step(Input::Disconnected(member));
-            }
+            net::Event::Disconnected { member, session } => self.local.connection_closed(member, session),
             net::Event::Messages { from, frames, .. } => {
                 let id = self.local.replica.identity().member;
                 for (_, bytes) in frames.iter() {
+                    if let Some(greeting) = message_codec::decode_greeting(bytes) {
+                        if let Some(profile) = self.local.receive_greeting(from, greeting) {
+                            self.discovery.consider(&mut self.local, &Reply::told(profile));
+                        }
+                        continue;
+                    }
                     if let Some(report) = message_codec::decode_report(bytes) {
-                        self.local.votes.receive(&self.local.endpoint, from, report);
+                        if self.local.gate.is_admitted(from) {
+                            self.local.votes.receive(&self.local.endpoint, from, report);
+                        }
                         continue;
                     }
                     let Some((mut envelope, extras)) = message_codec::decode(bytes, from, id) else {
@@ -351,6 +342,9 @@ impl Driver {
                         self.local.endpoint.count_bad_message(from, problem);
                         continue;
                     };
+                    if !self.local.lets_pass(&envelope) {
+                        continue;
+                    }
                     let clock = self.local.clock;
                     self.local.stats.received(from, &envelope.message, bytes.len(), || clock.read().running);
                     let now = clock.read();
@@ -375,7 +369,9 @@ impl Driver {
                     self.forwarded.hold(self.local.replica.raft(), reservations);
                 }
             }
-            net::Event::Join(request) => self.join.handle_request(&mut self.local, request),
+            net::Event::Join(request) => {
+                self.join.handle_request(&mut self.local, &mut self.discovery, request)
+            }
             // The receiver asks again for snapshot chunks that it did not get.
             net::Event::BulkWritable { .. } => {}
         }
@@ -417,9 +413,7 @@ impl Driver {
                         responder.send(result.clone());
                     }
                 }
-                Output::Stopped(StopReason::Removed)
-                    if self.rejoin.as_mut().is_some_and(|rejoin| rejoin.handle_removal(&self.local)) => {}
-                Output::Stopped(reason) => self.local.status.update(|status| status.stopped = Some(reason)),
+                Output::Stopped(reason) => self.handle_stop(reason),
                 Output::Failed(error) => {
                     self.local.status.update(|status| status.failure = Some(explain(&error)));
                 }
@@ -431,6 +425,22 @@ impl Driver {
         debug_assert!(self.local.outputs.is_empty(), "executing an output does not step the replica");
         self.local.outputs = outputs;
         answered
+    }
+
+    fn handle_stop(&mut self, reason: StopReason) {
+        let kind = match reason {
+            StopReason::Removed
+                if self.rejoin.as_ref().is_some_and(|rejoin| rejoin.handle_removal(&mut self.local)) =>
+            {
+                return self.discovery.ask_soon();
+            }
+            StopReason::Removed => StopKind::Removed,
+            StopReason::LostData => StopKind::LostData,
+            StopReason::MustRejoin => StopKind::MustRejoin,
+            // `Local::retire` has recorded the reason.
+            StopReason::Retired => return,
+        };
+        self.local.record_stop(self.local.stop_reason_of_kind(kind));
     }
 
     /// Sends the result of a request to its caller. A request that failed for lack of a leader is parked
@@ -445,7 +455,7 @@ impl Driver {
         }
         let Some((request, deadline)) = self.local.requests.take(token) else { return };
         let answer = match answer {
-            Answer::Refused(ProposalError::Stopped) if !self.has_stopped() => {
+            Answer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
                 Answer::Refused(ProposalError::NoLeader)
             }
             answer => answer,
@@ -483,7 +493,7 @@ impl Driver {
                 self.join.checked.push((addresses, joiner, deadline));
             }
             (request @ PendingRequest::AskLeader { .. }, Answer::FromLeader(Err(LeaderError::NoLeader)))
-                if self.has_stopped() =>
+                if self.local.has_stopped() =>
             {
                 request.fail(false, self.stop_error());
             }

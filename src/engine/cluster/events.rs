@@ -1,14 +1,11 @@
 //! Events and channels between the driver and the other threads of its member.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::pending_requests::PendingRequest;
 use crate::engine::result::responder::Responder;
-use crate::model::ids::MemberId;
-use crate::raft::InitialMemberReply;
 use crate::replica::{BackgroundJob, Captured, JobResult, SyncJob};
 use crate::voters::Intent;
 use crate::wal::WalError;
@@ -18,7 +15,6 @@ pub(super) enum DriverEvent {
     Request(HandleRequest),
     Synced(Result<u64, WalError>),
     JobDone(JobResult),
-    ProbeReplies(BTreeMap<MemberId, InitialMemberReply>),
 }
 
 /// Request of the store to the driver.

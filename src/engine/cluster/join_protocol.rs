@@ -1,4 +1,4 @@
-//! Protocol for joining a cluster, and for questions during bootstrap. It is used before there is a session.
+//! Protocol for joining a cluster, and for asking whose data a server has. It is used before there is a session.
 //!
 //! A request is one frame ([`crate::net`]) with an encoded [`JoinMessage`], and its response is one with an
 //! encoded [`JoinResponse`]. A member that does not know the request's version answers with
@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lineage::Profile;
 use crate::model::entry::{LogPosition, MemberAddresses};
 use crate::model::ids::{ClusterId, Index, MemberId};
 
@@ -62,6 +63,8 @@ pub enum JoinQuestion {
         /// Cluster of the member that asks, which reaches no leader.
         cluster: ClusterId,
     },
+    /// Here is the sender's profile; what is yours? Since 0.4, this replaces the two questions above between members.
+    Introduce(Box<Profile>),
 }
 
 /// Response to a [`JoinMessage`].
@@ -90,6 +93,8 @@ pub enum JoinResponse {
     WrongMember,
     /// Addresses of the member that answers, and of those that it is connected to.
     Members(Addresses),
+    /// Describes the member that answers.
+    Profile(Box<Profile>),
 }
 
 impl JoinResponse {

@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, unbounded};
 
 use super::super::clock::Clock;
 use super::config::without_scheme;
-use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse};
+use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use super::place::MEMBERS_MAX;
 use crate::error::Error;
 use crate::model::codec;
@@ -123,8 +123,13 @@ impl Applicant {
                 handshake_timeout: timeouts.handshake,
                 ..self.config.clone()
             };
-            let asked =
-                net::ask_at(without_scheme(address), candidate, &|_| &request, self.secret.as_ref(), &config);
+            let asked = net::ask_at(
+                without_scheme(address),
+                candidate,
+                &|_| request.clone(),
+                self.secret.as_ref(),
+                &config,
+            );
             asked
                 .map(|(_, response)| identity_in(&response, address))
                 .map_err(|error| JoinFailure::of(address, &error))
@@ -135,7 +140,7 @@ impl Applicant {
         // A name for all replicas includes this one, and others that are starting. So a harmless question finds the members.
         candidates.retain(|candidate| !self.addresses.peer_addresses.contains(&candidate.to_string()));
         let (mut of_member, mut of_other) = (None, None);
-        for (candidate, response) in self.ask_all(address, candidates, ClusterId::new(0)) {
+        for (candidate, response) in self.ask_all(address, candidates) {
             match response.map(|_| join(candidate)) {
                 Ok(Ok(outcome)) => return outcome,
                 Ok(Err(failure)) => of_member = Some(failure),
@@ -151,32 +156,19 @@ impl Applicant {
         Err(of_member.or(of_other).unwrap_or_else(nowhere))
     }
 
-    /// Asks at each address that `address` resolves to for the running members of `cluster`.
-    pub(super) fn find_members(&self, address: &str, cluster: ClusterId) -> impl Iterator<Item = Addresses> {
-        let responses = self.ask_all(address, self.resolve(address).unwrap_or_default(), cluster);
-        responses.into_iter().filter_map(|(_, response)| match codec::decode(&response.ok()?) {
-            Ok(JoinResponse::Members(addresses)) => Some(addresses),
-            _ => None,
-        })
-    }
-
-    /// Asks all `candidates` of `address` at once for the members of `cluster`, each on a thread that ends by its timeouts.
-    fn ask_all(
-        &self,
-        address: &str,
-        candidates: Vec<SocketAddr>,
-        cluster: ClusterId,
-    ) -> Receiver<(SocketAddr, Response)> {
+    /// Asks all `candidates` of `address` at once whether they are members, each on a thread that ends by its timeouts.
+    fn ask_all(&self, address: &str, candidates: Vec<SocketAddr>) -> Receiver<(SocketAddr, Response)> {
         let (sender, responses) = unbounded();
         for candidate in candidates.into_iter().take(MEMBERS_MAX) {
-            let request = codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster }));
+            let request =
+                codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster: ClusterId::new(0) }));
             let config =
                 net::NetConfig { join_timeout: self.config.handshake_timeout, ..self.config.clone() };
             let (address, secret, sender) =
                 (without_scheme(address).to_owned(), self.secret.clone(), sender.clone());
             // Without a thread there is no response, and the caller tries again.
-            let _ = spawn("spinney-search", move || {
-                let asked = net::ask_at(&address, candidate, &|_| &request, secret.as_ref(), &config);
+            let _ = spawn("spinney-join", move || {
+                let asked = net::ask_at(&address, candidate, &|_| request.clone(), secret.as_ref(), &config);
                 let _ = sender.send((candidate, asked.map(|(_, response)| response)));
             });
         }

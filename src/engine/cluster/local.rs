@@ -7,19 +7,21 @@ use std::time::{Duration, Instant};
 
 use super::config::{ClusterConfig, without_scheme};
 use super::health::Health;
-use super::join_protocol::Addresses;
+use super::join_protocol::{Addresses, OUTSIDER};
 use super::message_codec;
 use super::pending_requests::{PendingRequest, PendingRequests};
 use super::replication_stats::StatsRecorder;
+use super::standing::Standing;
 use super::status::SharedStatus;
 use super::votes::Votes;
 use crate::engine::clock::Clock;
-use crate::error::Error;
+use crate::error::{Error, explain};
+use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason};
 use crate::model::entry::MemberAddresses;
 use crate::model::ids::MemberId;
 use crate::net::wire::VERSION_MIN;
 use crate::net::{Endpoint, SessionId};
-use crate::raft::{Envelope, Message};
+use crate::raft::{Envelope, InitialMemberReply, Message};
 use crate::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
 use crate::replica::{ClockReading, Input, Output, Replica};
 use crate::tree::{VERSION_WITH_LINEAGE, VERSION_WITH_V3};
@@ -38,7 +40,11 @@ pub(super) struct Local {
     pub(super) requests: PendingRequests,
     pub(super) health: Health,
     pub(super) stats: StatsRecorder,
-    /// Newest session with each connected peer.
+    pub(super) standing: Standing,
+    pub(super) gate: Gate,
+    /// Session and protocol version of each open connection, whether the gate has admitted its member or not.
+    pub(super) connections: BTreeMap<MemberId, (SessionId, u16)>,
+    /// Newest session with each peer that the gate has admitted.
     pub(super) sessions: BTreeMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
     pub(super) versions: BTreeMap<MemberId, u16>,
@@ -56,6 +62,7 @@ pub(super) struct Local {
 impl Local {
     pub(super) fn new(
         replica: Replica,
+        standing: Standing,
         outputs: Vec<Output>,
         clock: Clock,
         endpoint: &Arc<Endpoint>,
@@ -71,6 +78,9 @@ impl Local {
             requests: PendingRequests::new(cluster.request_timeout),
             health: Health::default(),
             stats: StatsRecorder::default(),
+            standing,
+            gate: Gate::new(&cluster.raft()),
+            connections: BTreeMap::new(),
             sessions: BTreeMap::new(),
             versions: BTreeMap::new(),
             space_reporters: BTreeSet::new(),
@@ -88,6 +98,65 @@ impl Local {
     pub(super) fn step_at(&mut self, now: ClockReading, input: Input) {
         self.replica.step(now, input, &mut self.outputs);
         self.votes.note_membership(&self.endpoint, self.replica.raft());
+    }
+
+    /// Returns what this member tells others about itself.
+    pub(super) fn profile(&self) -> Profile {
+        self.standing.profile(&self.replica, |member| self.sessions.contains_key(&member))
+    }
+
+    pub(super) fn own_state(&self) -> OwnState {
+        self.standing.own_state(&self.replica, |member| self.sessions.contains_key(&member))
+    }
+
+    /// Notes that the first round of questions has ended, so that this member may answer clients.
+    pub(super) fn finish_starting(&mut self) {
+        if self.standing.phases.is_starting() {
+            self.standing.phases.finish_starting();
+            self.status.update(|status| status.is_checking_peers = false);
+        }
+    }
+
+    /// Whether this member takes no part any more. That excludes a member that was removed and joins again: its requests
+    /// wait, as during an election.
+    pub(super) fn has_stopped(&self) -> bool {
+        let rejoins = self.standing.is_forgotten && self.replica.failure().is_none();
+        self.replica.raft().is_stopped() && !rejoins
+    }
+
+    pub(super) fn stop_reason_of_kind(&self, kind: StopKind) -> StopReason {
+        StopReason::of_kind(kind, &self.standing.config, &DataSummary::of(&self.replica))
+    }
+
+    /// Stops this member, unless it has stopped already.
+    pub(super) fn retire(&mut self, reason: StopReason) {
+        if !self.has_stopped() {
+            // The bootstrap check then remembers that the cluster is not new, in case the peer is gone at the next start.
+            if reason.kind() == StopKind::MustRejoin {
+                self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
+            }
+            self.step(Input::Retire);
+            self.record_stop(reason);
+        }
+    }
+
+    /// Stores and publishes why the replica has stopped. The first reason stays.
+    ///
+    /// This is the only time that the driver waits for a sync. The program may exit as soon as it sees the status.
+    pub(super) fn record_stop(&mut self, reason: StopReason) {
+        if self.standing.has_stopped() {
+            return;
+        }
+        let reason = match self.standing.stop(&reason) {
+            Ok(()) => reason,
+            Err(error) => reason.not_stored(&explain(&error)),
+        };
+        self.gate.greet_all_again();
+        self.greet_peers();
+        self.status.update(|status| {
+            status.stopped = Some(reason);
+            status.rejoining = None;
+        });
     }
 
     pub(super) fn is_v3_enabled(&self) -> bool {
@@ -126,10 +195,14 @@ impl Local {
     }
 
     pub(super) fn send(&mut self, envelope: &Envelope) {
-        // Members that were replaced stay in the membership for long, and must not slow down each heartbeat round.
-        if self.votes.is_automatic() && !self.sessions.contains_key(&envelope.to) {
+        // A connected member without a session has conflicting data, or has yet to greet. With the setting `voters`, members
+        // that were replaced stay in the membership for long, and must not slow down each heartbeat round.
+        if !self.sessions.contains_key(&envelope.to)
+            && (self.votes.is_automatic() || self.connections.contains_key(&envelope.to))
+        {
             return;
         }
+        self.greet_if_due(envelope.to);
         if matches!(envelope.message, Message::Removed { .. }) {
             self.votes.explain_removal(&self.endpoint, envelope.to);
         }

@@ -1,7 +1,9 @@
 //! Encodes the messages of the Raft core, and gives each its priority.
 //!
 //! A [`Report`] about voters is a message of its own. It begins with a zero byte, where the others have their sender.
+//! A [`Greeting`] also begins with zero, followed by a byte with which no report begins.
 
+use crate::lineage::Greeting;
 use crate::model::codec;
 use crate::model::ids::MemberId;
 use crate::net::{Endpoint, Priority};
@@ -11,6 +13,8 @@ use crate::voters::Report;
 
 /// First version of the protocol with a [`Report`].
 pub(super) const VERSION_WITH_VOTERS_REPORT: u16 = 4;
+
+const GREETING_PREFIX: [u8; 2] = [0, 2];
 
 /// Sends a message, with `extras` if the peer understands them. Returns its size in bytes. The network may
 /// lose a message, so an error is ignored.
@@ -46,6 +50,18 @@ fn encode_report(report: &Report) -> Vec<u8> {
 /// Decodes a report. Returns `None` for any other message.
 pub(super) fn decode_report(bytes: &[u8]) -> Option<Report> {
     codec::decode(bytes.strip_prefix(&[0])?).ok()
+}
+
+/// Sends a greeting. No later message overtakes it, because it has the highest priority. Returns whether it was queued.
+pub(super) fn send_greeting(endpoint: &Endpoint, to: MemberId, greeting: &Greeting) -> bool {
+    let mut bytes = GREETING_PREFIX.to_vec();
+    codec::encode_into(greeting, &mut bytes);
+    endpoint.send(to, Priority::Urgent, bytes).is_ok()
+}
+
+/// Decodes a greeting. Returns `None` for any other message.
+pub(super) fn decode_greeting(bytes: &[u8]) -> Option<Greeting> {
+    codec::decode(bytes.strip_prefix(&GREETING_PREFIX)?).ok()
 }
 
 #[cfg(test)]

@@ -14,15 +14,16 @@
 //! a sync or a socket, so a slow sync does not delay heartbeats. The driver does write to the page cache, and reads
 //! entries and snapshots for members that are behind.
 //!
-//! Imports point one way: [`open`] → [`threads`] → [`driver`] → [`join`], [`publish`] → [`local`] → [`status`].
+//! Imports point one way: [`open`] → [`threads`] → [`driver`] → [`join`], [`publish`] → [`discovery`] → [`local`]
+//! → [`standing`], [`status`].
 //!
 //! | thread | runs |
 //! | --- | --- |
 //! | `spinney-core` | ticks, and the driver when another thread has run it for long ([`threads`]) |
 //! | `spinney-disk` | one sync of the log after the other |
 //! | `spinney-jobs` | two threads for new segments and snapshots |
-//! | `spinney-probe` | questions to other initial members, until this one takes part ([`bootstrap_probe`]) |
-//! | `spinney-search` | a search for members: at the addresses of a name in `join`, or with `voters` and no leader ([`join`]) |
+//! | `spinney-probe` | one question to one address, at a start and while something is in doubt ([`discovery`]) |
+//! | `spinney-join` | a request to be added to the cluster ([`join_request`]) |
 //! | `spinney-watch` | slow watchers |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
@@ -43,10 +44,10 @@
 //! - A successful write is applied on this member, and its watchers have the event, before the caller gets
 //!   the result.
 
-mod bootstrap_probe;
-mod catch_up;
+pub(super) mod catch_up;
 mod combiner;
 mod config;
+mod discovery;
 mod driver;
 mod events;
 mod forwarded;
@@ -61,6 +62,8 @@ mod pending_requests;
 mod place;
 mod publish;
 mod replication_stats;
+mod sessions;
+mod standing;
 mod status;
 mod sync_primitives;
 mod threads;
@@ -125,6 +128,8 @@ pub(crate) struct ClusterEngine {
     peer_addresses: Vec<String>,
     /// Whether the cluster existed already when this member was opened, as far as this member knows.
     cluster_existed: bool,
+    /// See [`ClusterConfig::peers_setting`].
+    peers_setting: Option<&'static str>,
     /// The thread that runs the ticks comes first.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -296,12 +301,6 @@ impl ClusterEngine {
     /// Connections and messages of peers that were rejected.
     pub(crate) fn rejected_connections(&self) -> Vec<RejectedConnections> {
         self.endpoint.stats().rejected
-    }
-
-    /// Whether a peer refuses this member, because it has seen a later boot of it.
-    #[cfg(feature = "cli")]
-    pub(crate) fn has_later_boot(&self) -> bool {
-        self.endpoint.has_later_boot()
     }
 
     /// Time since this member learned of the current leader, or of having none.

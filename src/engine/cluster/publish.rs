@@ -11,8 +11,8 @@ use crate::problem::{Problem, ProblemKind};
 use crate::raft::Role;
 
 /// Problem of a member that other members refuse, because they have seen a newer process of it.
-const LATER_BOOT: &str = "other members refuse this process, because they have seen a newer one of this member: stop \
-                          the server that runs with a copy of the data directory, then restart this one";
+const LATER_BOOT: &str = "other members refuse this process, because they have seen a newer one of this member: a \
+                          server runs with a copy of the data directory; stop this process, and do not start it again";
 
 /// Part of the status whose change is published at once. The rest is published at each tick.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,12 +68,14 @@ impl Publisher {
             local.health.forget_clocks();
         }
         let raft = local.replica.raft();
+        local.standing.forked_members.retain(|member| raft.membership().contains(*member));
         let has_new_leader = new.leader.is_some() && has_leader_changed;
         let (peers, mut problems) = (peer_statuses(local), local.health.problems(now.running));
         if local.endpoint.has_later_boot() {
             problems.push(Problem::new(ProblemKind::LaterBoot, LATER_BOOT));
         }
         problems.extend(snapshot_problems(local));
+        problems.extend(fork_problems(local));
         let (why_full, refusal) = (local.replica.space_report().full.clone(), local.replica.why_read_only());
         let traffic = local.stats.traffic(now.running);
         local.status.update(|status| {
@@ -85,6 +87,7 @@ impl Publisher {
             }
             (status.peers, status.problems) = (peers, problems);
             status.bootstrap_waiting_for = raft.bootstrap_waiting_for();
+            status.waiting.clone_from(&local.standing.waiting);
             status.votes = local.votes.status(raft);
             status.traffic = Arc::new(traffic);
             (status.syncs, status.commits) = (local.health.syncs, local.health.commits);
@@ -98,6 +101,23 @@ impl Publisher {
             local.requests.resume();
         }
     }
+}
+
+/// Reports the loss of writes that only a forked member has, until that member is replaced or removed.
+fn fork_problems(local: &Local) -> Vec<Problem> {
+    if local.has_stopped() {
+        return Vec::new();
+    }
+    let members = &local.replica.raft().membership().contacts;
+    let problem_of = |member: &MemberId| {
+        let name = &members.get(member)?.name;
+        let text = format!(
+            "acknowledged writes may be lost: member {name} has writes that this member lacks, because a member went back \
+             to an old copy of its disk; read them there with `spinney export --data-dir`, then replace {name}"
+        );
+        Some(Problem::new(ProblemKind::PeerForked, text).about(member))
+    };
+    local.standing.forked_members.iter().filter_map(problem_of).collect()
 }
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.

@@ -1,5 +1,6 @@
 //! Status of a member, which the driver publishes and all threads may read.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -11,11 +12,12 @@ use super::super::clock::Clock;
 use super::place::{Refused, is_full};
 use super::replication_stats::Traffic;
 use super::votes::VoteStatus;
+use crate::lineage::{StopKind, StopReason, WaitReason};
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::net::{Refusal, RefusedConnection};
 use crate::problem::{Problem, ProblemKind};
-use crate::raft::{Role, StopReason};
+use crate::raft::Role;
 use crate::replica::Replica;
 
 /// Minimum time without a new status that is reported. On a busy machine, ticks may be late.
@@ -41,10 +43,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) is_caught_up: bool,
     /// Whether this member has yet to learn if its peers run in another cluster. It must not serve until then.
     pub(crate) is_checking_peers: bool,
-    /// Name of the setting that has the addresses of the peers.
-    pub(super) peers_setting: &'static str,
-    /// The other cluster that has stopped this member, with the way out. The text follows `peers_setting`.
-    pub(crate) other_cluster: Option<String>,
+    /// What this member waits for, apart from the initial members in `bootstrap_waiting_for`.
+    pub(super) waiting: Option<WaitReason>,
     /// URLs of a server for clients, which are published if the config has none.
     pub(super) offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its config says so.
@@ -78,25 +78,43 @@ pub(crate) struct ClusterStatus {
 
 impl ClusterStatus {
     /// Reason why this member has stopped.
-    pub(crate) fn why_stopped(&self) -> Option<String> {
-        if let Some(failure) = &self.failure {
-            return Some(format!("nothing can be written here: {failure}"));
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
+        if let (None, Some(failure)) = (&self.stopped, &self.failure) {
+            let finding = format!("nothing can be written here: {failure}");
+            return Some(StopReason::new(StopKind::DiskFailed, finding, Path::new("")));
         }
-        let why = match self.stopped? {
-            StopReason::Removed => "this member was removed from the cluster",
-            StopReason::LostData => {
-                "this member's disk has lost acknowledged data: empty its directory and let it join as a new member"
-            }
-            StopReason::MustRejoin => {
-                "this member's directory was empty, but another member reports that it has taken part before, \
-                 or that the membership has changed: empty the directory and let it join as a new member"
-            }
-            StopReason::OtherCluster => {
-                let other = self.other_cluster.as_deref().unwrap_or("has a member of another cluster");
-                return Some(format!("this member has stopped: setting `{}` {other}", self.peers_setting));
+        self.stopped.clone()
+    }
+
+    /// The text of [`stop_reason`](Self::stop_reason).
+    pub(crate) fn why_stopped(&self) -> Option<String> {
+        self.stop_reason().map(|reason| reason.to_string())
+    }
+
+    /// Whether this member has stopped for a reason of this kind.
+    pub(crate) fn has_stopped_as(&self, kind: StopKind) -> bool {
+        self.stopped.as_ref().is_some_and(|reason| reason.kind() == kind)
+    }
+
+    /// What this member waits for, if anything.
+    #[cfg(feature = "http")]
+    pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
+        self.awaited_founders().or_else(|| self.waiting.clone())
+    }
+
+    /// The initial members whose replies this one waits for, if there are any.
+    pub(super) fn awaited_founders(&self) -> Option<WaitReason> {
+        if self.bootstrap_waiting_for.is_empty() {
+            return None;
+        }
+        let describe = |&member: &MemberId| {
+            let peer = self.peers.iter().find(|peer| peer.member == member);
+            match peer.and_then(|peer| peer.refused.as_ref()) {
+                Some(refused) => format!("{} ({})", self.name_of(member), refused.message),
+                None => self.name_of(member),
             }
         };
-        Some(why.to_owned())
+        Some(WaitReason::Founders(self.bootstrap_waiting_for.iter().map(describe).collect()))
     }
 
     /// Returns a problem if the driver has published no status for long: it does so at each tick.
@@ -144,15 +162,8 @@ impl ClusterStatus {
         if let Some(why) = &self.snapshot_error {
             add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
         }
-        if !self.bootstrap_waiting_for.is_empty() {
-            let names: Vec<String> =
-                self.bootstrap_waiting_for.iter().map(|&member| self.name_of(member)).collect();
-            let text = format!(
-                "this member's directory was empty: before it takes part, it needs replies from {}; \
-                 if these never come back, empty the directory and let it join as a new member",
-                names.join(" and ")
-            );
-            add(ProblemKind::Bootstrapping, text);
+        if let Some(reason) = self.awaited_founders() {
+            add(ProblemKind::Bootstrapping, reason.to_string());
         } else if !self.is_caught_up && self.stopped.is_none() {
             let text = "the data may be old: this member has not caught up with its cluster yet";
             add(ProblemKind::NotCaughtUp, text.to_owned());
@@ -164,6 +175,9 @@ impl ClusterStatus {
                 ProblemKind::NoLeader,
                 format!("no leader is known; {reachable} of {members} members are reachable"),
             );
+        }
+        if let Some(reason) = &self.waiting {
+            add(ProblemKind::Waiting, reason.to_string());
         }
         if let Some(why) = &self.rejoining {
             add(
@@ -199,7 +213,8 @@ impl ClusterStatus {
                 "; all initial members need the same setting `peers` and setting `cluster_token`; if the cluster was \
                  recovered or restored, empty this member's directory and let it join as a new member"
             } else if *refusal == Refusal::Version {
-                "; upgrade the older of the two: with etcd's v3 API enabled, all members need 0.3 or later"
+                "; upgrade the older of the two: with etcd's v3 API enabled, all members need 0.3 or later, and in a \
+                 cluster that 0.4 has created, 0.4 or later"
             } else {
                 ""
             };

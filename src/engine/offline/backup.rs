@@ -11,6 +11,7 @@ use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::{FIRST_MEMBER, random, random_cluster};
 use crate::error::Error;
+use crate::lineage::stop_file;
 use crate::model::codec;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, Membership};
@@ -82,6 +83,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
         let what = format!("{} holds a store already", path.display());
         return Err(Error::Backup { what, source: None });
     }
+    stop_file::clear(&*disk)?;
     let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
     let time = tree.time();
     let meta = SnapshotMeta { index: restored_index(tree.index(), backed_up, time), time };

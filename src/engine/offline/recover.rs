@@ -20,6 +20,7 @@ use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::{random, random_cluster};
 use crate::error::Error;
+use crate::lineage::stop_file;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::model::ids::{MemberId, Timestamp};
@@ -58,7 +59,8 @@ impl RecoverableDirectory {
         let config = StoreConfig { edits: EditLimits::NONE, ..StoreConfig::default() };
         let Recovered { tree, edits, known, .. } = recover(&disk, &recovery, &config)?;
         let (membership, last) = (known.membership(), known.last());
-        let is_alone = membership.is_alone(identity.member);
+        // A member that is alone has no majority to lose. But if it has stopped for good, only a recovery lets it run again.
+        let is_alone = membership.is_alone(identity.member) && stop_file::read(&*disk)?.is_none();
         // Without the first entry, the membership is unknown.
         if last == EntryId::default() || is_alone {
             let is_alone = is_alone && last != EntryId::default();
@@ -132,6 +134,8 @@ impl RecoverableDirectory {
         let hard_state =
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };
         recovery.replace_log(random(), identity, hard_state, last)?.close()?;
+        // Only now, so that an interrupted recovery does not let the former member back in.
+        stop_file::clear(&*disk)?;
         for old in wal::snapshots(&disk)?.into_iter().filter(|index| *index != last.index) {
             wal::remove_snapshot(&disk, old)?;
         }

@@ -17,6 +17,7 @@ use crate::engine::result::latch::NextLatch;
 use crate::engine::shared::Shared;
 use crate::engine::{StandaloneEngine, StoreConfig};
 use crate::error::Error;
+use crate::lineage::stop_file;
 use crate::model::entry::{EntryId, Membership};
 use crate::model::ids::{Index, MemberId};
 use crate::raft::InitialState;
@@ -80,11 +81,15 @@ impl StandaloneEngine {
                         "there is a snapshot but no log: repeat the interrupted restore",
                     ));
                 }
+                stop_file::clear(&*disk)?;
                 let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
                 let wal = Wal::create(Arc::clone(&disk), wal_config(&config), identity, None)?;
                 (identity, empty(&config), wal)
             }
             Some(identity) => {
+                if let Some(reason) = stop_file::read(&*disk)? {
+                    return Err(Error::Stopped { why: reason.to_string() });
+                }
                 let recovered = recover(&disk, &recovery, &config)?;
                 check_alone(&recovered.known, identity.member)?;
                 (identity, recovered, recovery.into_wal(wal_config(&config))?)

@@ -45,6 +45,11 @@ async fn health(context: &ApiContext) -> ApiResponse {
     let Some(reason) = why_unhealthy(context).await else {
         return response::text(StatusCode::OK, r#"{"health":"true"}"#);
     };
+    #[cfg(feature = "cluster")]
+    let reason = match context.store().cluster().and_then(|cluster| cluster.wait_reason()) {
+        Some(waiting) => format!("{reason}; {waiting}"),
+        None => reason,
+    };
     unhealthy(&context.name_settings(&reason))
 }
 

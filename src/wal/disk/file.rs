@@ -10,7 +10,7 @@ use super::{Disk, Region, Sink, Source, SyncRegion};
 use crate::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
 use crate::wal::error::WalError;
 use crate::wal::log::REMOVED;
-use crate::wal::{access, segment, snapshot};
+use crate::wal::{FORCED_FILE, STOP_FILE, access, segment, snapshot};
 
 /// Name of the file whose lock marks the directory as in use.
 const LOCK: &str = "lock";
@@ -247,7 +247,7 @@ fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
 
 /// Whether the store gives this name to a file.
 fn is_store_file(name: &str) -> bool {
-    name == LOCK
+    [LOCK, STOP_FILE, FORCED_FILE].contains(&name)
         || segment::sequence_of(name).is_some()
         || snapshot::index_of(name).is_some()
         || is_unfinished(name)

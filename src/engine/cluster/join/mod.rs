@@ -4,7 +4,7 @@
 //!   new server ──── Join: name, addresses ──► any member: has it a right? ──► leader: add a learner
 //!              ◄─── Welcome: cluster, id ────      once that is committed and applied
 //!   learner ─────── promote this member ────► leader, repeated until the learner has caught up
-//!   initial member with an empty directory: see `bootstrap_probe`
+//!   initial member with an empty directory: see `discovery`
 //! ```
 //! A server that joins under the name of a member replaces that member, unless it is running. So a member that lost its
 //! disk comes back with a new id: the old id stands for promises that the member does not know any more.
@@ -15,36 +15,30 @@
 //! | Which entry does a server get? | [`place`](super::place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
-//! | How does a member find its cluster again, and join it anew? | [`rejoin`] |
-//! | Does a peer run in another cluster? | [`peer_check`] |
-//! | Which of the two stops then? | [`outsider`] |
+//! | How does a member that was forgotten join again? | [`rejoin`] |
 
 mod authorization;
 mod newcomers;
-mod outsider;
 mod own_entry;
-mod peer_check;
 mod rejoin;
 
 use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
-use super::join_protocol::{Addresses, JoinMessage, JoinQuestion, JoinResponse, VERSION, outsider_index};
+use super::discovery::{Discovery, answer_search};
+use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
 use super::local::{Local, NO_TOKEN};
 use super::pending_requests::PendingRequest;
 use super::place::{Place, Refused};
 use crate::model::codec;
 use crate::model::entry::MemberAddresses;
-use crate::model::ids::{ClusterId, LogIndex, MemberId};
+use crate::model::ids::{LogIndex, MemberId};
 use crate::net::JoinRequest;
-use crate::raft::{Change, InitialMemberReply, LeaderError, LeaderResponse, Request};
+use crate::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::replica::Input;
 use crate::tree::VERSION_WITH_V3;
-use crate::wal::Identity;
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
-pub(super) use peer_check::{Expected, PeerCheck};
-use peer_check::{OtherClusters, RunningCheck};
 pub(super) use rejoin::Rejoin;
 
 /// Number of ticks between two attempts to dial one of the learners that are away.
@@ -56,13 +50,15 @@ const REPLACE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Reason for a server that could not apply the log.
 const TOO_OLD_FOR_V3: &str = "the cluster has enabled etcd's v3 API, which the version of the new member does not know: upgrade it to 0.3 or later";
 
+/// The same, in a cluster whose lineage has a stamp.
+const TOO_OLD_FOR_LINEAGE: &str = "the cluster was created by version 0.4 or later, and needs members of such a version: upgrade the new member";
+
 /// A server that wants to join, with the deadline of its request.
 type Joiner = (MemberAddresses, JoinRequest, Instant);
 
 /// State of this member's own membership, and of the servers that join by way of it.
 pub(super) struct JoinState {
     own: OwnEntry,
-    other_clusters: OtherClusters,
     request_timeout: Duration,
     ticks: u64,
     /// Servers that want to join. This member's state is at least as new as their requests.
@@ -77,15 +73,9 @@ pub(super) struct JoinState {
 }
 
 impl JoinState {
-    pub(super) fn new(
-        addresses: MemberAddresses,
-        cluster: &ClusterConfig,
-        unused_identity: Option<Identity>,
-        peer_check: Option<RunningCheck>,
-    ) -> Self {
+    pub(super) fn new(addresses: MemberAddresses, cluster: &ClusterConfig) -> Self {
         Self {
             own: OwnEntry::new(addresses),
-            other_clusters: OtherClusters { unused_identity, peer_check },
             request_timeout: cluster.request_timeout,
             ticks: 0,
             checked: Vec::new(),
@@ -107,7 +97,12 @@ impl JoinState {
     }
 
     /// Handles a request of a server that is not connected as a peer.
-    pub(super) fn handle_request(&mut self, local: &mut Local, request: JoinRequest) {
+    pub(super) fn handle_request(
+        &mut self,
+        local: &mut Local,
+        discovery: &mut Discovery,
+        request: JoinRequest,
+    ) {
         let question = match codec::decode::<JoinMessage>(request.bytes()) {
             Ok(JoinMessage { version: VERSION, question }) => question,
             Ok(JoinMessage { version, .. }) => {
@@ -129,53 +124,14 @@ impl JoinState {
                 self.retries.retain(|(earlier, ..)| *earlier != addresses);
                 local.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
             }
+            JoinQuestion::Introduce(profile) => {
+                request.respond(codec::encode(&discovery.answer_introduction(local, *profile)));
+            }
             JoinQuestion::CheckInitialMember { cluster, from, to } => {
-                let response = match outsider_index(from) {
-                    Some(index) => self.other_clusters.respond_to_outsider(local, cluster, index),
-                    None => self.respond_to_initial_member(local, from, Identity { cluster, member: to }),
-                };
-                request.respond(codec::encode(&response));
+                request.respond(codec::encode(&discovery.answer_older_start(local, from, (cluster, to))));
             }
             JoinQuestion::FindMembers { cluster } => {
-                request.respond(codec::encode(&self.running_members(local, cluster)));
-            }
-        }
-    }
-
-    /// Responds to a member of `cluster` that looks for the others. The membership may have old addresses of this one.
-    fn running_members(&self, local: &Local, cluster: ClusterId) -> JoinResponse {
-        let own = local.replica.identity();
-        if cluster != own.cluster || local.replica.raft().is_stopped() {
-            return JoinResponse::WrongMember;
-        }
-        let mut members = peer_addresses(local);
-        members.retain(|member, _| local.sessions.contains_key(member));
-        members.insert(own.member, self.own.addresses.peer_addresses.clone());
-        JoinResponse::Members(members)
-    }
-
-    /// Responds to the bootstrap probe of the member `from`, which is meant for the member `asked`.
-    fn respond_to_initial_member(&self, local: &Local, from: MemberId, asked: Identity) -> JoinResponse {
-        let (raft, own) = (local.replica.raft(), local.replica.identity());
-        if asked != own {
-            // A member that has run alone, or was restored or recovered, is the beginning of the cluster. Without
-            // it, the other initial members would begin another one, which has no data.
-            let has_changed = asked.cluster == own.cluster && raft.membership().was_changed
-                || self.other_clusters.unused_identity == Some(asked);
-            return if has_changed { JoinResponse::AlreadyMember } else { JoinResponse::WrongMember };
-        }
-        // A stopped member may lack entries that it has acknowledged.
-        if raft.is_stopped() {
-            return JoinResponse::stopped();
-        }
-        match raft.bootstrap_reply() {
-            _ if local.replica.has_seen(from) => JoinResponse::AlreadyMember,
-            InitialMemberReply::Position(position) => {
-                JoinResponse::NotSeen { position, addresses: peer_addresses(local) }
-            }
-            InitialMemberReply::MustRejoin => JoinResponse::AlreadyMember,
-            InitialMemberReply::NoPosition | InitialMemberReply::Unreachable => {
-                JoinResponse::Refused("a membership change is in progress".to_owned())
+                request.respond(codec::encode(&answer_search(local, cluster)))
             }
         }
     }
@@ -194,6 +150,9 @@ impl JoinState {
         }
         if joiner.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
             return refuse(joiner, TOO_OLD_FOR_V3.to_owned());
+        }
+        if joiner.version() < local.required_version() {
+            return refuse(joiner, TOO_OLD_FOR_LINEAGE.to_owned());
         }
         let raft = local.replica.raft();
         let place = Place::find(raft.membership(), &addresses);
@@ -274,7 +233,6 @@ impl JoinState {
     /// Handles a tick: answers servers that have joined, and sends requests to the leader.
     pub(super) fn tick(&mut self, local: &mut Local) {
         self.ticks += 1;
-        self.other_clusters.handle_findings(local);
         self.welcome_added(local);
         self.own.offer_client_urls(&local.status.take_offered_client_urls());
         if self.ticks.is_multiple_of(REDIAL_TICKS) {
@@ -323,11 +281,6 @@ impl JoinState {
             }
         }
     }
-}
-
-fn peer_addresses(local: &Local) -> Addresses {
-    let members = &local.replica.raft().membership().contacts;
-    members.iter().map(|(member, addresses)| (*member, addresses.peer_addresses.clone())).collect()
 }
 
 /// Whether no membership change is in progress, as far as this member knows.

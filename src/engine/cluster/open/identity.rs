@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use super::listen::configured_addresses;
 use crate::engine::ClusterConfig;
+use crate::engine::cluster::config::without_scheme;
 use crate::engine::ids::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
+use crate::lineage::JoinConfig;
 use crate::model::entry::{EntryId, HardState, MemberAddresses, Membership};
 use crate::model::ids::{ClusterId, MemberId, Term};
 use crate::raft::is_initial_member;
@@ -14,14 +16,6 @@ use crate::wal::{Disk, Identity, Recovery};
 
 /// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.
 const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
-
-/// The member that a directory belongs to.
-#[derive(Clone, Copy)]
-pub(super) struct Existing {
-    pub(super) identity: Identity,
-    /// Whether it is an initial member that has not taken part yet: see [`BootstrapProbe`](super::BootstrapProbe).
-    pub(super) is_bootstrapping: bool,
-}
 
 /// Returns the member that the directory belongs to. `None` for a new or empty directory.
 ///
@@ -33,7 +27,7 @@ pub(super) struct Existing {
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
     cluster: &ClusterConfig,
-) -> Result<Option<Existing>, Error> {
+) -> Result<Option<Identity>, Error> {
     let recovery = Recovery::scan(Arc::clone(disk))?;
     let Some(existing) = recovery.identity() else { return Ok(None) };
     let has_entries = recovery.last() != EntryId::default();
@@ -44,7 +38,7 @@ pub(super) fn existing_member(
         return Ok(None);
     }
     if has_entries || has_joined {
-        return Ok(Some(Existing { identity: existing, is_bootstrapping: false }));
+        return Ok(Some(existing));
     }
     let refuse = |reason: &str| Error::InvalidSetting { setting: "dir", reason: reason.to_owned() };
     if !cluster.join.is_empty() {
@@ -57,7 +51,7 @@ pub(super) fn existing_member(
     let is_alone = matches!(start_mode, StartMode::Found(_));
     let HardState { term, min_log_position, .. } = recovery.hard_state().unwrap_or_default();
     if !is_alone && identity == existing {
-        return Ok(Some(Existing { identity, is_bootstrapping: term == Term::default() }));
+        return Ok(Some(identity));
     }
     let has_started = term.max(min_log_position.term) > Term::default();
     if !recovery.is_empty() || has_started && !is_alone {
@@ -88,6 +82,21 @@ pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
         own = own.name
     );
     Err(Error::InvalidSetting { setting: "dir", reason })
+}
+
+/// Returns the settings with which the member on `disk` finds its cluster.
+pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfig {
+    let peers = match initial_members(cluster, &MemberAddresses::default()) {
+        (identity, StartMode::Bootstrap(members)) => Some((identity, members)),
+        _ => None,
+    };
+    JoinConfig {
+        name: cluster.name.clone(),
+        directory: disk.path(""),
+        peers,
+        join: cluster.join.iter().map(|address| without_scheme(address).to_owned()).collect(),
+        waits_for_peers: cluster.waits_for_peers().is_some(),
+    }
 }
 
 /// This member's identity as an initial member, and the initial membership. All initial members derive the

@@ -1,0 +1,89 @@
+//! What an initial member with an empty directory remembers about the others from one round of questions to the next.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::engine::cluster::join_protocol::Addresses;
+use crate::lineage::{Reply, Response, Target};
+use crate::model::ids::{ClusterId, MemberId};
+use crate::raft::is_initial_member;
+
+/// Time for which a member that has responded does not count as absent. It may be restarting.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum number of addresses of a member that are learned from other members.
+const LEARNED_ADDRESSES_MAX: usize = 8;
+
+#[derive(Default)]
+pub(in crate::engine::cluster) struct FounderMemory {
+    /// When each initial member was last seen running.
+    seen_at: BTreeMap<MemberId, Instant>,
+    /// Current addresses of initial members, as other members report them.
+    learned_addresses: Addresses,
+}
+
+impl FounderMemory {
+    /// Learns from `reply`, and corrects it if it reports a member as absent that may only be restarting or suspended.
+    pub(in crate::engine::cluster) fn review(&mut self, cluster: ClusterId, reply: &mut Reply, now: Instant) {
+        let Some(founder) = reply.target().and_then(|target| target.founder) else { return };
+        let seen_at = self.seen_at.get(&founder).copied();
+        match &reply.response {
+            Response::Member(peer) if peer.data.cluster == cluster => {
+                self.seen_at.insert(peer.member, now);
+                for (&member, known) in peer.members.iter().filter(|(member, _)| is_initial_member(**member))
+                {
+                    let addresses = known.addresses.iter().take(LEARNED_ADDRESSES_MAX).cloned().collect();
+                    self.learned_addresses.insert(member, addresses);
+                }
+            }
+            Response::Member(_) | Response::Silent => {
+                self.seen_at.insert(founder, now);
+            }
+            // Connections to a suspended process time out once its queue is full.
+            Response::TimedOut if seen_at.is_some() => reply.response = Response::Silent,
+            Response::Absent if seen_at.is_some_and(|seen_at| now < seen_at + RESTART_TIMEOUT) => {
+                reply.response = Response::Silent;
+            }
+            Response::Absent | Response::TimedOut | Response::NotAsked => {}
+        }
+    }
+
+    /// Adds the addresses to which the initial members among `targets` have moved.
+    pub(super) fn add_targets(&self, targets: &mut Vec<Target>) {
+        for (&member, addresses) in &self.learned_addresses {
+            let founder = Some(member);
+            if targets.iter().all(|target| target.founder != founder) {
+                continue;
+            }
+            for address in addresses {
+                if !targets.iter().any(|target| target.founder == founder && target.address == *address) {
+                    targets.push(Target { founder, ..Target::at(address) });
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::clock::Clock;
+    use crate::lineage::ReplySource;
+
+    #[test]
+    fn a_member_that_was_seen_may_be_restarting_or_suspended() {
+        let mut memory = FounderMemory::default();
+        let start = Clock::instant();
+        let mut review = |response, seconds| {
+            let target = Target { founder: Some(MemberId::new(2)), ..Target::default() };
+            let mut reply = Reply { source: ReplySource::Asked(target), response };
+            memory.review(ClusterId::new(1), &mut reply, start + Duration::from_secs(seconds));
+            reply.response
+        };
+        assert!(matches!(review(Response::TimedOut, 0), Response::TimedOut), "its machine may be off");
+        review(Response::Silent, 1);
+        assert!(matches!(review(Response::Absent, 10), Response::Silent));
+        assert!(matches!(review(Response::Absent, 12), Response::Absent));
+        assert!(matches!(review(Response::TimedOut, 60), Response::Silent));
+    }
+}

@@ -1,0 +1,153 @@
+//! [`Prober`]: exchanges profiles with the servers at a list of addresses, all at the same time.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use super::older_versions;
+use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use crate::engine::cluster::place::MEMBERS_MAX;
+use crate::lineage::{OwnState, Reply, ReplySource, Response, Target};
+use crate::model::codec;
+use crate::net::{self, NetConfig, NetError, Responder, Secret};
+use crate::os::threads::spawn;
+use crate::tree::VERSION_WITH_LINEAGE;
+
+/// Asks other servers for their profiles.
+#[derive(Clone)]
+pub(in crate::engine::cluster) struct Prober {
+    secret: Option<Secret>,
+    config: NetConfig,
+}
+
+/// What the threads of one round share. The channel closes when the last of them has ended.
+struct Round {
+    prober: Prober,
+    own: OwnState,
+    replies: Sender<Reply>,
+}
+
+impl Prober {
+    pub(in crate::engine::cluster) fn new(secret: Option<Secret>, config: &NetConfig) -> Self {
+        // A member answers from memory, so the answer needs no more time than the handshake.
+        Self { secret, config: NetConfig { join_timeout: config.handshake_timeout, ..config.clone() } }
+    }
+
+    /// Starts a round of questions. The channel receives a reply for each address, and closes after the last one.
+    ///
+    /// Each address gets a thread, so that a slow one does not delay the others. The threads end by their timeouts.
+    pub(in crate::engine::cluster) fn ask(&self, own: OwnState, targets: Vec<Target>) -> Receiver<Reply> {
+        let (replies, receiver) = unbounded();
+        let round = Arc::new(Round { prober: self.clone(), own, replies });
+        for target in targets {
+            round.spawn(target, Round::ask_target);
+        }
+        receiver
+    }
+}
+
+impl Round {
+    fn spawn(self: &Arc<Self>, target: Target, work: impl FnOnce(&Arc<Self>, Target) + Send + 'static) {
+        let round = Arc::clone(self);
+        let asked = target.clone();
+        if spawn("spinney-probe", move || work(&round, asked)).is_err() {
+            self.report(target, Response::NotAsked);
+        }
+    }
+
+    /// Asks at each address of the target's host name. That may be the name of all replicas of a service.
+    fn ask_target(self: &Arc<Self>, target: Target) {
+        let config = &self.prober.config;
+        let candidates = match config.resolver.resolve(&target.address, config.connect_timeout, config.clock)
+        {
+            Ok(candidates) => candidates,
+            Err(error) => return self.report(target, response_for(&error)),
+        };
+        let Some((&first, others)) = candidates.split_first() else {
+            return self.report(target, Response::Absent);
+        };
+        for &candidate in others.iter().take(MEMBERS_MAX) {
+            self.spawn(target.clone(), move |round, target| round.ask_at(target, candidate));
+        }
+        self.ask_at(target, first);
+    }
+
+    fn ask_at(&self, target: Target, candidate: SocketAddr) {
+        let Prober { secret, config } = &self.prober;
+        let question_for = |responder: Responder| {
+            let question = if responder.version >= VERSION_WITH_LINEAGE {
+                JoinQuestion::Introduce(Box::new(self.own.profile.clone()))
+            } else {
+                older_versions::question(&self.own, &target, responder)
+            };
+            codec::encode(&JoinMessage::new(question))
+        };
+        let response = match net::ask_at(&target.address, candidate, &question_for, secret.as_ref(), config) {
+            Ok((responder, bytes)) => match codec::decode(&bytes) {
+                Ok(JoinResponse::Profile(profile)) => Response::Member(profile),
+                Ok(response) => older_versions::interpret(&self.own, &target, responder, response),
+                Err(_) => Response::Silent,
+            },
+            Err(error) => response_for(&error),
+        };
+        self.report(target, response);
+    }
+
+    fn report(&self, target: Target, response: Response) {
+        // An error means that the member has been closed, or has decided already.
+        let _ = self.replies.send(Reply { source: ReplySource::Asked(target), response });
+    }
+}
+
+/// Returns what `error` shows about the member at an address.
+fn response_for(error: &NetError) -> Response {
+    match error {
+        NetError::TimedOut | NetError::Unanswered | NetError::Refused(_) | NetError::Tls { .. } => {
+            Response::Silent
+        }
+        // The host name has no address, or the server there is not a member.
+        NetError::Broken { .. } => Response::Absent,
+        NetError::Io { source, .. } => match source.kind() {
+            ErrorKind::TimedOut => Response::TimedOut,
+            ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionReset
+            | ErrorKind::ConnectionAborted
+            | ErrorKind::HostUnreachable
+            | ErrorKind::NetworkUnreachable
+            | ErrorKind::BrokenPipe
+            | ErrorKind::UnexpectedEof
+            // There is no route, or a firewall rejects the connection.
+            | ErrorKind::AddrNotAvailable
+            | ErrorKind::PermissionDenied => Response::Absent,
+            _ if net::is_family_unsupported(source) => Response::Absent,
+            _ => Response::NotAsked,
+        },
+        _ => Response::NotAsked,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn errors_of_this_machine_do_not_make_a_member_absent() {
+        let response = |source: io::Error| response_for(&NetError::Io { action: "test", source });
+        for source in [
+            ErrorKind::OutOfMemory.into(),
+            ErrorKind::Other.into(),
+            io::Error::from_raw_os_error(libc::EMFILE),
+        ] {
+            assert!(matches!(response(source), Response::NotAsked));
+        }
+        for kind in [ErrorKind::ConnectionRefused, ErrorKind::AddrNotAvailable, ErrorKind::PermissionDenied] {
+            assert!(matches!(response(kind.into()), Response::Absent), "{kind:?}");
+        }
+        assert!(matches!(response(io::Error::from_raw_os_error(libc::EAFNOSUPPORT)), Response::Absent));
+        assert!(matches!(response(ErrorKind::TimedOut.into()), Response::TimedOut));
+    }
+}

@@ -1,0 +1,252 @@
+//! Starts the network, the threads and the driver of a member that may take part.
+
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use crossbeam_channel::unbounded;
+use parking_lot::Mutex;
+
+use super::first_round::FirstRound;
+use super::listen::{listen, own_addresses};
+use crate::engine::clock::Clock;
+use crate::engine::cluster::ClusterEngine;
+use crate::engine::cluster::config::ClusterConfig;
+use crate::engine::cluster::discovery::{Discovery, Prober};
+use crate::engine::cluster::driver::Driver;
+use crate::engine::cluster::events::WakeSignal;
+use crate::engine::cluster::forwarded::ForwardedWrites;
+use crate::engine::cluster::join::{JoinState, Rejoin};
+use crate::engine::cluster::join_request::Applicant;
+use crate::engine::cluster::local::Local;
+use crate::engine::cluster::publish::Publisher;
+use crate::engine::cluster::standing::Standing;
+use crate::engine::cluster::status::{ClusterStatus, PeerStatus, SharedStatus};
+use crate::engine::cluster::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
+use crate::engine::ids::random;
+use crate::engine::shared::Shared;
+use crate::engine::{StoreConfig, SyncTimes};
+use crate::error::Error;
+use crate::model::entry::MemberAddresses;
+use crate::model::ids::MemberId;
+use crate::net::{self, Endpoint, LocalIdentity, Secret};
+use crate::os::threads::spawn;
+use crate::raft::InitialMemberReply;
+use crate::replica::{self, Input, Output, Replica, UnopenedReplica};
+use crate::wal::WalConfig;
+
+/// Listeners, addresses and config of a member's network.
+pub(super) struct ListenConfig {
+    /// At least one.
+    listeners: Vec<TcpListener>,
+    secret: Option<Secret>,
+    config: net::NetConfig,
+    pub(super) addresses: MemberAddresses,
+}
+
+impl ListenConfig {
+    pub(super) fn bind(cluster: &ClusterConfig) -> Result<Self, Error> {
+        let (secret, config) = (cluster.net_secret()?, cluster.net());
+        let listeners = listen(cluster)?;
+        let addresses = own_addresses(cluster, &listeners[0])?;
+        // Before joining: a member that was added and then cannot listen would count towards the quorum.
+        for listener in &listeners {
+            net::check(listener, config.may_be_reached(secret.as_ref()))?;
+        }
+        Ok(Self { listeners, secret, config, addresses })
+    }
+
+    pub(super) fn applicant(&self, cluster: &ClusterConfig) -> Applicant {
+        let (addresses, secret, config) = (self.addresses.clone(), self.secret.clone(), self.config.clone());
+        Applicant { addresses, secret, config, timeout: cluster.request_timeout }
+    }
+}
+
+pub(super) fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> replica::ReplicaConfig {
+    let mut raft = cluster.raft();
+    // The entries of one message are one log record. A quarter of a segment leaves little unused space at its
+    // end.
+    raft.message_bytes = raft.message_bytes.min(u64::from(config.segment_bytes) / 4);
+    raft.uncommitted_bytes = raft.uncommitted_bytes.max(config.in_progress_bytes_max());
+    replica::ReplicaConfig {
+        raft,
+        wal: WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() },
+        history: config.history,
+        edits: config.edits,
+        log_bytes: config.log_bytes,
+        log_grows: config.log_grows,
+        boot_id_base: Clock::first_boot_id(),
+        ..replica::ReplicaConfig::default()
+    }
+}
+
+/// Starts the network, the threads and the driver.
+pub(super) fn start(
+    mut replica: Replica,
+    mut standing: Standing,
+    first_round: FirstRound,
+    net: ListenConfig,
+    config: StoreConfig,
+    cluster: &ClusterConfig,
+) -> Result<Arc<ClusterEngine>, Error> {
+    let applicant = cluster.voters.map(|_| net.applicant(cluster));
+    let ListenConfig { mut listeners, secret, config: net_config, addresses } = net;
+    let identity = replica.identity();
+    let is_bootstrapping = replica.raft().is_bootstrapping();
+    let cluster_existed =
+        !is_bootstrapping || standing.config.waits_for_peers || first_round.has_found_running_cluster();
+    let discovery = Discovery::new(Prober::new(secret.clone(), &net_config), first_round.founders, cluster);
+    standing.addresses.clone_from(&addresses.peer_addresses);
+    if is_bootstrapping {
+        // It has no data that it could serve by mistake, so `open` need not wait for the next round.
+        standing.phases.finish_starting();
+    }
+
+    let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
+    let outputs = persist_boot(&mut replica, &clock)?;
+    let local =
+        LocalIdentity { cluster: identity.cluster, member: identity.member, boot: replica.raft().boot() };
+    let (event_sender, events) = unbounded();
+    let (tick_thread, wake) = WakeSignal::new();
+    let event_queue = EventQueue::new(event_sender, tick_thread.clone());
+    let notified = Arc::clone(&event_queue);
+    let first = listeners.remove(0);
+    let (mut endpoint, peer_events) =
+        Endpoint::start(first, local, secret, net_config, move || notified.run_pending())?;
+    for listener in listeners {
+        endpoint.also_listen(listener)?;
+    }
+
+    let endpoint = Arc::new(endpoint);
+    let mut threads = Vec::new();
+    let no_thread = |source| Error::NoThread { source };
+    let workers = start_workers(&event_queue, &endpoint, &mut threads).map_err(no_thread)?;
+    threads.push(serve_slow_watchers(replica.state()).map_err(no_thread)?);
+
+    let mut status = initial_status(&replica, cluster.stays_learner);
+    status.is_checking_peers = standing.phases.is_starting();
+    let status = Arc::new(SharedStatus::new(status));
+    status.set_applied(replica.applied());
+    let peer_addresses = addresses.peer_addresses.clone();
+    let shared = Shared::new(identity, config, clock, replica.state());
+    let next_latch = Arc::default();
+    let last_commit = (replica.raft().committed(), true);
+    let mut local = Local::new(replica, standing, outputs, clock, &endpoint, &status, cluster);
+    if is_bootstrapping {
+        local.step(Input::BootstrapReplies(first_round.founder_replies));
+    }
+    status.update(|status| status.votes = local.votes.status(local.replica.raft()));
+    let mut driver = Box::new(Driver {
+        rejoin: applicant.map(|applicant| Rejoin::new(applicant, &local)),
+        local,
+        shared: Arc::clone(&shared),
+        events,
+        peer_events,
+        workers,
+        tick_thread,
+        forwarded: ForwardedWrites::new(&shared.admission),
+        join: JoinState::new(addresses, cluster),
+        discovery,
+        publisher: Publisher::default(),
+        next_latch: Arc::clone(&next_latch),
+        snapshot_waiters: Vec::new(),
+        has_transferred_leadership: false,
+        received: Default::default(),
+        last_commit,
+    });
+    driver.start();
+    let queue = Arc::clone(&event_queue);
+    let run = move || run_ticks(driver, &queue, &wake);
+    threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);
+    Ok(Arc::new(ClusterEngine {
+        shared,
+        event_queue,
+        next_latch,
+        status,
+        endpoint,
+        request_timeout: cluster.request_timeout,
+        replace_after: cluster.voters.map(|_| cluster.replace_after()),
+        peer_addresses,
+        cluster_existed,
+        peers_setting: cluster.peers_setting(),
+        threads: Mutex::new(threads),
+    }))
+}
+
+/// Persists that another member knows this one from before. That member may be gone at the next start.
+pub(super) fn persist_rejection(
+    unopened: UnopenedReplica,
+    replies: BTreeMap<MemberId, InitialMemberReply>,
+) -> Result<(), Error> {
+    let mut replica = unopened.open()?;
+    let clock = Clock::start(replica.state().tree().time());
+    persist_boot(&mut replica, &clock)?;
+    step_durably(&mut replica, &clock, Input::BootstrapReplies(replies))?;
+    Ok(replica.close()?)
+}
+
+/// Persists the new boot id, before any peer sees it.
+fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<Output>, Error> {
+    step_durably(replica, clock, Input::Tick)
+}
+
+/// Steps the replica and runs its syncs on this thread. Returns the other outputs.
+fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Vec<Output>, Error> {
+    let mut outputs = Vec::new();
+    replica.step(clock.read(), input, &mut outputs);
+    replica.flush(clock.read(), &mut outputs);
+    let mut others = Vec::new();
+    let mut next = 0;
+    while next < outputs.len() {
+        match std::mem::replace(&mut outputs[next], Output::Applied(Vec::new())) {
+            Output::Sync(job) => {
+                let mut messages = Vec::new();
+                let synced = job.run(|envelope| messages.push(Output::Send(envelope)));
+                others.append(&mut messages);
+                replica.step(clock.read(), Input::Synced(synced), &mut outputs);
+            }
+            Output::Failed(error) => {
+                let cause = Arc::new(Error::NoSpace { what: error.to_string() });
+                return Err(Error::Unavailable { may_have_applied: false, cause });
+            }
+            other => others.push(other),
+        }
+        next += 1;
+    }
+    Ok(others)
+}
+
+fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
+    let raft = replica.raft();
+    let peers = raft.membership().members().filter(|member| *member != replica.identity().member);
+    ClusterStatus {
+        role: raft.role(),
+        term: raft.hard_state().term,
+        leader: raft.leader(),
+        leader_since: Clock::instant(),
+        published: Clock::instant(),
+        membership: Arc::new(raft.membership().clone()),
+        membership_index: raft.membership_index(),
+        is_membership_committed: raft.committed() >= raft.membership_index(),
+        is_caught_up: false,
+        is_checking_peers: false,
+        waiting: None,
+        offered_client_urls: Vec::new(),
+        stays_learner,
+        has_published_addresses: false,
+        votes: Default::default(),
+        rejoining: None,
+        stopped: None,
+        failure: None,
+        bootstrap_waiting_for: raft.bootstrap_waiting_for(),
+        traffic: Arc::default(),
+        leader_changes: 0,
+        syncs: SyncTimes::default(),
+        commits: SyncTimes::default(),
+        peers: peers.map(PeerStatus::unconnected).collect(),
+        problems: Vec::new(),
+        why_full: None,
+        refusal: None,
+        snapshot_error: None,
+    }
+}

@@ -1,0 +1,125 @@
+//! [`decide`]: what a member does next, given what it has heard from others.
+
+use std::collections::BTreeMap;
+
+use super::founders::{founder_replies, shows_existing_cluster};
+use super::phase::Phase;
+use super::reply::{OwnState, Reply};
+use super::retirement::{Retirement, retirement_for};
+use super::stop_reason::{StopKind, StopReason};
+use super::targets::JoinConfig;
+use super::wait_reason::WaitReason;
+use crate::model::ids::MemberId;
+use crate::raft::InitialMemberReply;
+
+/// What a member does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Run as an initial member, and pass these replies of the others to Raft. Raft takes part once they show that this
+    /// member cannot have lost a vote or an entry that matters.
+    Bootstrap(BTreeMap<MemberId, InitialMemberReply>),
+    /// Ask the members at these addresses to add this one as a new member.
+    Join(Vec<String>),
+    /// Take part with the data in the directory.
+    Serve,
+    /// Tell the operator what is missing, and ask again. A member with data still takes part in elections.
+    Wait(WaitReason),
+    /// Stop.
+    Retire(StopReason),
+}
+
+/// Decides what a member does next. `replies` are those of one round of questions, or a single profile that has just
+/// arrived.
+#[must_use]
+pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
+    if own.is_bootstrapping {
+        return decide_without_data(own, config, replies);
+    }
+
+    let mut contested = None;
+    for reply in replies {
+        match retirement_for(own, config, reply) {
+            Some(Retirement::Now(reason)) => return Decision::Retire(reason),
+            Some(Retirement::IfRivalLasts(rival)) => {
+                contested = Some(WaitReason::Contested { rival, peer: reply.describe_sender() });
+            }
+            None => {}
+        }
+    }
+    if let Some(reason) = contested {
+        return Decision::Wait(reason);
+    }
+
+    if own.is_forgotten {
+        return decide_rejoin(own, replies);
+    }
+    if own.profile.phase == Phase::Leaderless {
+        return Decision::Wait(why_no_leader(own, config, replies));
+    }
+    Decision::Serve
+}
+
+/// Decides for an initial member with an empty directory, which may be new or may have lost its disk.
+fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
+    let existing: Vec<_> =
+        replies.iter().filter(|reply| shows_existing_cluster(&own.profile, reply)).collect();
+    let Some(first) = existing.first() else {
+        return Decision::Bootstrap(founder_replies(&own.profile, config, replies));
+    };
+
+    // A member that already listens under its initial id has to stop first. With `waits_for_peers`, it is then opened
+    // again, and joins.
+    if !config.waits_for_peers || own.profile.is_listening() {
+        return Decision::Retire(StopReason::because_of(
+            StopKind::MustRejoin,
+            config,
+            &own.profile.data,
+            first,
+        ));
+    }
+    let serving =
+        existing.iter().filter(|reply| reply.profile().is_some_and(|peer| peer.phase == Phase::Serving));
+    let addresses: Vec<_> = serving.filter_map(|reply| reply.address()).map(str::to_owned).collect();
+    if addresses.is_empty() {
+        return Decision::Wait(WaitReason::NoLeaderToJoin { peer: first.describe_sender() });
+    }
+    Decision::Join(addresses)
+}
+
+/// Decides for a member that its cluster has forgotten. It joins only members whose data does not conflict with its own.
+fn decide_rejoin(own: &OwnState, replies: &[Reply]) -> Decision {
+    for peer in replies.iter().filter_map(Reply::profile) {
+        if peer.phase == Phase::Serving && peer.conflict_for(&own.profile.data).is_none() {
+            return Decision::Join(peer.running_members().into_values().flatten().collect());
+        }
+    }
+    Decision::Wait(WaitReason::NoMemberToRejoin)
+}
+
+fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> WaitReason {
+    let own = &own.profile;
+    for reply in replies {
+        if let Some(peer) = reply.profile()
+            && peer.runs_with_data()
+            && peer.conflict_for(&own.data).is_some()
+        {
+            return WaitReason::OtherData {
+                own: own.data.describe(),
+                peer: reply.describe_sender(),
+                theirs: peer.data.describe(),
+            };
+        }
+    }
+
+    let is_empty = |member| {
+        let mut peers = replies.iter().filter_map(Reply::profile);
+        peers.any(|peer| peer.member == member && !peer.runs_with_data())
+    };
+    let mut missing = Vec::new();
+    for (&member, known) in &own.members {
+        if known.is_voter && member != own.member && (!known.is_connected || is_empty(member)) {
+            missing.push(known.name.clone());
+        }
+    }
+    WaitReason::NoMajority { missing, directory: config.directory.clone() }
+}

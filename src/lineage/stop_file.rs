@@ -1,0 +1,116 @@
+//! Stores why a member has stopped in its data directory, so that a supervisor cannot bring it back by a restart.
+//!
+//! ```text
+//!   spinney stop reason 1
+//!   lost-data
+//!   3b2f09aa                          CRC-32 of the kind and the finding
+//!   member n2 has lost data that …
+//! ```
+//! The member stays out for as long as the file exists, whatever it contains. So it needs no temporary name, and even the
+//! empty file that a full disk leaves has the right effect. Versions before 0.4 ignore it.
+
+use std::io::{self, Read, Write};
+
+use super::stop_reason::{StopKind, StopReason};
+use crate::wal::{Disk, STOP_FILE, WalError};
+
+const FIRST_LINE: &str = "spinney stop reason 1";
+
+/// Maximum number of bytes that are read. A finding has a few hundred.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The kinds that are facts about the directory, with their names in the file. The other kinds depend on which processes
+/// run, so the next start finds them out again.
+const STORED_KINDS: [(StopKind, &str); 4] = [
+    (StopKind::Removed, "removed"),
+    (StopKind::LostData, "lost-data"),
+    (StopKind::Superseded, "superseded"),
+    (StopKind::Forked, "forked"),
+];
+
+/// Stores `reason` durably, if it is of a kind that holds after a restart.
+pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
+    let Some((_, kind)) = STORED_KINDS.iter().find(|(kind, _)| *kind == reason.kind()) else { return Ok(()) };
+    let text = format!("{FIRST_LINE}\n{kind}\n{}\n{}\n", checksum(kind, &reason.finding), reason.finding);
+
+    let mut file = disk.create(STOP_FILE).map_err(io_error(disk, "create"))?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync());
+    // The name has to become durable even if the content has failed.
+    disk.sync_directory().and(written).map_err(io_error(disk, "write"))
+}
+
+/// Returns the stored reason, if the member has stopped before.
+pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
+    if !exists(disk)? {
+        return Ok(None);
+    }
+    let mut text = String::new();
+    let read = disk.open(STOP_FILE).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
+    let (kind, finding) = read.ok().and_then(|_| parse(&text)).unwrap_or_else(|| {
+        let path = disk.path(STOP_FILE);
+        (
+            StopKind::Unknown,
+            format!("this member has stopped for good, but the reason in {} cannot be read", path.display()),
+        )
+    });
+    Ok(Some(StopReason::new(kind, finding, &disk.path(""))))
+}
+
+/// Removes the stored reason, if there is one.
+pub fn clear(disk: &dyn Disk) -> Result<(), WalError> {
+    if !exists(disk)? {
+        return Ok(());
+    }
+    disk.remove(STOP_FILE).and_then(|()| disk.sync_directory()).map_err(io_error(disk, "remove"))
+}
+
+fn exists(disk: &dyn Disk) -> Result<bool, WalError> {
+    let names = disk.names().map_err(|source| WalError::io("list", disk.path(""), source))?;
+    Ok(names.iter().any(|name| name == STOP_FILE))
+}
+
+fn parse(text: &str) -> Option<(StopKind, String)> {
+    let lines: Vec<_> = text.strip_suffix('\n')?.splitn(4, '\n').collect();
+    let [FIRST_LINE, name, stored_checksum, finding] = lines[..] else { return None };
+    if stored_checksum != checksum(name, finding) {
+        return None;
+    }
+    let (kind, _) = STORED_KINDS.iter().find(|(_, known)| *known == name)?;
+    Some((*kind, finding.to_owned()))
+}
+
+fn checksum(kind: &str, finding: &str) -> String {
+    format!("{:08x}", crc32fast::hash(format!("{kind}\n{finding}").as_bytes()))
+}
+
+fn io_error(disk: &dyn Disk, action: &'static str) -> impl FnOnce(io::Error) -> WalError {
+    move |source| WalError::io(action, disk.path(STOP_FILE), source)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wal::FileDisk;
+
+    #[test]
+    fn any_damage_keeps_the_member_out() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path(), false).unwrap();
+        let reason = StopReason::new(StopKind::Forked, "two\nlines".to_owned(), directory.path());
+        write(&disk, &reason).unwrap();
+        assert_eq!(read(&disk).unwrap(), Some(reason));
+
+        let intact = std::fs::read(disk.path(STOP_FILE)).unwrap();
+        for position in 0..intact.len() {
+            let mut changed = intact.clone();
+            changed[position] ^= 1;
+            for damaged in [&changed[..], &intact[..position]] {
+                std::fs::write(disk.path(STOP_FILE), damaged).unwrap();
+                assert_eq!(read(&disk).unwrap().unwrap().kind(), StopKind::Unknown, "{damaged:?}");
+            }
+        }
+
+        clear(&disk).unwrap();
+        assert_eq!(read(&disk).unwrap(), None);
+    }
+}

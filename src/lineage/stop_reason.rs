@@ -1,0 +1,174 @@
+//! [`StopReason`]: why a member has stopped. The log, `/health` and the error of `open` all show its text.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use super::conflict::DataSummary;
+use super::reply::Reply;
+use super::targets::JoinConfig;
+use crate::model::lineage::Lineage;
+
+/// Why a member no longer takes part in its cluster, from `Cluster::stop_reason`.
+///
+/// A program matches on [`kind`](Self::kind). The text for people says which data the member has, which data its cluster
+/// has, and what to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StopReason {
+    kind: StopKind,
+    /// What the member has found out. The way out follows from the kind.
+    pub(super) finding: String,
+    directory: PathBuf,
+    /// Address of the member that has caused the stop.
+    known_at: Option<String>,
+    /// The lineage that has replaced that of this member.
+    successor: Option<Lineage>,
+}
+
+/// The kinds of [`StopReason`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum StopKind {
+    /// The member was removed from its cluster.
+    Removed,
+    /// Its directory is an old copy, which lacks data that the member had acknowledged.
+    LostData,
+    /// Its directory is empty, but the cluster exists already. It can only join as a new member.
+    MustRejoin,
+    /// One of its peers runs in an unrelated cluster. The directory may have the only copy of its data.
+    OtherCluster,
+    /// Its cluster was replaced by one that was restored from a backup, or recovered.
+    Superseded,
+    /// Its cluster has lost writes that this member has, and has continued without them. The directory may have the only
+    /// copy of those writes.
+    Forked,
+    /// Another process is, or has been, running as the same member.
+    RunsElsewhere,
+    /// Its log cannot be written any more.
+    DiskFailed,
+    /// It stopped at an earlier start, but the file with the reason is damaged.
+    Unknown,
+}
+
+impl StopReason {
+    /// Returns the kind of the reason.
+    #[must_use]
+    pub fn kind(&self) -> StopKind {
+        self.kind
+    }
+
+    /// Creates a reason from what the member has found out.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(kind: StopKind, finding: String, directory: &Path) -> Self {
+        Self { kind, finding, directory: directory.to_owned(), known_at: None, successor: None }
+    }
+
+    /// The lineage that has replaced that of this member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn successor(&self) -> Option<&Lineage> {
+        self.successor.as_ref()
+    }
+
+    /// The address of the member that has caused the stop.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_at(&self) -> Option<&str> {
+        self.known_at.as_deref()
+    }
+
+    /// Creates the reason for a stop that the member has found out without the profile of another one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_kind(kind: StopKind, config: &JoinConfig, own: &DataSummary) -> Self {
+        let mut finding = format!("member {} {}", config.name, kind.headline());
+        if own.lineage.is_known() {
+            finding += &format!(": its directory has {}", own.describe());
+        }
+        Self::new(kind, finding, &config.directory)
+    }
+
+    /// Adds that the next start will not know this reason, because of `error`.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn not_stored(mut self, error: &str) -> Self {
+        self.finding += &format!("; do not restart it, because this reason may not be stored ({error})");
+        self
+    }
+
+    /// Creates the reason for a stop that the profile in `reply` has caused.
+    pub(super) fn because_of(kind: StopKind, config: &JoinConfig, own: &DataSummary, reply: &Reply) -> Self {
+        let mut reason = Self::of_kind(kind, config, own);
+        reason.known_at = reply.address().map(str::to_owned);
+        let Some(peer) = reply.profile() else { return reason };
+
+        let sender = reply.describe_sender();
+        reason.finding += &match &peer.successor {
+            Some(successor) => format!(", and {sender} has found {}", successor.describe()),
+            None => format!(", and {sender} has {}", peer.data.describe()),
+        };
+        if kind == StopKind::Superseded {
+            reason.successor = Some(peer.successor.as_ref().unwrap_or(&peer.data.lineage).clone());
+        }
+        reason
+    }
+}
+
+impl StopKind {
+    /// What has happened, as the rest of a sentence that begins with the member.
+    fn headline(self) -> &'static str {
+        match self {
+            Self::Removed => "has been removed from the cluster",
+            Self::LostData => "has lost data that it had acknowledged",
+            Self::MustRejoin => "has an empty data directory, but the cluster already exists",
+            Self::OtherCluster => "has found one of its peers in another cluster",
+            Self::Superseded => "belongs to a cluster that a restore or a recovery has replaced",
+            Self::Forked => {
+                "has writes that its cluster has lost, because a member went back to an old copy of its disk"
+            }
+            Self::RunsElsewhere => "runs elsewhere, too, or has run with another copy of its data directory",
+            Self::DiskFailed | Self::Unknown => "has stopped",
+        }
+    }
+}
+
+impl fmt::Display for StopReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let directory = shell_word(&self.directory);
+        let join = format!("to join as a new member, delete {directory} and start with setting `join`");
+        let export = format!("`spinney export --data-dir {directory} /` shows its keys");
+        let recover = format!("stop all members and run `spinney recover {directory}`");
+        f.write_str(&self.finding)?;
+        match self.kind {
+            StopKind::Removed | StopKind::MustRejoin => write!(f, "; {join}"),
+            StopKind::LostData => {
+                write!(
+                    f,
+                    "; {join}; if no majority is left, run `spinney recover` on the member with the newest data"
+                )
+            }
+            StopKind::Superseded | StopKind::Forked | StopKind::Unknown => {
+                write!(f, "; {export}; {join}; to continue with this data instead, {recover}")
+            }
+            StopKind::RunsElsewhere => write!(
+                f,
+                "; keep only the process with the original directory; {join}, under another name if that process runs"
+            ),
+            StopKind::OtherCluster => write!(
+                f,
+                "; {export}; if the other cluster has the right data, then {join}; otherwise stop both clusters, start this \
+                 one, and let the other members join it with empty directories; if they are meant to be two, remove that \
+                 member from setting `peers`"
+            ),
+            StopKind::DiskFailed => Ok(()),
+        }
+    }
+}
+
+/// Returns `path` as one word of a shell command, so that a suggested command can be pasted.
+pub(super) fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
