@@ -29,7 +29,10 @@ fn begin_without_first(members: &Members) -> [Store; 2] {
 fn assert_refused(builder: Builder) {
     match builder.open() {
         Err(Error::InvalidSetting { setting: "peers", reason }) => {
-            assert!(reason.contains("cluster") && reason.contains("stop both clusters"), "{reason}");
+            assert!(
+                reason.contains("another cluster") && reason.contains("to join as a new member"),
+                "{reason}"
+            );
         }
         other => panic!("{other:?}"),
     }
@@ -131,7 +134,7 @@ fn a_former_single_process_stops_when_it_reaches_a_cluster_of_its_peers() {
     wait_until("the first member stops", || first.cluster().unwrap().has_found_other_cluster());
     assert!(first.set("/app/a", 3).is_err() && first.lock("/job").try_acquire().wait().is_err());
     let problems = first.status().problems;
-    assert!(problems.iter().any(|problem| problem.contains("has n2 at ")), "{problems:?}");
+    assert!(problems.iter().any(|problem| problem.contains("n2 at ")), "{problems:?}");
     second.set("/b", 2).unwrap();
 }
 
@@ -172,7 +175,7 @@ fn members_that_wait_for_their_peers_name_the_missing_one_and_begin_no_cluster()
     });
     for opened in [second, third] {
         assert!(
-            matches!(&opened, Err(Error::NotJoined { why }) if why.contains("no reply from n1")),
+            matches!(&opened, Err(Error::NotJoined { why }) if why.contains("waiting for n1")),
             "{opened:?}"
         );
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::growing::assert_refused_while_leaderless;
 use crate::support::members::Members;
 use crate::support::{directory, patiently, wait_until, with_small_sizes};
+use spinney::cluster::StopKind;
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::net::Refusal;
 use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
@@ -25,11 +26,11 @@ fn trio() -> Members {
     Members::prepare(3, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(2)))
 }
 
-/// Opens a member that has run before, without the setting `peers`.
-fn without_peers(members: &Members, n: usize) -> Store {
+/// Settings of a member that has run before, without the setting `peers`.
+fn without_peers(members: &Members, n: usize) -> Builder {
     let (name, address) = &members.peers[n];
     let builder = with_small_sizes(Store::builder()).dir(members.path(n)).member(name).listen(address);
-    builder.request_timeout(Duration::from_secs(2)).open().unwrap()
+    builder.request_timeout(Duration::from_secs(2))
 }
 
 /// Opens all members, and waits until they have a leader.
@@ -110,24 +111,12 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
         other => panic!("{other:?}"),
     }
 
-    // With their settings, the others find the new cluster. Without `peers`, they are the majority of the old one,
-    // and cannot connect to the new one.
+    // The others find the new cluster by their settings, or else by the members that they have stored.
     assert!(matches!(trio.builder(0).open(), Err(Error::InvalidSetting { setting: "peers", .. })));
-    drop(alone);
-    let old = [0, 1].map(|n| without_peers(&trio, n));
-    let alone = without_peers(&trio, 2);
-    wait_until("the old cluster has a leader", || old[0].set("/of-the-old", "1").is_ok());
-    old[1].get_latest("/of-the-old").unwrap();
-    let unreached = |store: &Store| {
-        let members = store.cluster().unwrap().members();
-        members.iter().any(|member| member.name == "n3" && !member.is_reachable)
-    };
-    assert!(old.iter().all(unreached) && old[0].get("/after").is_err());
+    assert!(matches!(without_peers(&trio, 1).open(), Err(Error::Stopped { .. })));
     let (from, to) = (found_ids[0], alone.status().member);
     assert_eq!(refusal_by(&trio.peers[2].1, lost, from, to), Some(Refusal::Cluster));
-    assert!(matches!(alone.get("/of-the-old"), Err(Error::KeyNotFound { .. })));
     assert_eq!(alone.cluster().unwrap().members().len(), 1);
-    drop(old);
 
     // With empty directories, they join.
     let address = alone.cluster().unwrap().address().to_string();
@@ -155,8 +144,6 @@ fn trio_with_first_recovered() -> Members {
     trio.start_all();
     wait_until("all members write", || trio.running().all(|store| store.set("/n/a", 1).is_ok()));
     trio.stores.fill(None);
-    // The recovery is later than the last change, even if the log's time is slightly ahead of the clock.
-    std::thread::sleep(Duration::from_secs(1));
     read_directory(trio.path(0)).unwrap().recover().unwrap();
     trio
 }
@@ -204,12 +191,17 @@ fn a_leftover_does_not_stop_a_recovered_cluster_that_waits_for_its_majority() {
 
 #[test]
 #[ignore = "long"]
-fn a_recovered_member_does_not_stop_a_cluster_that_has_continued_since() {
+fn a_cluster_that_has_continued_stops_for_the_recovered_member_and_keeps_its_data() {
     let trio = trio_with_first_recovered();
     let [second, third] = [1, 2].map(|n| trio.open(n));
     wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
-    drop(third);
-    assert_refused_while_leaderless(&trio.builder(0), &second);
+    let recovered = trio.open(0);
+    for store in [&second, &third] {
+        let kind = || store.cluster().unwrap().stop_reason().map(|reason| reason.kind());
+        wait_until("the former cluster stops", || kind() == Some(StopKind::Superseded));
+    }
+    assert_eq!(second.get("/n/a").unwrap().text(), Some("2"));
+    recovered.set("/n/a", 3).unwrap();
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a

@@ -61,7 +61,7 @@ fn a_late_initial_member_waits_for_all_others() {
 
     cluster.start(0, "new");
     cluster.wait_until_whole(2);
-    let over = "the other initial members have answered: this member takes part";
+    let over = "a majority of the members has answered";
     wait_until("n3 logs the end of the wait", || cluster.said(2).contains(over));
     assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("1"));
     // n3 now has a vote.

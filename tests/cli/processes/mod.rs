@@ -15,6 +15,7 @@ mod load;
 #[cfg(all(target_os = "linux", feature = "connect"))]
 mod mirrors;
 mod moving;
+mod old_disks;
 mod operations;
 #[cfg(target_os = "linux")]
 mod programs;

@@ -2,17 +2,17 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
 use super::cluster::{Cluster, call};
 use super::strangers::metric;
+use crate::support::directories::replace_by_copy;
 use crate::support::wait_until;
 
 /// Removes a member through `other`.
-fn remove(cluster: &Cluster, other: usize, member: usize) {
+pub(super) fn remove(cluster: &Cluster, other: usize, member: usize) {
     let name = &cluster.members[member].name;
     let listed = cluster.listed(other);
     let (_, id) = listed.iter().find(|(listed, _)| listed == name).unwrap();
@@ -116,15 +116,6 @@ fn applied(cluster: &Cluster, member: usize) -> u64 {
     metric(cluster, member, "spinney_applied_index")
 }
 
-/// Replaces the directory `to` by a copy of `from`.
-fn put_back(from: &Path, to: &Path) {
-    let _ = fs::remove_dir_all(to);
-    fs::create_dir(to).unwrap();
-    for file in from.read_dir().unwrap().map(Result::unwrap) {
-        fs::copy(file.path(), to.join(file.file_name())).unwrap();
-    }
-}
-
 #[test]
 #[ignore = "long"]
 fn a_member_with_an_old_copy_of_its_directory_exits_without_an_old_answer() {
@@ -135,32 +126,23 @@ fn a_member_with_an_old_copy_of_its_directory_exits_without_an_old_answer() {
     wait_until("the member has the key", || cluster.value(victim, "/a").is_some());
     cluster.stop(victim);
     let copy = cluster.data(victim).with_extension("copy");
-    put_back(&cluster.data(victim), &copy);
+    replace_by_copy(&copy, &cluster.data(victim));
     cluster.start(victim, "new");
     cluster.wait_until_whole(victim);
     cluster.stop(victim);
     cluster.start(victim, "new");
     cluster.wait_until_whole(victim);
-    assert!((0..20).all(|n| cluster.set(leader, "/b", &n.to_string())));
+    assert!((0..20).all(|n| cluster.set(victim, "/b", &n.to_string())));
     wait_until("the member has all writes", || cluster.value(victim, "/b").as_deref() == Some("19"));
     cluster.kill(victim);
-    put_back(&copy, &cluster.data(victim));
+    replace_by_copy(&cluster.data(victim), &copy);
 
     let (running, has_ended) = mpsc::channel();
     let clients = cluster.members[victim].clients;
     let reader = thread::spawn(move || responses(clients, "/v2/keys/b", &has_ended));
-    // The copy has an old boot id. The other members refuse boot ids before the newest that they have seen.
-    // Each start has a greater one, and the first that is not refused learns that the directory lacks data.
-    let has_lost_data = (0..50).any(|_| {
-        let before = cluster.said(victim).len();
-        cluster.start(victim, "new");
-        assert_exits(&mut cluster, victim, before, "to join as a new member, delete");
-        let said = cluster.said(victim)[before..].to_owned();
-        let has_lost_data = said.contains("has lost data that it had acknowledged");
-        assert!(has_lost_data || said.contains("has seen a newer process of it"), "{said}");
-        has_lost_data
-    });
-    assert!(has_lost_data, "{}", cluster.said(victim));
+    let before = cluster.said(victim).len();
+    cluster.start(victim, "new");
+    assert_exits(&mut cluster, victim, before, "has lost data that it had acknowledged");
     drop(running);
     let mut old = reader.join().unwrap();
     // A member that stops before it serves refuses the requests that have waited.

@@ -91,14 +91,19 @@ fn remedy(kind: ProblemKind) -> &'static str {
         LogFull | DiskFull | SnapshotFailed => "Free some space on the disk, and check that it works.",
         OnlyDeletes | TreeFull => "Delete keys, free some space, or raise the limit.",
         SlowDisk | StalledSync | Stalled => "Give the data directory a disk of its own.",
-        NoLeader | Bootstrapping => "Start the other members. If they are lost, see `spinney help recover`.",
+        NoLeader | Bootstrapping | Waiting => {
+            "Start the other members. If they are lost, see `spinney help recover`."
+        }
         PeerUnreachable | NoSpareVoter => "Start the absent member and check the network, or replace it.",
         PeerRefused | VotersDiffer => "Restart the members with matching settings, secrets and certificates.",
         NotCaughtUp | Learner | PeerLags => "Wait. If it lasts, check the network and the member's disk.",
         MembershipChange | Rejoining => "Wait. If it lasts, check that the members reach each other.",
         SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
+        PeerForked => {
+            "Export the keys from that member's directory, write back what is missing, and replace it."
+        }
         ClockDiffers => "Correct the clock of the machine.",
-        LaterBoot => "Stop the other process of this member. If there is none, replace the member.",
+        LaterBoot => "Stop this process. If no other one runs as this member, replace the member.",
         CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",
         NoDescriptors => "Raise the limit of open files.",
         #[cfg(feature = "connect")]

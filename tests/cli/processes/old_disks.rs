@@ -1,0 +1,329 @@
+//! One test for each row of the first table in docs/recovery.md: what happened, what you see, and what to do.
+
+use std::fs;
+
+use super::cluster::{Cluster, spinney, url};
+use crate::support::directories::{files_in, replace_by_copy};
+use crate::support::run::Run as _;
+use crate::support::wait_until;
+
+/// Starts three members that all have the key `/first`, and have all written to the log.
+fn running_cluster() -> Cluster {
+    let cluster = Cluster::of_three(&[]);
+    for member in 0..3 {
+        write(&cluster, member, "/first");
+    }
+    for member in 0..3 {
+        wait_for_key(&cluster, member, "/first");
+    }
+    cluster
+}
+
+fn write(cluster: &Cluster, member: usize, key: &str) {
+    wait_until(format!("{key} is written"), || cluster.set(member, key, "1"));
+}
+
+fn wait_for_key(cluster: &Cluster, member: usize, key: &str) {
+    wait_until(format!("{key} is read"), || cluster.value(member, &format!("{key}?quorum=true")).is_some());
+}
+
+fn start(cluster: &mut Cluster, members: &[usize]) {
+    members.iter().for_each(|&member| cluster.start(member, "new"));
+}
+
+fn stop(cluster: &mut Cluster, members: &[usize]) {
+    members.iter().for_each(|&member| cluster.stop(member));
+}
+
+fn wipe(cluster: &Cluster, members: &[usize]) {
+    members.iter().for_each(|&member| fs::remove_dir_all(cluster.data(member)).unwrap());
+}
+
+fn take_copy(cluster: &Cluster, member: usize) {
+    replace_by_copy(&cluster.data(member).with_extension("copy"), &cluster.data(member));
+}
+
+fn go_back_to_copy(cluster: &Cluster, member: usize) {
+    replace_by_copy(&cluster.data(member), &cluster.data(member).with_extension("copy"));
+}
+
+fn recover(cluster: &Cluster, member: usize) {
+    let output = spinney().args(["recover", "--yes"]).arg(cluster.data(member)).run();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// The way out of most rows: the member joins with an empty directory.
+fn replace(cluster: &mut Cluster, member: usize, expected_key: &str) {
+    wipe(cluster, &[member]);
+    cluster.start(member, "existing");
+    wait_for_key(cluster, member, expected_key);
+}
+
+fn assert_in_manual(words: &str) {
+    assert!(include_str!("../../../docs/recovery.md").contains(words), "docs/recovery.md lacks {words:?}");
+}
+
+/// Waits until a member exits with a last line that contains `words`, and returns that line.
+fn exit_message(cluster: &mut Cluster, member: usize, words: &str) -> String {
+    assert_in_manual(words);
+    assert_eq!(cluster.ended(member), Some(1), "{}", cluster.said(member));
+    let log = cluster.said(member);
+    let last = log.lines().last().unwrap();
+    assert!(last.contains(words), "{log}");
+    last.to_owned()
+}
+
+/// Starts a member that must refuse, and checks that this leaves its log and its snapshots as they are.
+fn refusal(cluster: &mut Cluster, member: usize, words: &str) -> String {
+    let before = files_in(&cluster.data(member));
+    cluster.start(member, "new");
+    let message = exit_message(cluster, member, words);
+    assert!(files_in(&cluster.data(member)) == before, "the directory was changed");
+    message
+}
+
+/// Waits until both the log and `/health` of a member contain `words`.
+fn assert_waits(cluster: &Cluster, member: usize, words: &str) {
+    assert_in_manual(words);
+    wait_until(words, || {
+        let health = cluster.ask(member, "GET", "/health", None);
+        health.is_ok_and(|reply| reply.text().contains(words)) && cluster.said(member).contains(words)
+    });
+}
+
+const LOST_DATA: &str = "has lost data that it had acknowledged";
+const SUPERSEDED: &str = "belongs to a cluster that a restore or a recovery has replaced";
+const FORKED: &str = "has writes that its cluster has lost";
+
+#[test]
+#[ignore = "long"]
+fn one_disk_was_wiped() {
+    let mut cluster = running_cluster();
+    cluster.kill(2);
+    wipe(&cluster, &[2]);
+    cluster.start(2, "new");
+    exit_message(&mut cluster, 2, "has an empty");
+    replace(&mut cluster, 2, "/first");
+}
+
+#[test]
+#[ignore = "long"]
+fn most_disks_were_wiped() {
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[0, 1, 2]);
+    wipe(&cluster, &[1, 2]);
+    cluster.start(0, "auto");
+    assert_waits(&cluster, 0, "waiting for a majority of the voters");
+    cluster.start(1, "auto");
+    assert_waits(&cluster, 1, "waiting to join the cluster of n1");
+
+    cluster.kill(0);
+    recover(&cluster, 0);
+    cluster.start(0, "auto");
+    wait_for_key(&cluster, 1, "/first");
+}
+
+#[test]
+#[ignore = "long"]
+fn all_disks_were_wiped_and_a_backup_is_restored_on_another_machine() {
+    let mut cluster = running_cluster();
+    let founders = cluster.initial_cluster();
+    let backup = cluster.data(0).with_extension("snap");
+    let endpoint = url(cluster.members[0].clients);
+    assert!(
+        spinney().args(["--endpoints", &endpoint, "snapshot", "save"]).arg(&backup).run().status.success()
+    );
+    stop(&mut cluster, &[0, 1, 2]);
+    wipe(&cluster, &[0, 1, 2]);
+    cluster.start(0, "auto");
+    assert_waits(&cluster, 0, "waiting for n2 and n3 to confirm");
+
+    // The empty member does not know the fourth machine, and must not stop it.
+    let fourth = cluster.new_member();
+    assert_ne!(cluster.initial_cluster(), founders);
+    let restored = spinney()
+        .args(["snapshot", "restore"])
+        .arg(&backup)
+        .arg("--data-dir")
+        .arg(cluster.data(fourth))
+        .run();
+    assert!(restored.status.success(), "{restored:?}");
+    cluster.start(fourth, "existing");
+    wait_for_key(&cluster, 0, "/first");
+    write(&cluster, fourth, "/after");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_booted_from_an_old_copy() {
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[1, 2]);
+    take_copy(&cluster, 1);
+    start(&mut cluster, &[1]);
+    write(&cluster, 1, "/acknowledged");
+    wait_for_key(&cluster, 0, "/acknowledged");
+    cluster.kill(1);
+    go_back_to_copy(&cluster, 1);
+    start(&mut cluster, &[1]);
+    let message = exit_message(&mut cluster, 1, LOST_DATA);
+
+    // Its supervisor starts it again while no member runs that knows better.
+    cluster.kill(0);
+    start(&mut cluster, &[2]);
+    assert_eq!(refusal(&mut cluster, 1, LOST_DATA), message);
+
+    start(&mut cluster, &[0]);
+    wait_for_key(&cluster, 2, "/acknowledged");
+    replace(&mut cluster, 1, "/acknowledged");
+}
+
+/// Returns a cluster in which n2 and n3 have continued without `/lost`, and n1 has stopped because it has that key.
+fn forked_cluster() -> Cluster {
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[0, 1, 2]);
+    take_copy(&cluster, 1);
+    start(&mut cluster, &[0, 1]);
+    write(&cluster, 0, "/lost");
+    stop(&mut cluster, &[0, 1]);
+    go_back_to_copy(&cluster, 1);
+    start(&mut cluster, &[1, 2]);
+    write(&cluster, 2, "/after");
+    start(&mut cluster, &[0]);
+    exit_message(&mut cluster, 0, FORKED);
+    cluster
+}
+
+#[test]
+#[ignore = "long"]
+fn an_old_copy_continued_with_a_member_that_lagged() {
+    let mut cluster = forked_cluster();
+    let loss = "acknowledged writes may be lost";
+    assert_in_manual(loss);
+    wait_until("the cluster reports the loss", || cluster.said(2).contains(loss));
+    refusal(&mut cluster, 0, FORKED);
+
+    let exported = spinney().args(["export", "--data-dir"]).arg(cluster.data(0)).arg("/").run();
+    assert!(String::from_utf8_lossy(&exported.stdout).contains("\"lost\""), "{exported:?}");
+    replace(&mut cluster, 0, "/after");
+    cluster.wait_until_whole(2);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_forked_member_has_the_better_data() {
+    let mut cluster = forked_cluster();
+    stop(&mut cluster, &[1, 2]);
+    recover(&cluster, 0);
+    start(&mut cluster, &[0]);
+    wait_for_key(&cluster, 0, "/lost");
+    replace(&mut cluster, 1, "/lost");
+}
+
+#[test]
+#[ignore = "long"]
+fn lost_members_booted_after_a_recovery() {
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[0, 1, 2]);
+    recover(&cluster, 0);
+    start(&mut cluster, &[0]);
+    write(&cluster, 0, "/newer");
+    for member in [1, 2] {
+        cluster.start(member, "existing");
+        exit_message(&mut cluster, member, SUPERSEDED);
+    }
+
+    // They stay out while the recovered member is down, although they would be a majority of the former cluster.
+    cluster.stop(0);
+    refusal(&mut cluster, 1, SUPERSEDED);
+    refusal(&mut cluster, 2, SUPERSEDED);
+    start(&mut cluster, &[0]);
+    wait_for_key(&cluster, 0, "/newer");
+    replace(&mut cluster, 1, "/newer");
+}
+
+#[test]
+#[ignore = "long"]
+fn two_members_were_recovered() {
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[0, 1, 2]);
+    recover(&cluster, 0);
+    start(&mut cluster, &[0]);
+    write(&cluster, 0, "/right");
+    recover(&cluster, 1);
+    start(&mut cluster, &[1]);
+    exit_message(&mut cluster, 0, SUPERSEDED);
+
+    // The second recovery was the mistake.
+    recover(&cluster, 0);
+    start(&mut cluster, &[0]);
+    exit_message(&mut cluster, 1, SUPERSEDED);
+    wait_for_key(&cluster, 0, "/right");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_of_a_wiped_cluster_returned() {
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[0, 1, 2]);
+    wipe(&cluster, &[0, 1]);
+    start(&mut cluster, &[0, 1]);
+    write(&cluster, 0, "/new");
+    start(&mut cluster, &[2]);
+    let message = exit_message(&mut cluster, 2, "has found one of its peers in another cluster");
+    assert_eq!(message.matches("(created at ").count(), 2, "the ids are the same: {message}");
+    replace(&mut cluster, 2, "/new");
+    assert_eq!(cluster.value(2, "/first"), None);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_directory_was_copied_to_another_machine() {
+    let mut cluster = running_cluster();
+    let copy = cluster.new_member();
+    cluster.signal(1, "STOP");
+    replace_by_copy(&cluster.data(copy), &cluster.data(1));
+    cluster.signal(1, "CONT");
+    write(&cluster, 1, "/before");
+    refusal(&mut cluster, copy, "runs elsewhere, too");
+    write(&cluster, 1, "/after");
+    replace(&mut cluster, copy, "/after");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_was_removed_and_its_stop_reason_is_damaged() {
+    let mut cluster = running_cluster();
+    super::removal::remove(&cluster, 0, 2);
+    exit_message(&mut cluster, 2, "has been removed from the cluster");
+    fs::write(cluster.data(2).join("stop-reason"), [0xff; 9]).unwrap();
+    refusal(&mut cluster, 2, "has stopped for good, but the reason in");
+    replace(&mut cluster, 2, "/first");
+}
+
+#[test]
+#[ignore = "long"]
+fn force_new_cluster_stayed_in_the_unit_file() {
+    let ignored = "--force-new-cluster is ignored";
+    assert_in_manual(ignored);
+    let mut cluster = running_cluster();
+    stop(&mut cluster, &[0, 1, 2]);
+    cluster.start_with(0, "new", &["--force-new-cluster"]);
+    wait_for_key(&cluster, 0, "/first");
+    replace(&mut cluster, 1, "/first");
+    cluster.wait_until_whole(1);
+
+    stop(&mut cluster, &[0, 1]);
+    cluster.start_with(0, "new", &["--force-new-cluster"]);
+    wait_until(ignored, || cluster.said(0).contains(ignored));
+    start(&mut cluster, &[1]);
+    write(&cluster, 1, "/together");
+    wait_for_key(&cluster, 0, "/together");
+
+    // After a start without the flag, adding it is a new decision.
+    cluster.stop(0);
+    start(&mut cluster, &[0]);
+    wait_for_key(&cluster, 0, "/together");
+    stop(&mut cluster, &[0, 1]);
+    cluster.start_with(0, "new", &["--force-new-cluster"]);
+    write(&cluster, 0, "/alone");
+}
