@@ -39,7 +39,7 @@ pub use conflict::{Conflict, DataSummary, disputes_log};
 pub use decide::{Decision, decide};
 pub use founders::{founder_replies, founder_reply};
 pub use gate::{Gate, Greeting};
-pub use phase::{Phase, PhaseTracker};
+pub use phase::{Phase, PhaseTracker, RivalClaim, RunningTime};
 pub use profile::{KnownMember, Profile};
 pub use reply::{OwnState, Reply, ReplySource, Response};
 pub use retirement::is_meant_as_one_cluster;

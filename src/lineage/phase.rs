@@ -15,8 +15,8 @@ const LEADERLESS_TIMEOUTS: u64 = 8;
 /// leader steps down, and one until its followers miss it.
 const CONTEST_TIMEOUTS: u64 = 2;
 
-/// Number of ticks after which a rival that is no longer heard is forgotten: several rounds of questions.
-const RIVAL_MEMORY_TICKS: u64 = 1_000;
+/// Number of ticks after which a rival that is no longer heard is forgotten: longer than the slowest round of questions.
+const RIVAL_MEMORY_TICKS: u64 = 600;
 
 /// Maximum number of rivals that are remembered: all members of one cluster.
 const RIVALS_MAX: usize = 128;
@@ -39,6 +39,30 @@ pub enum Phase {
     Stopped,
 }
 
+/// How long a process has run, in hundredths of its longest election timeout. Time in which it was suspended does not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RunningTime(pub u64);
+
+/// The claim of a process with conflicting data that it serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RivalClaim {
+    /// The process.
+    pub boot: BootId,
+    /// When it made the claim.
+    pub at: RunningTime,
+}
+
+impl RivalClaim {
+    /// Whether the process repeats an `earlier` claim after it would have noticed that it has no leader.
+    ///
+    /// A process that was suspended still believes in its former leader for a moment. That must not stop a working
+    /// cluster, so a single claim does not count.
+    #[must_use]
+    pub fn confirms(self, earlier: Self) -> bool {
+        self.boot == earlier.boot && self.at.0.saturating_sub(earlier.at.0) > CONTEST_TIMEOUTS * 100
+    }
+}
+
 /// Follows the phase of this member, and of the members that it would have to stop for. Time is counted in ticks.
 #[derive(Clone, Debug)]
 pub struct PhaseTracker {
@@ -46,8 +70,8 @@ pub struct PhaseTracker {
     now: u64,
     is_starting: bool,
     leader_seen_at: Option<u64>,
-    /// When each rival process first and last claimed to serve.
-    rivals: BTreeMap<BootId, (u64, u64)>,
+    /// The first claim of each rival process, and the tick of its last one.
+    rivals: BTreeMap<BootId, (RivalClaim, u64)>,
 }
 
 impl PhaseTracker {
@@ -100,33 +124,36 @@ impl PhaseTracker {
         }
     }
 
-    /// Notes that this member would have to stop for the process `rival`, if that really serves.
-    ///
-    /// A process that was suspended still believes in its former leader for a moment. That must not stop a working
-    /// cluster, so the claim counts only if the process repeats it later.
-    pub fn note_rival(&mut self, rival: BootId) {
-        if let Some((_, last)) = self.rivals.get_mut(&rival) {
+    /// Returns the value for [`Profile::running_time`](super::Profile::running_time).
+    #[must_use]
+    pub fn running_time(&self) -> RunningTime {
+        RunningTime(self.now * 100 / self.election_ticks)
+    }
+
+    /// Notes that this member would have to stop if `claim` is true.
+    pub fn note_rival(&mut self, claim: RivalClaim) {
+        if let Some((_, last)) = self.rivals.get_mut(&claim.boot) {
             *last = self.now;
         } else if self.rivals.len() < RIVALS_MAX {
-            self.rivals.insert(rival, (self.now, self.now));
+            self.rivals.insert(claim.boot, (claim, self.now));
         }
     }
 
-    /// Returns the rivals that would have noticed by now if they had no leader.
-    #[must_use]
-    pub fn lasting_rivals(&self) -> Vec<BootId> {
-        let lasting = self.rivals.iter().filter(|(_, (first, _))| self.now - first >= self.contest_ticks());
-        lasting.map(|(rival, _)| *rival).collect()
+    /// Notes that the newest profile of the process `boot` is no reason for this member to stop.
+    pub fn forget_rival(&mut self, boot: BootId) {
+        self.rivals.remove(&boot);
     }
 
-    /// Whether a rival has just claimed to serve. This member then holds back its writes and linearizable reads, so
-    /// that the two do not both answer.
+    /// Returns the first claim of each rival.
+    #[must_use]
+    pub fn rival_claims(&self) -> Vec<RivalClaim> {
+        self.rivals.values().map(|(first, _)| *first).collect()
+    }
+
+    /// Whether a rival claims to serve. This member then holds back writes and linearizable reads, so that the two do not
+    /// both answer.
     #[must_use]
     pub fn is_contested(&self) -> bool {
-        self.rivals.values().any(|(_, last)| self.now - last < self.contest_ticks())
-    }
-
-    fn contest_ticks(&self) -> u64 {
-        CONTEST_TIMEOUTS * self.election_ticks
+        !self.rivals.is_empty()
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::conflict::{Conflict, DataSummary};
-use super::phase::Phase;
+use super::phase::{Phase, RunningTime};
 use super::targets::JoinConfig;
 use crate::model::ids::{BootId, ClusterId, MemberId};
 use crate::model::lineage::Lineage;
@@ -30,6 +30,8 @@ pub struct Profile {
     pub is_outside_settings: bool,
     /// Whether it serves.
     pub phase: Phase,
+    /// How long the process had run when it made this profile.
+    pub running_time: RunningTime,
     /// Its data.
     pub data: DataSummary,
     /// Whether the sender or the receiver of this profile has found a fork by [`disputes_log`](super::disputes_log).
@@ -62,7 +64,7 @@ pub struct KnownMember {
 }
 
 impl Profile {
-    /// Describes the member that has `replica`. The caller adds `addresses` and `successor`, if there are any.
+    /// Describes the member that has `replica`. The caller adds `addresses`, `running_time` and `successor`.
     #[must_use]
     pub fn of(
         replica: &Replica,
@@ -92,6 +94,7 @@ impl Profile {
             configured: config.peers.as_ref().map(|(own, _)| (own.cluster, own.member)),
             is_outside_settings: config.describes_other_cluster(replica.identity(), membership),
             phase,
+            running_time: RunningTime::default(),
             data: DataSummary::of(replica),
             is_log_disputed: false,
             successor: None,

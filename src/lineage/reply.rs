@@ -1,5 +1,6 @@
 //! The inputs of [`decide`](super::decide): the state of this member, and what it has heard from others.
 
+use super::phase::RivalClaim;
 use super::profile::Profile;
 use super::targets::Target;
 use crate::model::ids::{BootId, Index};
@@ -15,9 +16,9 @@ pub struct OwnState {
     pub is_bootstrapping: bool,
     /// Whether the cluster has removed it after a long absence, so that it has to join again.
     pub is_forgotten: bool,
-    /// See [`PhaseTracker::lasting_rivals`](super::PhaseTracker::lasting_rivals).
-    pub lasting_rivals: Vec<BootId>,
-    /// The index that a restore would have given at the time of its last change. Versions before 0.4 report no lineage,
+    /// See [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
+    pub rival_claims: Vec<RivalClaim>,
+    /// The index that a restore would have given at the time of its last change. Versions before 0.4 record no ancestors,
     /// so a greater index is the only sign that their data was restored later.
     pub restored_index: Index,
 }

@@ -3,18 +3,17 @@
 //! Both members apply the same rules to the same two profiles, so they agree on which of them stops.
 
 use super::conflict::Conflict;
-use super::phase::Phase;
+use super::phase::{Phase, RivalClaim};
 use super::profile::Profile;
 use super::reply::{OwnState, Reply};
 use super::stop_reason::{StopKind, StopReason};
 use super::targets::JoinConfig;
-use crate::model::ids::BootId;
 
 /// Whether a member stops at once.
 pub(super) enum Retirement {
     Now(StopReason),
     /// It stops if this process still claims to serve after it would have noticed the loss of its leader.
-    IfRivalLasts(BootId),
+    IfRivalLasts(RivalClaim),
 }
 
 /// Returns whether the member `own` has to stop because of `reply`.
@@ -35,6 +34,9 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
 
     let kind = match peer.conflict_for(data) {
         Some(Conflict::Supersedes) => return None,
+        // Its start may still fail, or it may only be checking its former address for a running original. If it is meant
+        // to replace this cluster, it asks again once it listens.
+        Some(Conflict::Superseded) if !peer.is_listening() => return None,
         Some(Conflict::Superseded) => return Some(Retirement::Now(reason(StopKind::Superseded))),
         None if is_running_original(&own.profile, peer) => {
             return Some(Retirement::Now(reason(StopKind::RunsElsewhere)));
@@ -54,12 +56,13 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
     if peer.phase != Phase::Serving {
         return None;
     }
+    let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
     match own.profile.phase {
         Phase::Electing | Phase::Stopped => None,
         Phase::Serving if began_first(&own.profile, peer, kind) => None,
         Phase::Starting => Some(Retirement::Now(reason(kind))),
-        _ if own.lasting_rivals.contains(&peer.boot) => Some(Retirement::Now(reason(kind))),
-        _ => Some(Retirement::IfRivalLasts(peer.boot)),
+        _ if own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) => Some(Retirement::Now(reason(kind))),
+        _ => Some(Retirement::IfRivalLasts(claim)),
     }
 }
 
@@ -102,7 +105,10 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
         return Precedence::Own;
     }
     let theirs_if = |condition| if condition { Precedence::Theirs } else { Precedence::Own };
-    if peer.is_older_version() && own.phase == Phase::Leaderless && peer.data.index > state.restored_index {
+
+    // A restore by a version before 0.4 has recorded no ancestor. Only the index shows that this member is a leftover.
+    let is_from_older_restore = !peer.data.lineage.has_ancestors() && peer.data.index > state.restored_index;
+    if is_from_older_restore && own.phase == Phase::Leaderless && peer.phase == Phase::Starting {
         return Precedence::Theirs;
     }
 

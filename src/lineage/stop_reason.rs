@@ -155,7 +155,7 @@ impl fmt::Display for StopReason {
             ),
             StopKind::OtherCluster => write!(
                 f,
-                "; {export}; if the other cluster has the right data, then {join}; otherwise stop both clusters, start this \
+                "; {export}; {join}; if this directory has the right data, instead stop both clusters, start this \
                  one, and let the other members join it with empty directories; if they are meant to be two, remove that \
                  member from setting `peers`"
             ),

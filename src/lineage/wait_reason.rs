@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::stop_reason::shell_word;
-use crate::model::ids::BootId;
+use super::phase::RivalClaim;
 
 /// What a member waits for. The text for people also says what the operator can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,8 +38,8 @@ pub enum WaitReason {
     },
     /// A member with conflicting data claims to serve. This one stops unless that turns out to be wrong.
     Contested {
-        /// The process of that member.
-        rival: BootId,
+        /// The claim of that member.
+        rival: RivalClaim,
         /// Names that member.
         peer: String,
     },

@@ -40,7 +40,7 @@ pub struct TermHistory(VecDeque<EntryMark>);
 impl TermHistory {
     /// Adds the first entry of the next term.
     pub fn push(&mut self, first: EntryMark) {
-        if self.is_full() {
+        if self.0.len() >= TERMS_MAX {
             self.0.pop_front();
         }
         self.0.push_back(first);
@@ -61,11 +61,5 @@ impl TermHistory {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    /// Whether each further term pushes out the oldest one.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.0.len() >= TERMS_MAX
     }
 }

@@ -47,6 +47,19 @@ fn a_copy_is_left_unchanged_and_does_not_displace_the_running_member() {
 }
 
 #[test]
+fn a_recovered_copy_with_other_addresses_does_not_stop_the_original() {
+    let members = closed_cluster();
+    let copy = directory();
+    replace_by_copy(copy.path(), members.path(0));
+    Store::recover_cluster(copy.path()).unwrap().recover().unwrap();
+    let original = members.open(0);
+
+    let for_a_test = patiently(|| crate::support::small().dir(copy.path()).member("n1").listen("127.0.0.1:0").open());
+    write(&for_a_test.unwrap(), "/test");
+    assert_eq!(original.cluster().unwrap().stop_reason(), None);
+}
+
+#[test]
 #[ignore = "long"]
 fn a_waiting_member_stops_when_an_old_copy_wins_a_majority_without_its_writes() {
     let members = closed_cluster();

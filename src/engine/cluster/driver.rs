@@ -28,7 +28,7 @@ use crate::error::{Error, explain};
 use crate::lineage::{Reply, StopKind};
 use crate::model::codec;
 use crate::model::entry::EntryId;
-use crate::model::ids::{LogIndex, MemberId};
+use crate::model::ids::{Index, LogIndex, MemberId};
 use crate::model::lineage::Lineage;
 use crate::net::{self, LocalIdentity};
 use crate::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
@@ -152,13 +152,25 @@ impl Driver {
         let identity = replica.identity();
         // A member that begins alone has drawn a random cluster id, which needs no stamp.
         let is_alone = replica.raft().membership().is_alone(identity.member);
-        let has_older_peer = versions.values().any(|version| *version < VERSION_WITH_LINEAGE);
-        let command = if is_alone || has_older_peer {
+        // An absent member is assumed to be current only if it cannot have taken part yet.
+        let may_be_older = |member| match versions.get(&member) {
+            Some(version) => *version < VERSION_WITH_LINEAGE,
+            None => member != identity.member && replica.has_seen(member),
+        };
+        let command = if is_alone || replica.raft().membership().members().any(may_be_older) {
             Command::begin()
         } else {
             Command::BeginLineage(Lineage::stamped(identity.cluster, random(), clock.now()))
         };
         self.local.step(Input::Propose { token: NO_TOKEN, command: codec::encode(&command).into() });
+    }
+
+    /// Whether this member leads a cluster whose first leader failed before its first command was committed.
+    fn has_first_command_been_lost(&self) -> bool {
+        let replica = &self.local.replica;
+        let is_idle_leader =
+            replica.raft().role() == Role::Leader && replica.applied() == replica.raft().last() && replica.waiting() == 0;
+        is_idle_leader && replica.state().tree().index() == Index::default()
     }
 
     /// Handles events in the order in which they came. Returns whether some are left for the next turn.
@@ -181,6 +193,9 @@ impl Driver {
         }
         self.note_progress();
         self.local.endpoint.require_version(self.local.required_version());
+        if self.has_first_command_been_lost() {
+            self.begin_cluster();
+        }
         self.record_commit_index();
         self.local.standing.phases.tick(&self.local.replica);
         self.local.gate.tick();

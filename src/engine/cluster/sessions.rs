@@ -6,7 +6,7 @@ use super::message_codec;
 use crate::lineage::{Greeting, Profile};
 use crate::model::ids::MemberId;
 use crate::net::SessionId;
-use crate::raft::Envelope;
+use crate::raft::{Envelope, Message};
 use crate::replica::Input;
 use crate::tree::VERSION_WITH_LINEAGE;
 
@@ -40,6 +40,10 @@ impl Local {
 
     /// Returns whether the replica may receive this message.
     pub(super) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
+        // A contested leader holds back the requests of its followers like its own. They send them again.
+        if self.standing.phases.is_contested() && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. }) {
+            return false;
+        }
         let passes = self.gate.lets_pass(&self.replica, envelope);
         if !passes {
             self.update_admission(envelope.from);

@@ -71,6 +71,7 @@ impl Standing {
         let phase = if has_stopped { Phase::Stopped } else { self.phases.phase(replica) };
         Profile {
             addresses: self.addresses.clone(),
+            running_time: self.phases.running_time(),
             successor: self.stopped.as_ref().and_then(StopReason::successor).cloned(),
             ..Profile::of(replica, &self.config, phase, is_connected)
         }
@@ -86,7 +87,7 @@ impl Standing {
             // Once the check has ended, late replies no longer count, even while its result is not durable yet.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
-            lasting_rivals: self.phases.lasting_rivals(),
+            rival_claims: self.phases.rival_claims(),
         }
     }
 }

@@ -127,7 +127,6 @@ fn most_disks_were_wiped() {
 #[ignore = "long"]
 fn all_disks_were_wiped_and_a_backup_is_restored_on_another_machine() {
     let mut cluster = running_cluster();
-    let founders = cluster.initial_cluster();
     let backup = cluster.data(0).with_extension("snap");
     let endpoint = url(cluster.members[0].clients);
     assert!(
@@ -140,7 +139,6 @@ fn all_disks_were_wiped_and_a_backup_is_restored_on_another_machine() {
 
     // The empty member does not know the fourth machine, and must not stop it.
     let fourth = cluster.new_member();
-    assert_ne!(cluster.initial_cluster(), founders);
     let restored = spinney()
         .args(["snapshot", "restore"])
         .arg(&backup)

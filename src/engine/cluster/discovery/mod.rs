@@ -17,6 +17,7 @@ use super::config::ClusterConfig;
 use super::join_protocol::{JoinResponse, outsider_index};
 use super::local::Local;
 use crate::engine::clock::Clock;
+use crate::engine::ids::random;
 use crate::lineage::{
     Conflict, DataSummary, Decision, Profile, Reply, Response, StopKind, Target, WaitReason, decide,
     disputes_log,
@@ -28,8 +29,11 @@ use crate::replica::Input;
 pub(super) use founder_memory::FounderMemory;
 pub(super) use prober::Prober;
 
-/// Number of ticks between two rounds of questions.
+/// Average number of ticks between two rounds of questions.
 const PAUSE_TICKS: u32 = 50;
+
+/// Maximum number of standbys that a member without a leader asks. If all asked all, a large cluster would flood itself.
+const STANDBYS_ASKED_MAX: usize = 3;
 
 /// Pause after the first round of a bootstrap, and the maximum to which it doubles. Initial members usually start together.
 const BOOTSTRAP_PAUSE_TICKS_MIN: u32 = 2;
@@ -112,7 +116,8 @@ impl Discovery {
     }
 
     fn begin_round(&mut self, local: &mut Local) {
-        self.ticks_until_round = PAUSE_TICKS;
+        // The pause varies, so that members which started together do not ask at the same moment.
+        self.ticks_until_round = PAUSE_TICKS / 2 + random() as u32 % PAUSE_TICKS;
         if local.replica.raft().is_bootstrapping() {
             self.ticks_until_round = self.bootstrap_pause_ticks;
             self.bootstrap_pause_ticks = (2 * self.bootstrap_pause_ticks).min(BOOTSTRAP_PAUSE_TICKS_MAX);
@@ -150,11 +155,16 @@ impl Discovery {
             targets.retain(|target| keeps_watch && target.is_configured && !is_connected(&target.address));
         }
 
+        if is_searching && local.votes.is_automatic() {
+            // All voters that this member knows may have been replaced. A standby can then lead it to the new ones.
+            let standbys = membership.learners.iter().filter(|member| local.sessions.contains_key(member));
+            for standby in standbys.take(STANDBYS_ASKED_MAX) {
+                Target::add_all(&mut targets, &membership.contacts[standby].peer_addresses);
+            }
+        }
         for (&member, known) in &membership.contacts {
             let refusal = local.endpoint.refused_connection(member).map(|refused| refused.refusal);
-            // All voters that this member knows may have been replaced, and then a standby can lead it to the new ones.
-            let may_know_voters = is_searching && local.sessions.contains_key(&member);
-            if may_know_voters || matches!(refusal, Some(Refusal::Cluster | Refusal::Member)) {
+            if matches!(refusal, Some(Refusal::Cluster | Refusal::Member)) {
                 Target::add_all(&mut targets, &known.peer_addresses);
             }
         }
@@ -203,7 +213,13 @@ impl Discovery {
         }
         let own = local.own_state();
         note_fork(local, &own.profile.data, reply);
-        match decide(&own, &local.standing.config, std::slice::from_ref(reply)) {
+        let decision = decide(&own, &local.standing.config, std::slice::from_ref(reply));
+        if let Some(peer) = reply.profile()
+            && !matches!(decision, Decision::Wait(WaitReason::Contested { .. }))
+        {
+            local.standing.phases.forget_rival(peer.boot);
+        }
+        match decision {
             Decision::Retire(reason) => local.retire(reason),
             Decision::Join(addresses) if reply.target().is_some() => self.rejoin_at = Some(addresses),
             Decision::Wait(reason @ WaitReason::Contested { rival, .. }) => {
