@@ -61,7 +61,9 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         Phase::Electing | Phase::Stopped => None,
         Phase::Serving if began_first(&own.profile, peer, kind) => None,
         Phase::Starting => Some(Retirement::Now(reason(kind))),
-        _ if own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) => Some(Retirement::Now(reason(kind))),
+        _ if own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) => {
+            Some(Retirement::Now(reason(kind)))
+        }
         _ => Some(Retirement::IfRivalLasts(claim)),
     }
 }

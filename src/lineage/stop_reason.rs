@@ -134,7 +134,12 @@ impl StopKind {
 impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let directory = shell_word(&self.directory);
-        let join = format!("to join as a new member, delete {directory} and start with setting `join`");
+        // Unless the cluster is known to have all of its writes, the directory may be needed again.
+        let make_room = match self.kind {
+            StopKind::Removed | StopKind::MustRejoin | StopKind::LostData => format!("delete {directory}"),
+            _ => format!("move {directory} away"),
+        };
+        let join = format!("to join as a new member, {make_room} and start with setting `join`");
         let export = format!("`spinney export --data-dir {directory} /` shows its keys");
         let recover = format!("stop all members and run `spinney recover {directory}`");
         f.write_str(&self.finding)?;

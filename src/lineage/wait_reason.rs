@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::stop_reason::shell_word;
 use super::phase::RivalClaim;
+use super::stop_reason::shell_word;
 
 /// What a member waits for. The text for people also says what the operator can do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -381,7 +381,10 @@ impl Replica {
         (self.snapshots.last_snapshot, self.snapshots.error) = (snapshot, None);
         let CheckedSnapshot { header, meta, mut loaded } = *checked;
         let applied = self.replicated.applied;
-        if applied != EntryId::default() && !loaded.terms.is_empty() && loaded.terms.term_start_at(applied.index).is_none() {
+        if applied != EntryId::default()
+            && !loaded.terms.is_empty()
+            && loaded.terms.term_start_at(applied.index).is_none()
+        {
             // The cluster has forgotten the term that this member was in, so nothing proves that the changes in the
             // snapshot continue what the watchers have seen. Without those changes, the watchers get a `Resync`.
             loaded.history.clear();

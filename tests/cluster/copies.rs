@@ -54,7 +54,8 @@ fn a_recovered_copy_with_other_addresses_does_not_stop_the_original() {
     Store::recover_cluster(copy.path()).unwrap().recover().unwrap();
     let original = members.open(0);
 
-    let for_a_test = patiently(|| crate::support::small().dir(copy.path()).member("n1").listen("127.0.0.1:0").open());
+    let for_a_test =
+        patiently(|| crate::support::small().dir(copy.path()).member("n1").listen("127.0.0.1:0").open());
     write(&for_a_test.unwrap(), "/test");
     assert_eq!(original.cluster().unwrap().stop_reason(), None);
 }

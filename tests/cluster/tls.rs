@@ -1,10 +1,9 @@
 //! TLS between members.
 
-use std::net::SocketAddr;
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
@@ -12,6 +11,8 @@ use crate::support::members::Members;
 use crate::support::{directory, quick_and_long, wait_until, with_sizes_of_run};
 use rcgen::CertificateParams;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use spinney::internals::BootId;
+use spinney::internals::net::{Endpoint, LocalIdentity, NetConfig};
 use spinney::{Builder, Error, PeerTls, Refusal, Rejection, Store};
 use tempfile::TempDir;
 
@@ -222,18 +223,6 @@ fn a_certificate_for_clients_only_is_none_of_a_member() {
     second.joining("n2", &first).peer_tls(tls).open().unwrap().set("/a", "1").unwrap();
 }
 
-fn copy_directory(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy_directory(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).unwrap();
-        }
-    }
-}
-
 /// Starts the member n1. Its CA has signed the certificate `web`, too, for a host that no member uses.
 fn member_of_a_shared_ca() -> (Authority, Place, Store) {
     let authority = Authority::new("members and others");
@@ -282,19 +271,22 @@ fn with_authentication_a_certificate_replaces_only_a_member_of_its_host() {
 #[test]
 fn a_certificate_for_another_host_serves_an_existing_member_but_displaces_none() {
     let (authority, first, store) = member_of_a_shared_ca();
-    let (second, copy) = (Place::new(), Place::new());
+    let second = Place::new();
     authority.sign_for("local", &second.host());
     let start = |certificate| {
         second.joining("n2", &first).learner().peer_tls(tls(&authority, certificate)).open().unwrap()
     };
-    drop(start("local"));
-    copy_directory(second.directory.path(), copy.directory.path());
-
     let member = start("local");
     member.set("/a", "1").unwrap();
-    // `open` waits this long for a leader, which the impostor never hears from.
-    let impostor = copy.builder("n2").learner().request_timeout(Duration::from_millis(100));
-    let impostor = impostor.peer_tls(tls(&authority, "web")).open();
+
+    // A store with a copy of the directory would find the original and give up, so the impostor is only an endpoint.
+    let cluster = store.cluster().unwrap();
+    let claimed = member.cluster().unwrap().member_id();
+    let identity = LocalIdentity { cluster: cluster.id(), member: claimed, boot: BootId::new(1) };
+    let config = NetConfig { tls: Some(tls(&authority, "web")), ..NetConfig::new(Instant::now) };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (impostor, _events) = Endpoint::start(listener, identity, None, config, || {}).unwrap();
+    impostor.set_peers(&[(cluster.member_id(), vec![cluster.address().to_string()])].into());
     rejected(&store, Refusal::Tls);
     member.set("/a", "2").unwrap();
     drop((impostor, member));

@@ -90,7 +90,11 @@ fn wait_for_refusal(store: &Store) {
 /// The note proves that the missing member knows version 4, but no more.
 #[test]
 fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
-    let mut members = Members::start(3);
+    // The cluster grows from one member. If three began it together, it would refuse earlier versions anyway.
+    let mut members = Members::prepare(3, |builder| builder.wait_for_peers(FOREVER));
+    drop(small().dir(members.path(0)).open().unwrap());
+    (0..3).for_each(|n| members.start_member(n));
+    wait_until("three voters", || members.cluster(0).members().iter().all(|member| member.is_voter));
     let last = members.cluster(2).member_id();
     wait_until("a note is written", || members.store(0).txn().set("/a", 1).note("why").commit().is_ok());
     restart_without_the_last(&mut members);
@@ -105,6 +109,20 @@ fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
     });
     wait_for_refusal(members.store(0));
     assert!(!members.running().any(Store::is_v3_enabled));
+}
+
+#[test]
+fn a_cluster_with_a_stamp_refuses_earlier_versions_and_says_why() {
+    let members = Members::start(3);
+    let store = members.store(0);
+    wait_until("the cluster has begun", || store.set("/a", 1).is_ok());
+    wait_until("an earlier version is refused", || {
+        connect(store, VERSION_WITH_V3, Some(MemberId::new(77))).err() == Some(Refusal::Version)
+    });
+    wait_until(
+        "the server is told why",
+        || matches!(join_as_earlier(store), Some(JoinResponse::Refused(why)) if why.contains("created by version 0.4")),
+    );
 }
 
 #[test]

@@ -191,7 +191,7 @@ pub(crate) struct Serve {
     )]
     pub(crate) initial_cluster_token: String,
     /// Make a new cluster of this member alone, after the majority is lost: see `spinney help recover`.
-    /// Refused while other members answer. Remove the flag after the first start
+    /// Refused while other members answer. If the flag stays, later starts ignore it
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
     /// Keep this many voters among the live members, an odd number and the same on all. The others stand by, and take

@@ -168,8 +168,9 @@ impl Driver {
     /// Whether this member leads a cluster whose first leader failed before its first command was committed.
     fn has_first_command_been_lost(&self) -> bool {
         let replica = &self.local.replica;
-        let is_idle_leader =
-            replica.raft().role() == Role::Leader && replica.applied() == replica.raft().last() && replica.waiting() == 0;
+        let is_idle_leader = replica.raft().role() == Role::Leader
+            && replica.applied() == replica.raft().last()
+            && replica.waiting() == 0;
         is_idle_leader && replica.state().tree().index() == Index::default()
     }
 

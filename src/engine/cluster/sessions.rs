@@ -41,7 +41,9 @@ impl Local {
     /// Returns whether the replica may receive this message.
     pub(super) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
         // A contested leader holds back the requests of its followers like its own. They send them again.
-        if self.standing.phases.is_contested() && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. }) {
+        if self.standing.phases.is_contested()
+            && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. })
+        {
             return false;
         }
         let passes = self.gate.lets_pass(&self.replica, envelope);

@@ -325,3 +325,36 @@ fn force_new_cluster_stayed_in_the_unit_file() {
     cluster.start_with(0, "new", &["--force-new-cluster"]);
     write(&cluster, 0, "/alone");
 }
+
+/// Needs the program of an earlier version in `SPINNEY_OLD_PROGRAM`. Without it, all members run this version.
+#[test]
+#[ignore = "long"]
+fn wiped_disks_and_a_recovery_are_recognized_across_an_upgrade() {
+    let mut cluster = Cluster::prepared(3, &[]);
+    cluster.members[0].program = std::env::var_os("SPINNEY_OLD_PROGRAM").map(Into::into);
+    start(&mut cluster, &[0, 1]);
+    write(&cluster, 0, "/first");
+    start(&mut cluster, &[2]);
+    write(&cluster, 2, "/first");
+    wait_for_key(&cluster, 0, "/first");
+    wait_for_key(&cluster, 1, "/first");
+
+    // Only the earlier version can tell n3 that it has taken part before. Then only this version can tell n1.
+    stop(&mut cluster, &[1, 2]);
+    wipe(&cluster, &[2]);
+    start(&mut cluster, &[2]);
+    exit_message(&mut cluster, 2, "has an empty");
+    cluster.stop(0);
+    take_copy(&cluster, 0);
+    wipe(&cluster, &[0]);
+    start(&mut cluster, &[1, 0]);
+    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
+
+    // The directory that the earlier version has written has the lineage of the others.
+    go_back_to_copy(&cluster, 0);
+    cluster.members[0].program = None;
+    recover(&cluster, 0);
+    start(&mut cluster, &[0]);
+    exit_message(&mut cluster, 1, SUPERSEDED);
+    wait_for_key(&cluster, 0, "/first");
+}

@@ -215,6 +215,9 @@ fn a_former_single_server_exits_beside_a_cluster_of_its_peers() {
     cluster.start(0, "new");
     assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
     let said = cluster.said(0);
-    assert!(said.contains("--initial-cluster has n") && said.contains("stop both clusters"), "{said}");
+    assert!(
+        said.contains("has found one of its peers in another cluster") && said.contains("stop both clusters"),
+        "{said}"
+    );
     assert!(!said.contains("serves clients") && !said.contains("delete"), "{said}");
 }
