@@ -557,7 +557,11 @@ fn is_unique(command: &Command) -> bool {
         Command::Put(_) | Command::CreateInOrder(_) => true,
         Command::Transaction(transaction) => !transaction.operations.is_empty(),
         Command::V3(command) => super::v3::is_unique(command),
-        Command::Delete(_) | Command::Expire | Command::AdvanceIndex(_) | Command::Signed(_) => false,
+        Command::Delete(_)
+        | Command::Expire
+        | Command::AdvanceIndex(_)
+        | Command::Signed(_)
+        | Command::BeginLineage(_) => false,
     }
 }
 
