@@ -248,7 +248,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(1024))]
+        #![proptest_config(ProptestConfig::with_cases(2048))]
 
         /// From any cluster with a leader, the choices keep a majority present, and end with as many voters as wanted.
         /// Unless a voter leaves, the cluster tolerates as many failures as before, up to what `count` allows.
