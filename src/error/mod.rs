@@ -287,6 +287,8 @@ pub enum Error {
     },
     /// This member has stopped permanently: its disk has failed, its data is lost, or it was removed from the
     /// cluster. Nothing was changed.
+    ///
+    /// A mirror returns this while its cluster has lost data, and continues if that data is restored.
     Stopped {
         /// Reason.
         why: String,

@@ -9,6 +9,7 @@ use crate::model::edit::{Author, Edit};
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 use crate::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
 use crate::model::settings_problem::Problem;
 use crate::node::Node;
@@ -28,7 +29,7 @@ pub enum ToMember {
 /// Frame from a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToMirror {
-    /// The first frame, if the member accepts the mirror.
+    /// The response to `Hello`, if the member accepts the mirror.
     Welcome(Welcome),
     /// A part of an image, which replaces the content of the mirror.
     Image(ImagePart),
@@ -39,6 +40,8 @@ pub enum ToMirror {
     /// The last frame, with the reason if the member refuses the mirror. Requests without an answer have changed
     /// nothing, and never will.
     Goodbye(Option<Failure>),
+    /// The lineage of all content that follows. It precedes `Welcome`, or the first change of a new store.
+    Lineage(Lineage),
 }
 
 /// Introduction of a mirror.

@@ -7,7 +7,8 @@
 //!   frame      │ length u32 │ kind u8 │ fields │        the length is little-endian and counts the bytes after it
 //!
 //!   mirror ─►  Hello                                    once, first
-//!   member ─►  Welcome, or Goodbye with the refusal     once, first
+//!   member ─►  Lineage                                  if it has one, and again whenever it changes
+//!   member ─►  Welcome, or Goodbye with the refusal     once
 //!   member ─►  Image … Image(End), or Changes           the mirror is up to date after the first position
 //!   mirror ─►  Request, Report                          from then on; requests also after a heartbeat
 //!   member ─►  Changes, Image, Answer, Goodbye
@@ -25,6 +26,7 @@ mod frames;
 mod framing;
 mod image;
 mod prefixes;
+mod succession;
 
 use std::time::Duration;
 
@@ -38,6 +40,7 @@ pub use frames::{
 pub use framing::{FRAME_BYTES_MAX, FrameError, HELLO_BYTES_MAX, decode, encode};
 pub use image::{Image, ImageLoader, ImagePart};
 pub use prefixes::{PREFIXES_MAX, Prefixes};
+pub use succession::{ForeignData, check_succession};
 
 use crate::model::key::Key;
 pub use crate::model::settings_fallback::{
@@ -50,8 +53,8 @@ pub const PATH: &str = "/spinney/v1/mirror";
 /// Name and version of the protocol, in the header `Upgrade`.
 pub const UPGRADE: &str = "spinney-mirror/2";
 
-/// The version of Spinney 0.3, which lacks [`Ask::Fallback`] and [`Ask::SavedState`]. A mirror offers both versions, and
-/// the member's response names the newest that it knows.
+/// The version of Spinney 0.3, which lacks [`ToMirror::Lineage`], [`Ask::Fallback`] and [`Ask::SavedState`]. A mirror
+/// offers both versions, and the member's response names the newest that it knows.
 pub const UPGRADE_1: &str = "spinney-mirror/1";
 
 /// Maximum length of the reason of a problem that a mirror sends. A member ends a connection with a frame beyond its limit.

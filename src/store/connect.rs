@@ -239,7 +239,7 @@ impl Connector {
     pub fn connect(self) -> Result<Store, Error> {
         let config = self.check()?;
         let mirror = MirrorEngine::connect(self.config, config)?;
-        let (election_timeout, warning) = (mirror.election_timeout(), mirror.cache_warning.clone());
+        let (election_timeout, warning) = (mirror.election_timeout(), mirror.start_warning());
         let engine = Engine::from(mirror).with_warning(warning);
         Ok(match election_timeout {
             Some(timeout) => Store::with_election_timeout(engine, timeout),

@@ -10,6 +10,7 @@ use crate::model::edit::Author;
 use crate::model::event::Change;
 use crate::model::ids::{Index, LogIndex, Term, Timestamp};
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 use crate::node::Node;
 use crate::tree::{self, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES};
 use crate::wal::Identity;
@@ -130,6 +131,11 @@ impl Store {
             return (status.works_with_leader(), status.common_version());
         }
         (true, VERSION_WITH_SIGNATURES)
+    }
+
+    /// Lineage of this member's data. It has none before its first change.
+    pub(crate) fn served_lineage(&self) -> Option<Lineage> {
+        Some(self.engine().state().tree().lineage()).filter(Lineage::is_known)
     }
 
     /// Returns the newest change of the history whose index is at most `index`.

@@ -320,7 +320,7 @@ fn the_reload_may_render_the_same_file() {
 }
 
 #[test]
-fn an_unreachable_empty_or_older_store_is_refused() {
+fn an_unreachable_empty_older_or_foreign_store_is_refused() {
     let (store, server, mut site) = start("{{ list('/services') | length }}");
     site.write("out", "by hand");
     let (other, address) = (Store::in_memory(), free_addresses(1)[0]);
@@ -336,6 +336,8 @@ fn an_unreachable_empty_or_older_store_is_refused() {
     site.url = other_url;
     other.set("/unrelated", "1").unwrap();
     site.refuses(&[], 4, "the store is at index 4, older than the 5 that was rendered");
+    (0..10).for_each(|number| drop(other.set("/unrelated", number).unwrap()));
+    site.refuses(&[], 4, "the data of another store");
     fs::remove_file(site.path(".spinney-state.out")).unwrap();
     assert_eq!((site.render(&[]).0, &*site.read("out")), (0, "0"));
 }

@@ -64,6 +64,27 @@ fn watch_forever_prints_each_change_until_interrupted() {
     }
 }
 
+#[test]
+fn a_watch_does_not_continue_in_another_store() {
+    let mut servers = [Server::spinney(&[]), Server::spinney(&[])];
+    let index = servers[0].index().min(servers[1].index()).to_string();
+    for (number, server) in servers.iter().enumerate() {
+        server.request("PUT", "/v2/keys/w", &format!("value={number}"));
+    }
+    let endpoints = format!("{},{}", servers[0].url, servers[1].url);
+    let mut client = spinney();
+    client.args(["--no-sync", "--endpoints", &endpoints, "watch", "-f", "--after-index", &index, "/w"]);
+    let mut child = client.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut watching = Watching { lines: BufReader::new(child.stdout.take().unwrap()), child };
+
+    let followed: usize = watching.line().trim().parse().unwrap();
+    servers[1 - followed].request("PUT", "/v2/keys/w", "value=foreign");
+    servers[followed].kill();
+    assert_eq!(watching.line(), "");
+    let said = std::io::read_to_string(watching.child.stderr.take().unwrap()).unwrap();
+    assert!(said.contains("the data of another store"), "{said}");
+}
+
 /// Without etcdctl, which reads the arguments of `exec-watch` in another order if there are flags.
 #[test]
 fn exec_watch_runs_the_program_for_each_change() {

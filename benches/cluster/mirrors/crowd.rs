@@ -239,7 +239,7 @@ impl Mirror {
         while let Some((frame, bytes)) = mirror::decode(&self.input, FRAME_BYTES_MAX)? {
             self.input.drain(..bytes);
             match frame {
-                ToMirror::Welcome(_) | ToMirror::Image(_) => {}
+                ToMirror::Lineage(_) | ToMirror::Welcome(_) | ToMirror::Image(_) => {}
                 ToMirror::Changes(changes) => self.follow(changes, seen)?,
                 ToMirror::Answer(answer) => {
                     answer.result.map_err(|failure| format!("a request has failed: {failure:?}"))?;

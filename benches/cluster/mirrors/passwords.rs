@@ -11,7 +11,6 @@ use spinney::Store;
 use crate::Result;
 use crate::processes::{Kind, Trio, until};
 use crate::shared::load::Connection;
-use crate::shared::servers::processor_time;
 use crate::table::{Reach, Row, Table, Unit};
 use crate::turns::Series;
 
@@ -26,15 +25,14 @@ pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Res
     let mut trio = Trio::start(Kind::Spinney, directory)?.ok_or("no spinney")?;
     add_users(&trio)?;
     let urls: Vec<_> = trio.addresses().iter().map(|address| format!("http://{address}")).collect();
-    let before_first_start = servers_milliseconds(&trio)?;
+    let began = Instant::now();
     let mut mirrors = Vec::new();
     for number in 0..MIRRORS {
         let connector = Store::connector(&urls).user(format!("user-{number}"), format!("password-{number}"));
         mirrors.push(connector.mirror(format!("/jobs/{number}")).connect()?);
     }
-    let first_start = servers_milliseconds(&trio)? - before_first_start;
+    let first_start = began.elapsed().as_secs_f64() * 1e3;
 
-    let mut costs = Vec::new();
     let mut times = Vec::new();
     let mut losses = Vec::new();
     for round in 0..rounds {
@@ -51,7 +49,6 @@ pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Res
             until("a mirror is back", || mirror.latest().wait().is_ok())?;
         }
         times.push(began.elapsed().as_secs_f64() * 1e3);
-        costs.push(servers_milliseconds(&trio)?);
         sleep(TTL.saturating_sub(began.elapsed()));
         losses.push(locks.iter().filter(|lock| !lock.is_held()).count() as f64);
     }
@@ -59,18 +56,12 @@ pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Res
     for (what, unit, values) in [
         ("all servers restart, until the last is back", Unit::Milliseconds, times),
         ("locks that this costs", Unit::Plain, losses),
-        ("processor time of the servers", Unit::Milliseconds, costs),
-        ("the same if they connect one by one", Unit::Milliseconds, vec![first_start]),
+        ("they connect one by one, with one hash each", Unit::Milliseconds, vec![first_start]),
     ] {
         let what = format!("{NAME}: {what}");
         table.add(Row { what, unit, spinney: Series::of(values), limit: None, reach: Reach::ToCompare });
     }
     Ok(())
-}
-
-/// Returns the processor time that the servers have used since they started.
-fn servers_milliseconds(trio: &Trio) -> Result<f64> {
-    (0..3).map(|member| Ok(processor_time(trio.process(member)?)?.as_secs_f64() * 1e3)).sum()
 }
 
 fn add_users(trio: &Trio) -> Result<()> {

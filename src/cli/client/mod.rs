@@ -19,6 +19,7 @@ mod curl;
 mod deadline;
 mod endpoint;
 mod error;
+mod followed;
 mod history;
 mod keys;
 mod members;

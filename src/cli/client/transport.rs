@@ -25,6 +25,7 @@ use super::endpoint::{Credentials, Endpoint};
 use super::error::{
     ClientError, ConnectionFault, dial_error, explain, misdirected, unix_dial_error, unusable,
 };
+use super::followed::{FollowedStore, X_SPINNEY_LINEAGE};
 use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
@@ -69,6 +70,7 @@ pub(crate) struct Transport {
     header_timeout: Duration,
     dial_timeout: Duration,
     debug: bool,
+    followed: FollowedStore,
     /// Connection of the last request, with its origin.
     idle: RefCell<Option<(Endpoint, Connection)>>,
 }
@@ -98,6 +100,7 @@ impl Transport {
             header_timeout,
             dial_timeout,
             debug: false,
+            followed: FollowedStore::default(),
             idle: RefCell::default(),
         })
     }
@@ -124,7 +127,11 @@ impl Transport {
         deadline: Deadline,
     ) -> Result<Reply, ClientError> {
         let remaining = deadline.remaining();
-        let reply = async { self.read(endpoint, self.follow(endpoint, request).await?).await };
+        let reply = async {
+            let answer = self.follow(endpoint, request).await?;
+            self.followed.check(endpoint, answer.headers())?;
+            self.read(endpoint, answer).await
+        };
         self.runtime.block_on(async {
             match remaining {
                 None => reply.await,
@@ -281,6 +288,9 @@ impl Transport {
         add(USER_AGENT, concat!("spinney/", env!("CARGO_PKG_VERSION")));
         if let Some(credentials) = credentials {
             add(AUTHORIZATION, &credentials.header());
+        }
+        if request.wait {
+            add(X_SPINNEY_LINEAGE, "ask");
         }
         if request.is_edit {
             add(X_SPINNEY_VERDICT, "ask");

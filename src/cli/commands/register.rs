@@ -28,7 +28,10 @@ fn keep(context: &CommandContext, store: &mut Store, flags: &Register) -> Result
     let mut check = Check { running: None, next_at: now(), has_passed: None };
     let (mut claim, mut is_first) = (Claim::Absent(now()), true);
     loop {
-        wrapper.reconnect(store, &flags.key);
+        // This command takes nothing from the store, so it can announce its service to a cluster that was set up anew.
+        if wrapper.reconnect(store, &flags.key) {
+            claim = Claim::Absent(now());
+        }
         let next_check = check.advance(&wrapper, flags)?;
         // After SIGTERM, clients should go elsewhere while the command finishes its requests.
         let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();

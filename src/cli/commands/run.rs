@@ -20,12 +20,12 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
     let Some(prefix) = run.prefix.clone().or_else(|| default_prefix(&dir)) else {
         return Err(Failure::plain(format_args!("the name of {dir} is no prefix; set --prefix")));
     };
-    let mut store = context.mirror(&[&dir])?;
+    let store = context.mirror(&[&dir])?;
     let read = |store: &Store| match store.get(&dir).map_err(|error| explain(&error))? {
         directory if directory.is_dir() => variables::read(&directory, &prefix, &run.allow),
         _ => Err(format!("{dir} is a file; --env takes a directory")),
     };
-    let mut watch = store.watch(&dir).recursive().start()?;
+    let watch = store.watch(&dir).recursive().start()?;
     // Without a leader, a new mirror has old content.
     store.latest().wait()?;
     let mut variables = read(&store).map_err(Failure::plain)?;
@@ -39,10 +39,7 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
     let (mut wrapper, mut debounce) = (Wrapper::new(context, &run.supervision)?, run.quiet.debounce());
     let (mut job, mut is_restarting) = (wrapper.start(&variables, Plan::default())?, false);
     loop {
-        if wrapper.reconnect(&mut store, &dir) {
-            watch = store.watch(&dir).recursive().start()?;
-            debounce.change(now());
-        }
+        wrapper.report(&store);
         while let Poll::Ready(Some(_)) = wrapper.poll(poll_fn(|task| watch.poll_recv(task))) {
             debounce.change(now());
         }

@@ -1,10 +1,12 @@
 //! The cache: the content of a mirror in a file, for a start while no member answers.
 //!
 //! ```text
-//!   file   │ "spinney cache 1\n" │ header │ part │ part │ … │ state │ state │ … │ crc32 u32 │
+//!   file   │ "spinney cache 2\n" │ lineage │ header │ part │ part │ … │ state │ state │ … │ crc32 u32 │
 //! ```
-//! The header, the parts of the image and the states of settings are frames. Version 0.3 stops reading after the image, so
-//! it can still use the file. The checksum is little-endian and covers all bytes before it. The file is replaced by a rename.
+//! Everything between the first line and the checksum is a frame. The checksum is little-endian and covers all bytes before it.
+//! The file is replaced by a rename.
+//!
+//! Content without a lineage is written in format 1, which lacks that frame. Version 0.3 can read only that format.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -20,10 +22,12 @@ use super::{CachedSettings, MirrorEngine};
 use crate::mirror::{self, FRAME_BYTES_MAX, Image, ImageLoader, Prefixes};
 use crate::model::ids::Index;
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 
-/// Start of a cache of any version, and of this one.
+/// Start of a cache of any version, and of the two formats.
 const NAME: &[u8] = b"spinney cache ";
-const MAGIC: &[u8] = b"spinney cache 1\n";
+const MAGIC_1: &[u8] = b"spinney cache 1\n";
+const MAGIC_2: &[u8] = b"spinney cache 2\n";
 
 /// Minimum interval between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +42,8 @@ pub struct Cache {
     pub header: CacheHeader,
     /// Content of the mirror.
     pub image: Image,
+    /// Lineage of that content, if the member named one.
+    pub lineage: Option<Lineage>,
     /// Active values of its settings. After a bad edit, they are older than `image`.
     pub states: Vec<CachedSettings>,
 }
@@ -60,7 +66,15 @@ impl Cache {
     ///
     /// Those of `file`.
     pub fn encode(&self, file: &mut impl Write) -> io::Result<()> {
-        let (mut checksum, mut bytes) = (crc32fast::Hasher::new(), MAGIC.to_vec());
+        let mut checksum = crc32fast::Hasher::new();
+        let mut bytes = Vec::new();
+        match &self.lineage {
+            None => bytes.extend(MAGIC_1),
+            Some(lineage) => {
+                bytes.extend(MAGIC_2);
+                mirror::encode(lineage, &mut bytes).map_err(io::Error::other)?;
+            }
+        }
         mirror::encode(&self.header, &mut bytes).map_err(io::Error::other)?;
         for part in self.image.parts() {
             mirror::encode(&part, &mut bytes).map_err(io::Error::other)?;
@@ -81,8 +95,16 @@ impl Cache {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, checksum) = bytes.split_last_chunk()?;
-        let mut rest =
-            bytes.strip_prefix(MAGIC).filter(|_| crc32fast::hash(bytes).to_le_bytes() == *checksum)?;
+        if crc32fast::hash(bytes).to_le_bytes() != *checksum {
+            return None;
+        }
+        let (lineage, mut rest) = match bytes.strip_prefix(MAGIC_2) {
+            Some(frames) => {
+                let (lineage, length) = mirror::decode(frames, FRAME_BYTES_MAX).ok()??;
+                (Some(lineage), &frames[length..])
+            }
+            None => (None, bytes.strip_prefix(MAGIC_1)?),
+        };
         let (header, mut length) = mirror::decode(rest, FRAME_BYTES_MAX).ok()??;
         let mut loader = ImageLoader::default();
         loop {
@@ -90,7 +112,7 @@ impl Cache {
             let part;
             (part, length) = mirror::decode(rest, FRAME_BYTES_MAX).ok()??;
             if let Some(image) = loader.add(part).ok()? {
-                return Some(Self { header, image, states: decode_states(&rest[length..]) });
+                return Some(Self { header, image, lineage, states: decode_states(&rest[length..]) });
             }
         }
     }
@@ -183,6 +205,7 @@ impl MirrorEngine {
         let _content = self.content.lock();
         let inner = self.inner.lock();
         let (position, states) = (inner.session.position()?, inner.settings.clone());
+        let lineage = inner.session.lineage().cloned();
         drop(inner);
         let recorded = self.shared.state.recorded(Index::default());
         let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
@@ -191,6 +214,6 @@ impl MirrorEngine {
             Image::new(&self.config.prefixes, tree.root(), history, recorded.first, position, tree.time());
         let states = states.into_cached(&image);
         let settings = states.iter().map(|state| state.directory.clone()).collect();
-        Some(Cache { header: CacheHeader { settings, ..self.config.cache_header() }, image, states })
+        Some(Cache { header: CacheHeader { settings, ..self.config.cache_header() }, image, lineage, states })
     }
 }

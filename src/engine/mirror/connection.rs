@@ -115,13 +115,15 @@ impl Connection {
             .map_err(|error| Setback::Unfit(error.to_string()))?;
         connection.socket.write_all(&bytes)?;
         let deadline = Clock::deadline(*timeout + Duration::from_millis(hello.timeout_ms));
+        let mut lineage = None;
         loop {
             match connection.next_frame(HELLO_BYTES_MAX)? {
                 None => connection.receive_until(deadline)?,
+                Some(ToMirror::Lineage(named)) => lineage = Some(named),
                 Some(ToMirror::Welcome(welcome)) => {
                     with_raw!(&connection.socket, raw => raw.set_read_timeout(None))?;
                     with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(PROGRESS_TIMEOUT)))?;
-                    return Ok((connection, Greeting { welcome, is_old_member }));
+                    return Ok((connection, Greeting { welcome, lineage, is_old_member }));
                 }
                 Some(ToMirror::Goodbye(reason)) => {
                     return Err(match reason.into() {

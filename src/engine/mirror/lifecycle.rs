@@ -16,7 +16,7 @@ use crate::engine::result::pending;
 use crate::engine::shared::Shared;
 use crate::engine::{Clock, StoreConfig};
 use crate::error::Error;
-use crate::mirror::Ask;
+use crate::mirror::{Ask, check_succession};
 use crate::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::os::calls::Process;
 use crate::os::threads::spawn;
@@ -51,8 +51,8 @@ impl MirrorEngine {
             Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
         let mut settings = Remembered::default();
         if let Ok(Some(cache)) = &loaded {
-            settings = Remembered::restore(&cache.image, &cache.header.settings, cache.states.clone());
-            session.set_cache_position(cache.image.position);
+            settings = Remembered::restore(cache);
+            session.set_cache_position(cache.image.position, cache.lineage.clone());
         }
         // The edits stay on the member: those of a mirror reach no index.
         let edits = EditLog::new(store.edits, Index::new(u64::MAX));
@@ -135,6 +135,19 @@ impl MirrorEngine {
             }
             (problem, ..) => Err(problem.unwrap_or(Error::TimedOut)),
         }
+    }
+
+    /// Returns the reason why the cache was of no use at the start. Call this right after [`MirrorEngine::connect`].
+    pub(crate) fn start_warning(&self) -> Option<String> {
+        let (Some(cache), Some(path)) = (&self.cached, &self.config.cache) else {
+            return self.cache_warning.clone();
+        };
+        let foreign = check_succession(cache.lineage.as_ref(), self.lineage().as_ref()).err()?;
+        Some(format!(
+            "the cache {} is replaced, because the cluster has {foreign}: if that is not intended, check the URLs or \
+             restore a backup",
+            path.display()
+        ))
     }
 
     pub(super) fn start_thread(

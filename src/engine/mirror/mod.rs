@@ -17,6 +17,7 @@ mod connection;
 mod dialing;
 mod lifecycle;
 mod progress;
+mod provenance;
 mod remembered;
 mod requests;
 mod search;
@@ -50,6 +51,7 @@ use crate::mirror::{Ask, ConnectionId, Followed, Prefixes, Reply};
 use crate::model::event::Change;
 use crate::model::ids::{ClusterId, Index, Timestamp};
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 use crate::node::Node;
 use crate::os::calls::Process;
 use crate::problem::{Problem, ProblemKind};
@@ -87,7 +89,7 @@ pub(crate) struct MirrorEngine {
     /// The cache, as it was at the start.
     cached: Option<Cache>,
     /// Reason why the file was of no use then.
-    pub(crate) cache_warning: Option<String>,
+    cache_warning: Option<String>,
     /// The process that has the threads. In a fork, `inner` may stay locked.
     process: Process,
     #[cfg(feature = "tracing")]
@@ -277,6 +279,11 @@ impl MirrorEngine {
 
     pub(super) fn cluster(&self) -> ClusterId {
         self.inner.lock().session.position().unwrap_or_default().cluster
+    }
+
+    /// Lineage of the content.
+    pub(crate) fn lineage(&self) -> Option<Lineage> {
+        self.inner.lock().session.lineage().cloned()
     }
 
     pub(super) fn knows_version(&self, version: u16) -> bool {

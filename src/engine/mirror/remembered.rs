@@ -5,9 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Cache;
 use crate::mirror::{CACHED_STATES_MAX, Image, Position, SentNode};
 use crate::model::ids::ClusterId;
 use crate::model::key::Key;
+use crate::model::lineage::{Lineage, Relation};
 use crate::model::settings_fallback::Standing;
 
 /// The state of one `Live` of a mirror.
@@ -29,22 +31,25 @@ pub struct CachedSettings {
 pub(super) struct Remembered {
     /// The cluster to which the indexes of the states belong.
     cluster: ClusterId,
+    lineage: Option<Lineage>,
     /// The states, ordered by the time of their last update, oldest first.
     states: Vec<CachedSettings>,
 }
 
 impl Remembered {
-    /// Takes over the states of the previous process from its cache, whose content is `image`.
-    pub(super) fn restore(image: &Image, directories: &[Key], mut states: Vec<CachedSettings>) -> Self {
-        // A cache of 0.3 has no states. It was only written while the settings in `directories` ran with its content.
+    /// Takes over the states of the previous process from its cache.
+    pub(super) fn restore(cache: &Cache) -> Self {
+        let image = &cache.image;
+        let mut states = cache.states.clone();
+        // A cache of 0.3 has no states. It was only written while the settings in its header ran with its content.
         if states.is_empty() {
-            for directory in directories {
+            for directory in &cache.header.settings {
                 let standing = Standing { active: image.position.index, problem: None };
                 let content = image.root.descendant(directory).cloned().map(SentNode);
                 states.push(CachedSettings { directory: directory.clone(), number: 0, standing, content });
             }
         }
-        Self { cluster: image.position.cluster, states }
+        Self { cluster: image.position.cluster, lineage: cache.lineage.clone(), states }
     }
 
     /// Replaces the previous state of the same settings.
@@ -56,10 +61,16 @@ impl Remembered {
         self.states.push(state);
     }
 
-    /// Forgets the states that cannot belong to the history of the image at `position`: those of another cluster, and
-    /// those of a cluster that was wiped and has not reached their index again.
-    pub(super) fn forget_foreign(&mut self, position: Position) {
-        if self.cluster != position.cluster {
+    /// Forgets the states that cannot belong to the history of the image at `position`: those of another cluster or
+    /// lineage, and those beyond its index.
+    pub(super) fn forget_foreign(&mut self, position: Position, lineage: Option<&Lineage>) {
+        let is_other_lineage = self
+            .lineage
+            .as_ref()
+            .zip(lineage)
+            .is_some_and(|(own, other)| own.relation_to(other) != Relation::Same);
+        self.lineage = lineage.cloned();
+        if self.cluster != position.cluster || is_other_lineage {
             self.states.clear();
             self.cluster = position.cluster;
         }

@@ -79,6 +79,11 @@ pub(super) struct Channel<'a> {
     pub(super) old_member: Option<&'a str>,
 }
 
+/// Whether `ask` only renews TTLs.
+pub(super) fn is_renewal(ask: &Ask) -> bool {
+    matches!(ask, Ask::Write(command) if command.operations().all(OperationRef::is_renewal))
+}
+
 impl<T> Entry<T> {
     fn is_write(&self) -> bool {
         matches!(self.ask, Ask::Write(_) | Ask::Revert(..))
@@ -86,8 +91,7 @@ impl<T> Entry<T> {
 
     /// Whether the order matters between this request and a write with an unknown outcome.
     fn needs_fence(&self) -> bool {
-        let Ask::Write(command) = &self.ask else { return self.is_write() };
-        !command.operations().all(OperationRef::is_renewal)
+        self.is_write() && !is_renewal(&self.ask)
     }
 
     /// Whether this is a write of a key that the `earlier` request may change.

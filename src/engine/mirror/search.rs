@@ -48,6 +48,8 @@ pub enum Setback {
     TooOld,
     /// The server cannot serve this mirror, for another reason that time will not mend.
     Unfit(String),
+    /// The server has the data of another store, or older data than the mirror.
+    Foreign(String),
     /// The member has sent something impossible.
     Invalid(String),
     /// Anything else.
@@ -253,6 +255,21 @@ impl Search {
         self.has_tried_all() && (is_refused || !may_pass)
     }
 
+    /// Iterates over the servers that were skipped in this search because of their data, with the reasons.
+    pub(super) fn foreign_servers(&self) -> impl Iterator<Item = (&Address, &str)> {
+        self.setbacks().filter_map(|(address, setback)| match setback {
+            Setback::Foreign(why) => Some((address, why.as_str())),
+            _ => None,
+        })
+    }
+
+    /// Whether no address works, and most of the configured ones have other data. One stray server is not enough.
+    pub(super) fn has_found_cluster_replaced(&self) -> bool {
+        let configured = self.endpoints.iter().filter(|endpoint| endpoint.is_configured).count();
+        let foreign = self.foreign_servers().filter(|(address, _)| self.is_configured(address)).count();
+        self.has_tried_all() && foreign > configured / 2
+    }
+
     /// Returns the reason why there is no connection.
     pub(super) fn error(&self) -> Error {
         // The text must not change with the order of the attempts, because programs print each new one.
@@ -267,7 +284,10 @@ impl Search {
                     return Error::NotUpgraded { member: address.to_string() };
                 }
                 Setback::TooOld => format!("{address}: it runs an earlier version, which serves no mirrors"),
-                Setback::Unfit(why) | Setback::Invalid(why) | Setback::Passing(why) => {
+                Setback::Unfit(why)
+                | Setback::Foreign(why)
+                | Setback::Invalid(why)
+                | Setback::Passing(why) => {
                     format!("{address}: {why}")
                 }
             });

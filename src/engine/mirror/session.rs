@@ -15,7 +15,7 @@
 //! Times of the type `Duration` count from the start of the mirror, by its monotonic clock.
 //!
 //! Invariants:
-//! - The position never goes back.
+//! - The position never goes back, and the lineage changes only as [`Provenance`] allows.
 //! - A write is sent at most once, unless a member has said that it did not run it.
 //! - No write other than a renewal is sent while an earlier connection's write with an unknown outcome can still be
 //!   applied.
@@ -25,15 +25,17 @@ use std::time::Duration;
 
 use super::Address;
 use super::progress::Progress;
-use super::requests::{Channel, FENCE_MARGIN, Requests};
+use super::provenance::Provenance;
+use super::requests::{Channel, FENCE_MARGIN, Requests, is_renewal};
 use super::search::{RunningAttempt, Search, Setback, Urgency};
 use crate::error::Error;
 use crate::mirror::{
     self, Answer, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Fence, Followed, Hello, Position,
     Prefixes, REASON_CHARS_MAX, Reply, Report, ToMember, Welcome,
 };
-use crate::model::ids::{Index, Timestamp, millis};
+use crate::model::ids::{Timestamp, millis};
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 use crate::tree::OperationRef;
 
 /// Time that the own member still gets after another one has answered. An election ends for all members at about the
@@ -52,7 +54,9 @@ pub struct Session<T> {
     link: Option<Link>,
     /// Position of the content; `None` before the first image.
     position: Option<Position>,
-    /// Position of the cache, which a member without a leader must have reached.
+    /// Lineage of the content. Before the first image, that of the cache.
+    lineage: Option<Lineage>,
+    /// Position of the cache.
     cached: Option<Position>,
     /// Whether the content cannot be continued by changes.
     needs_image: bool,
@@ -68,7 +72,7 @@ pub struct Session<T> {
     version: Option<u16>,
     /// States of settings, by their id.
     reports: BTreeMap<String, (Key, Followed)>,
-    end: Option<End>,
+    is_closed: bool,
 }
 
 /// Connection that a member has accepted.
@@ -76,6 +80,7 @@ struct Link {
     id: ConnectionId,
     address: Address,
     welcome: Welcome,
+    lineage: Option<Lineage>,
     /// Whether the member knows only version 1 of the protocol.
     is_old_member: bool,
     outbox: Vec<u8>,
@@ -103,12 +108,6 @@ enum Alternative {
     },
 }
 
-/// Reason why a mirror connects no more.
-enum End {
-    Closed,
-    Stopped(String),
-}
-
 /// Attempt to connect.
 #[derive(Clone, Debug)]
 pub struct Attempt {
@@ -125,6 +124,8 @@ pub struct Attempt {
 pub struct Greeting {
     /// The member's introduction.
     pub welcome: Welcome,
+    /// The lineage of the member's data, if it has one.
+    pub lineage: Option<Lineage>,
     /// Whether the member knows only version 1 of the protocol.
     pub is_old_member: bool,
 }
@@ -145,6 +146,7 @@ impl<T> Session<T> {
             requests: Requests::new(),
             link: None,
             position: None,
+            lineage: None,
             cached: None,
             needs_image: false,
             fence: None,
@@ -153,12 +155,13 @@ impl<T> Session<T> {
             leases_until: Duration::ZERO,
             version: None,
             reports: BTreeMap::new(),
-            end: None,
+            is_closed: false,
         }
     }
 
     /// Records that there is a cache at `position`. The mirror prefers it to older data of a member without a leader.
-    pub fn set_cache_position(&mut self, position: Position) {
+    pub fn set_cache_position(&mut self, position: Position, lineage: Option<Lineage>) {
+        self.lineage = lineage;
         self.cached = Some(position);
     }
 
@@ -166,10 +169,16 @@ impl<T> Session<T> {
     ///
     /// # Errors
     ///
-    /// If the mirror is closed or has stopped.
+    /// If the mirror is closed, or while its cluster has lost data.
     pub fn submit(&mut self, now: Duration, ask: Ask, deadline: Duration, caller: T) -> Result<(), Error> {
-        if let Some(end) = &self.end {
-            return Err(end.error());
+        if self.is_closed {
+            return Err(Error::Closed);
+        }
+        // This error would end a registration, which has to continue if the right cluster returns.
+        if let Some(error) = self.lost_data_error()
+            && !is_renewal(&ask)
+        {
+            return Err(error);
         }
         if let Ask::Write(command) = &ask {
             let ttls = command.operations().filter_map(OperationRef::ttl_ms).map(Duration::from_millis);
@@ -220,7 +229,7 @@ impl<T> Session<T> {
     }
 
     fn is_searching(&self) -> bool {
-        self.end.is_none() && self.link.as_ref().is_none_or(|link| link.alternative == Alternative::Wanted)
+        !self.is_closed && self.link.as_ref().is_none_or(|link| link.alternative == Alternative::Wanted)
     }
 
     fn urgency(&self, now: Duration) -> Urgency {
@@ -239,10 +248,8 @@ impl<T> Session<T> {
         if !self.awaits_attempt(hello.connection) {
             return false;
         }
-        let checked =
-            result.and_then(|greeting| self.check(&address, &hello, &greeting.welcome).map(|()| greeting));
-        let Greeting { welcome, is_old_member } = match checked {
-            Ok(_) if self.end.is_some() => return false,
+        let checked = result.and_then(|greeting| self.check(&address, &hello, &greeting).map(|()| greeting));
+        let Greeting { welcome, lineage, is_old_member } = match checked {
             Ok(greeting) => greeting,
             Err(setback) => {
                 self.search.record_failure(now, hello.connection, &address, setback);
@@ -272,58 +279,70 @@ impl<T> Session<T> {
             progress: Progress::new(now, timeout),
             alternative: Alternative::NotNeeded,
             welcome,
+            lineage,
         });
         true
     }
 
-    /// Checks that the member at `address` can continue the content.
-    fn check(&mut self, address: &Address, hello: &Hello, welcome: &Welcome) -> Result<(), Setback> {
-        let passing = |why: &str| Err(Setback::Passing(why.to_owned()));
-        // The current connection may have delivered changes since the member answered.
-        let own = hello
-            .position
-            .or(self.position)
-            .unwrap_or(Position { cluster: welcome.cluster, ..Position::default() });
-        let is_other = own.cluster != welcome.cluster;
-        let is_behind = welcome.index < own.index || (is_other && welcome.index == own.index);
-        if is_other && !self.search.is_configured(address) {
-            return passing("it belongs to another cluster");
+    /// Checks that the mirror should follow the member at `address`, which has responded to `hello`.
+    fn check(&self, address: &Address, hello: &Hello, greeting: &Greeting) -> Result<(), Setback> {
+        let welcome = &greeting.welcome;
+        // `hello` comes first, because the current connection may have delivered changes since the member responded.
+        if let Some(own) = hello.position.or(self.position) {
+            if own.cluster != welcome.cluster && !self.search.is_configured(address) {
+                return Err(Setback::Foreign("it belongs to another cluster".to_owned()));
+            }
+            self.provenance_at(own).check_member(greeting)?;
+        } else if let Some(cached) = self.cached {
+            // A program that starts may take other data than its cache has, but only if no address has the same.
+            let is_last_resort = welcome.has_leader && self.search.has_tried_all();
+            if !is_last_resort && self.provenance_at(cached).check_member(greeting).is_err() {
+                return Err(Setback::Passing("it has other or older data than the cache".to_owned()));
+            }
         }
-        // Old content is better than none. A mirror that has some looks for a leader first.
+
+        // Stale content is better than none. A mirror that has some content looks for a leader first.
         let can_wait = self.link.is_some() || (self.position.is_some() && !self.search.has_tried_all());
-        let is_better = |cached: Position| cached.cluster != welcome.cluster || cached.index > welcome.index;
-        let prefers_cache = self.position.is_none() && self.cached.is_some_and(is_better);
-        if !welcome.has_leader && (is_other || is_behind || can_wait || prefers_cache) {
-            return passing("it has no leader");
-        }
-        if is_behind {
-            self.stop(welcome.index);
+        if !welcome.has_leader && can_wait {
+            return Err(Setback::Passing("it has no leader".to_owned()));
         }
         Ok(())
     }
 
-    /// Checks that an image at `position` may replace the content. Nothing else may change the cluster.
+    fn provenance_at(&self, position: Position) -> Provenance {
+        Provenance { lineage: self.lineage.clone(), position }
+    }
+
+    /// Records the lineage of the content that the member sends from now on.
+    pub fn set_member_lineage(&mut self, lineage: Lineage) {
+        if let Some(link) = &mut self.link {
+            link.lineage = Some(lineage);
+        }
+    }
+
+    /// Checks that the member's changes or image may take the content to `position`, and adopts the member's lineage.
     ///
     /// # Errors
     ///
-    /// If it may not.
-    pub fn check_position(&mut self, position: Position, is_image: bool) -> Result<(), Setback> {
-        let is_expected = self.link.as_ref().is_some_and(|link| link.welcome.cluster == position.cluster);
-        let follows = match self.position {
-            Some(own) if is_image && own.index == position.index => {
-                // Watchers could not be told of other content at the same index.
-                if own.newest.zip(position.newest).is_some_and(|(own, other)| own != other) {
-                    self.stop(position.index);
-                }
-                own.cluster == position.cluster && self.end.is_none()
-            }
-            Some(own) if is_image => own.index < position.index,
-            Some(own) => own.cluster == position.cluster && own.index <= position.index,
-            None => is_image,
-        };
-        let invalid =
-            || Setback::Invalid(format!("it has sent content at the impossible index {}", position.index));
-        (is_expected && follows).then_some(()).ok_or_else(invalid)
+    /// If they may not.
+    pub fn accept_position(&mut self, position: Position, is_image: bool) -> Result<(), Setback> {
+        let Some(link) = &self.link else { return Err(Setback::from(None)) };
+        // Only an image can be the first content, or come from another cluster.
+        let is_same_cluster = self.position.is_some_and(|own| own.cluster == position.cluster);
+        let goes_back = self.position.is_some_and(|own| position.index < own.index);
+        if link.welcome.cluster != position.cluster || goes_back || !(is_image || is_same_cluster) {
+            let why = format!("it has sent content at the impossible index {}", position.index);
+            return Err(Setback::Invalid(why));
+        }
+        if is_image && let Some(own) = self.position {
+            self.provenance_at(own).check_image(link.lineage.as_ref(), position)?;
+        }
+
+        // A member of an earlier version names no lineage, which is no reason to forget that of its cluster.
+        if self.lineage != link.lineage && (link.lineage.is_some() || !is_same_cluster) {
+            self.lineage.clone_from(&link.lineage);
+        }
+        Ok(())
     }
 
     /// Records that the content is at `position` now.
@@ -555,22 +574,10 @@ impl<T> Session<T> {
 
     /// Fails all requests and refuses later ones.
     pub fn close(&mut self) {
-        self.finish(End::Closed);
-    }
-
-    fn stop(&mut self, found: Index) {
-        let own = self.position.unwrap_or_default().index;
-        self.finish(End::Stopped(format!(
-            "the cluster has lost data: it is at index {found}, and this mirror has seen other changes up to index \
-             {own}. The mirror keeps its content: restart the program to take that of the cluster"
-        )));
-    }
-
-    fn finish(&mut self, end: End) {
-        self.requests.end(|| end.error());
+        self.requests.end(|| Error::Closed);
         self.search.cancel();
         self.link = None;
-        self.end = Some(end);
+        self.is_closed = true;
     }
 
     fn send(&mut self, now: Duration) {
@@ -636,14 +643,19 @@ impl<T> Session<T> {
         self.link.as_ref().is_some_and(|link| link.is_ready)
     }
 
-    /// Whether the mirror is closed or has stopped.
+    /// Whether the mirror is closed.
     pub fn has_ended(&self) -> bool {
-        self.end.is_some()
+        self.is_closed
     }
 
     /// Position of the content.
     pub fn position(&self) -> Option<Position> {
         self.position
+    }
+
+    /// Lineage of the content.
+    pub fn lineage(&self) -> Option<&Lineage> {
+        self.lineage.as_ref()
     }
 
     /// Log time: that of the last frame, plus the time since then. An earlier, greater estimate does not count.
@@ -675,18 +687,36 @@ impl<T> Session<T> {
 
     /// Returns the reason why the content may be old.
     pub fn problem(&self) -> Option<Error> {
-        match (&self.end, &self.link) {
-            (Some(end), _) => Some(end.error()),
-            (None, Some(link)) if link.is_ready && !link.has_leader => Some(Error::NoLeader),
-            (None, Some(link)) if link.progress.is_overdue() => {
+        if self.is_closed {
+            return Some(Error::Closed);
+        }
+        if let Some(error) = self.lost_data_error() {
+            return Some(error);
+        }
+        match &self.link {
+            Some(link) if link.is_ready && !link.has_leader => Some(Error::NoLeader),
+            Some(link) if link.progress.is_overdue() => {
                 Some(Error::NotConnected { why: format!("{}: it completes no requests", link.address) })
             }
-            (None, Some(link)) if link.is_ready => None,
-            (None, Some(link)) => {
+            Some(link) if link.is_ready => None,
+            Some(link) => {
                 Some(Error::NotConnected { why: format!("{} is sending its content", link.address) })
             }
-            (None, None) => Some(self.search.error()),
+            None => Some(self.search.error()),
         }
+    }
+
+    /// Returns an error if the cluster seems to have lost its data. The mirror keeps searching all the same.
+    fn lost_data_error(&self) -> Option<Error> {
+        if self.is_ready() || !self.search.has_found_cluster_replaced() {
+            return None;
+        }
+        let (address, why) = self.search.foreign_servers().min()?;
+        let why = format!(
+            "the cluster has lost data: {why} ({address}). The mirror keeps its content, and continues when the data \
+             is back or restored. To take the cluster's current content instead, restart the program"
+        );
+        Some(Error::Stopped { why })
     }
 
     /// Returns the states of settings by directory. If a program follows one twice, an edit is active when both have
@@ -702,15 +732,6 @@ impl<T> Session<T> {
             all.has_guard &= state.has_guard;
         }
         merged
-    }
-}
-
-impl End {
-    fn error(&self) -> Error {
-        match self {
-            Self::Closed => Error::Closed,
-            Self::Stopped(why) => Error::Stopped { why: why.clone() },
-        }
     }
 }
 

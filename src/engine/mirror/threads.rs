@@ -63,6 +63,9 @@ impl MirrorEngine {
                         self.step(|inner, now| inner.session.goodbye(now, reason));
                         return Ok(());
                     }
+                    ToMirror::Lineage(lineage) => {
+                        self.inner.lock().session.set_member_lineage(lineage);
+                    }
                     ToMirror::Welcome(_) => {
                         return Err(Setback::Invalid("it has sent a second welcome".to_owned()));
                     }
@@ -98,14 +101,19 @@ impl MirrorEngine {
             let mut changes = std::mem::take(&mut incoming.changes);
             changes.append(&mut frame.changes);
             incoming.bytes = 0;
-            self.inner.lock().session.check_position(position, false)?;
+            let has_new_lineage = {
+                let mut inner = self.inner.lock();
+                let had_none = inner.session.lineage().is_none();
+                inner.session.accept_position(position, false)?;
+                had_none && inner.session.lineage().is_some()
+            };
             let are_mirrored = changes.iter().all(|change| self.config.prefixes.matches(change));
             let followed =
                 are_mirrored.then(|| self.shared.state.follow(&changes, position.index, frame.time));
             let misfit = || Setback::Invalid("it has sent a change that does not fit".to_owned());
             self.start_catch_up(followed.flatten().ok_or_else(misfit)?);
             self.inner.lock().session.reached(self.running(), position);
-            if !changes.is_empty() {
+            if !changes.is_empty() || has_new_lineage {
                 self.cache_changed();
             }
         }
@@ -133,7 +141,7 @@ impl MirrorEngine {
         incoming.bytes = 0;
         let _content = self.content.lock();
         let own = self.step(|inner, _| {
-            inner.session.check_position(image.position, true).map(|()| inner.session.position())
+            inner.session.accept_position(image.position, true).map(|()| inner.session.position())
         })?;
         self.install(image, own.map(|own| own.index));
         self.cache_changed();
@@ -155,7 +163,7 @@ impl MirrorEngine {
         // Leases end by the new id of a cluster, before they can see its content.
         self.step(|inner, now| {
             inner.session.reached(now, position);
-            inner.settings.forget_foreign(position);
+            inner.settings.forget_foreign(position, inner.session.lineage());
         });
         self.start_catch_up(self.shared.state.replace(tree, history));
     }

@@ -124,7 +124,6 @@ impl ConnectionState {
     }
 
     /// Waits until the client has closed its sending side. Only the task of the connection may poll this.
-    #[cfg(feature = "v3")]
     pub(crate) async fn half_closed(&self) {
         self.set_waiting(true);
         std::future::poll_fn(|_| if self.is_half_closed() { Poll::Ready(()) } else { Poll::Pending }).await;

@@ -62,7 +62,7 @@ fn nested_wrappers_inherit_a_socket_and_certificates_from_flags() {
 
 #[test]
 #[ignore = "long"]
-fn a_service_outlasts_a_cluster_that_loses_its_data_and_follows_the_new_one() {
+fn a_service_outlasts_a_cluster_that_loses_its_data_and_keeps_its_variables() {
     // The address is this test's own, so it is still free for the second server.
     let url = format!("http://{}:2379", own_host());
     let mut site = Site::of(Server::spinney(&["--listen-client-urls", &url]));
@@ -76,10 +76,13 @@ fn a_service_outlasts_a_cluster_that_loses_its_data_and_follows_the_new_one() {
 
     site.server.kill();
     let new = Site::of(Server::spinney(&["--listen-client-urls", &url]));
-    site.wait_for("stderr", "the command keeps its variables");
-    wait_until("the key is registered again", || new.store.get("/web/1").is_ok());
     new.store.set("/app/a", 2).unwrap();
-    site.wait_for("log", "start 1\nstart 2\n");
+    new.server.raise_index(200);
+    site.wait_for("stderr", "the data of another store");
+    wait_until("the key is registered again", || new.store.get("/web/1").is_ok());
+    // A restart of the command would follow within this time.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert_eq!(site.read("log"), "start 1\n");
 }
 
 #[test]

@@ -139,6 +139,28 @@ fn an_open_mirror_keeps_trying_after_its_password_was_refused() {
 }
 
 #[test]
+fn a_server_does_not_hash_the_passwords_of_mirrors_that_have_left() {
+    let member = member_with_users();
+    let mut streams = Vec::new();
+    for number in 0..20 {
+        let user = base64::prelude::BASE64_STANDARD.encode(format!("web:{number}"));
+        let request = format!(
+            "GET /spinney/v1/mirror HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: spinney-mirror/2\r\n\
+             Authorization: Basic {user}\r\n\r\n"
+        );
+        let mut stream = std::net::TcpStream::connect(member.server.addresses()[0]).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        streams.push(stream);
+    }
+    // A password that was hashed gets status 401.
+    assert!(
+        streams.iter().any(|stream| std::io::read_to_string(stream).unwrap().starts_with("HTTP/1.1 408"))
+    );
+}
+
+#[test]
 fn a_server_that_serves_no_mirrors_is_told_apart() {
     const NOT_FOUND: &[u8] = b"HTTP/1.1 404 Not Found\r\n\r\n404 page not found\n";
     let old = connect_to(|request| match request.starts_with("GET /spinney/v1/txn ") {

@@ -217,7 +217,7 @@ fn a_mirror_follows_a_recovered_cluster() {
     assert_eq!(mirror.status().cluster, member.store.status().cluster);
 }
 
-/// Returns two stores with the same id and the same start, as a cluster before and after it was wiped.
+/// Returns two stores with the same id and the same start, as a cluster and an old copy of it.
 fn twins(directory: &Path) -> [Store; 2] {
     let [one, other] = ["one", "other"].map(|name| directory.join(name));
     drop(small().dir(&one).open().unwrap());
@@ -229,7 +229,7 @@ fn twins(directory: &Path) -> [Store; 2] {
 }
 
 /// Lets a mirror that has seen two writes find a cluster with the same id, and with `writes` other ones.
-fn after_a_wipe(writes: u32, check: impl FnOnce(&Store, spinney::Watch)) {
+fn after_going_back(writes: u32, check: impl FnOnce(&Store, spinney::Watch)) {
     let directory = directory();
     let [old, new] = twins(directory.path());
     let mut member = Member::of("n1", old);
@@ -243,9 +243,9 @@ fn after_a_wipe(writes: u32, check: impl FnOnce(&Store, spinney::Watch)) {
 }
 
 #[test]
-fn a_wiped_cluster_that_is_not_ahead_stops_the_mirror() {
+fn an_old_copy_that_is_not_ahead_is_not_followed() {
     for writes in [0, 2] {
-        after_a_wipe(writes, |mirror, watch| {
+        after_going_back(writes, |mirror, watch| {
             wait_for_problem(mirror, "restart the program");
             assert!(matches!(mirror.set("/a", 1), Err(Error::Stopped { .. })));
             assert!(text(mirror, "/old").unwrap() == "2" && watch.try_recv().is_err());
@@ -254,8 +254,8 @@ fn a_wiped_cluster_that_is_not_ahead_stops_the_mirror() {
 }
 
 #[test]
-fn a_wiped_cluster_that_is_ahead_is_never_mixed_with_the_old_one() {
-    after_a_wipe(3, |mirror, watch| {
+fn an_old_copy_that_is_ahead_is_never_mixed_with_the_lost_changes() {
+    after_going_back(3, |mirror, watch| {
         assert!(matches!(watch.recv_timeout(PATIENCE), Ok(Event::Resync(_))));
         assert_eq!((text(mirror, "/old"), text(mirror, "/new").unwrap()), (None, "2".to_owned()));
     });

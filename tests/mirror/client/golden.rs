@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spinney::internals::codec;
+use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{
     self, Answer, Ask, Cache, CacheHeader, CachedSettings, Candidate, Changes, ConnectionId, FRAME_BYTES_MAX,
     Failure, FallbackPlan, FallbackQuestion, Fence, Followed, Hello, Image, MemberState, Position, Prefixes,
@@ -136,6 +137,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         Cache {
             header: CacheHeader { user: None, prefixes, settings: vec![key] },
             image,
+            lineage: None,
             states: Vec::new(),
         },
         Vec::new(),
@@ -163,6 +165,9 @@ fn the_additions_of_version_2_keep_their_bytes() {
     let plan = FallbackPlan { floor: Some(index), awaits_reports: true, candidates };
     lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(Reply::Fallback(plan)) }));
 
+    let lineage = Lineage::stamped(ClusterId::new(5), 8, time);
+    lines += &frame(ToMirror::Lineage(lineage.clone()));
+
     let mut tree = Tree::new();
     let value = Value::new(*b"v");
     let put = Put { key: key.clone(), mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
@@ -173,6 +178,7 @@ fn the_additions_of_version_2_keep_their_bytes() {
     let cache = Cache {
         image: Image::new(&prefixes, tree.root(), Vec::new(), index, position, time),
         header: CacheHeader { user: None, prefixes, settings: vec![key.clone()] },
+        lineage: Some(lineage),
         states: vec![CachedSettings { directory: key, number: 6, standing, content }],
     };
     let mut bytes = Vec::new();

@@ -7,6 +7,7 @@ mod edits;
 mod failover;
 mod failures;
 mod golden;
+mod lineage;
 mod model;
 mod simulation;
 mod v3;

@@ -114,3 +114,13 @@ fn a_router_serves_mirrors_if_its_server_has_upgrades() {
     Wire::mirror(address, &["/"]).ask(set("/a", "1")).unwrap();
     assert_eq!(store.get("/a").unwrap().text(), Some("1"));
 }
+
+#[test]
+fn only_a_mirror_of_version_2_is_told_the_lineage() {
+    let member = Member::start();
+    member.store.set("/a", 1).unwrap();
+    for (protocol, lineages) in [(UPGRADE, 1), (spinney::internals::mirror::UPGRADE_1, 0)] {
+        let wire = Wire::upgrade_to(protocol, member.address, None).unwrap().ready(hello(&["/"]));
+        assert_eq!(wire.lineages, lineages, "{protocol}");
+    }
+}

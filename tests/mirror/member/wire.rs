@@ -21,6 +21,8 @@ pub(super) struct Wire {
     /// All bytes after the response, of which the first `decoded` are done.
     pub(super) received: Vec<u8>,
     decoded: usize,
+    /// Number of frames with a lineage so far.
+    pub(super) lineages: usize,
     /// Content that the frames so far have had.
     pub(super) images: Vec<Image>,
     pub(super) changes: Vec<Arc<Change>>,
@@ -72,11 +74,15 @@ impl Wire {
 
     /// Asks for the upgrade. The error is the status of a refusal.
     pub(super) fn upgrade(address: SocketAddr, user: Option<&str>) -> Result<Self, u16> {
+        Self::upgrade_to(mirror::UPGRADE, address, user)
+    }
+
+    pub(super) fn upgrade_to(protocol: &str, address: SocketAddr, user: Option<&str>) -> Result<Self, u16> {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(FOREVER)).unwrap();
         stream.set_nodelay(true).unwrap();
         let user = user.map(|user| format!("Authorization: {}\r\n", basic(user))).unwrap_or_default();
-        let (path, protocol) = (mirror::PATH, mirror::UPGRADE);
+        let path = mirror::PATH;
         let head = format!(
             "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n{user}\r\n"
         );
@@ -88,8 +94,18 @@ impl Wire {
         }
         let status = str::from_utf8(&response[9..12]).unwrap().parse().unwrap();
         let (received, images, changes, positions, time, loader) = Default::default();
-        let wire =
-            Self { stream, received, decoded: 0, images, changes, positions, time, loader, requests: 0 };
+        let wire = Self {
+            stream,
+            received,
+            decoded: 0,
+            images,
+            changes,
+            positions,
+            time,
+            loader,
+            requests: 0,
+            lineages: 0,
+        };
         if status == 101 { Ok(wire) } else { Err(status) }
     }
 
@@ -116,7 +132,7 @@ impl Wire {
         self.stream.write_all(&bytes).unwrap();
     }
 
-    /// Reads the next frame. Returns `None` at the end of the connection.
+    /// Reads the next frame other than the lineage. Returns `None` at the end of the connection.
     pub(super) fn next(&mut self) -> Option<ToMirror> {
         let (frame, bytes) = loop {
             match mirror::decode(&self.received[self.decoded..], FRAME_BYTES_MAX).unwrap() {
@@ -127,6 +143,10 @@ impl Wire {
         };
         self.decoded += bytes;
         match &frame {
+            ToMirror::Lineage(_) => {
+                self.lineages += 1;
+                return self.next();
+            }
             ToMirror::Image(part) => self.images.extend(self.loader.add(part.clone()).unwrap()),
             ToMirror::Changes(changes) => {
                 self.changes.extend(changes.changes.iter().cloned());

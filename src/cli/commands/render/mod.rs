@@ -20,6 +20,7 @@ use crate::cli::args::Render;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::wrap::{Ending, Job, Plan, note, now, reap};
+use crate::mirror::check_succession;
 use source::Source;
 use target::{State, Target};
 use template::Template;
@@ -68,11 +69,21 @@ fn update(context: &CommandContext, flags: &Render, source: &mut Source) -> Resu
     let mut target = Target::lock(&flags.file).map_err(failed)?;
     let written = source.render().and_then(|(text, index)| {
         let State { index: newest, reload_for } = target.state;
-        if index < newest {
-            let what = format!("the store is at index {index}, older than the {newest} that was rendered");
+        let rendered = target.lineage().map_err(failed)?;
+        let objection = match check_succession(rendered.as_ref(), source.lineage.as_ref()) {
+            _ if index < newest => {
+                Some(format!("the store is at index {index}, older than the {newest} that was rendered"))
+            }
+            Err(foreign) => Some(format!("{file} stays as it is, because the server has {foreign}")),
+            Ok(()) => None,
+        };
+        if let Some(what) = objection {
+            source.disconnect();
             let way_out = format!("check --endpoints, or remove {}", target.state_path.display());
             return Err(Failure::with_code(format_args!("{what}; {way_out}"), exit::SERVER_ERROR));
         }
+        target.record_lineage(source.lineage.as_ref()).map_err(failed)?;
+
         let Some(new) = target.stage(&text).map_err(failed)? else {
             return target.record(State { index, reload_for }).map_err(failed);
         };

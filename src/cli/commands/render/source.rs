@@ -13,6 +13,7 @@ use crate::cli::failure::{Failure, exit};
 use crate::error::{Error, ErrorKind};
 use crate::mirror::PREFIXES_MAX;
 use crate::model::key::Key;
+use crate::model::lineage::Lineage;
 use crate::store::{Connector, Store, View};
 use crate::watch::Watch;
 
@@ -20,13 +21,21 @@ pub(super) struct Source {
     template: Template,
     connector: Connector,
     prefixes: Vec<Key>,
-    /// Mirror with a watch of each prefix. `None` before the first connection, and after the cluster has lost data.
+    /// Mirror with a watch of each prefix. `None` before the first connection, and after a store was refused.
     mirror: Option<(Store, Vec<Watch>)>,
+    /// Lineage of the view that was rendered last.
+    pub(super) lineage: Option<Lineage>,
 }
 
 impl Source {
     pub(super) fn new(template: Template, connector: Connector) -> Self {
-        Self { template, connector: connector.mirror_nothing(), prefixes: Vec::new(), mirror: None }
+        Self {
+            template,
+            connector: connector.mirror_nothing(),
+            prefixes: Vec::new(),
+            mirror: None,
+            lineage: None,
+        }
     }
 
     /// Renders the template from a view that a leader has confirmed. Returns the text and the view's index.
@@ -39,9 +48,11 @@ impl Source {
             let view = store.latest().wait().inspect_err(|error| {
                 self.mirror.take_if(|_| matches!(error, Error::Stopped { .. }));
             })?;
+            self.lineage = lineage_of(&store);
             match self.template.render(&view)? {
                 Rendered::Needs(key) => drop(self.connect(extended(&self.prefixes, key))?),
                 Rendered::Text(_) if is_empty(&store, &view)? => {
+                    self.disconnect();
                     return Err(Failure::with_code("the store is empty", exit::SERVER_ERROR));
                 }
                 Rendered::Text(text) => return Ok((text, view.index().get())),
@@ -58,8 +69,14 @@ impl Source {
         let ready = select.ready_timeout(timeout);
         self.mirror.as_ref().is_some_and(|(store, watches)| match ready {
             Ok(number) => watches[number].try_iter().count() > 0,
-            Err(_) => !store.status().problems.is_empty(),
+            // An upgrade of the server reveals its lineage. That causes no event, but has to be recorded.
+            Err(_) => !store.status().problems.is_empty() || lineage_of(store) != self.lineage,
         })
+    }
+
+    /// Drops the mirror of a store that must not be rendered, so that the next attempt can reach another endpoint.
+    pub(super) fn disconnect(&mut self) {
+        self.mirror = None;
     }
 
     /// Replaces the mirror. After an error, the old one stays.
@@ -70,6 +87,10 @@ impl Source {
         self.prefixes = prefixes;
         Ok(store)
     }
+}
+
+fn lineage_of(store: &Store) -> Option<Lineage> {
+    store.engine().mirror()?.lineage()
 }
 
 /// Whether the whole store had no node at the time of `view`. Asks the member only if no mirrored node exists.

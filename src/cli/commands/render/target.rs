@@ -4,7 +4,10 @@
 //!   NAME                  the file, after following symbolic links
 //!   .spinney-new.NAME     its next content, during the check
 //!   .spinney-state.NAME   a `State`, as JSON; its lock orders the processes that write NAME
+//!   .spinney-store.NAME   the lineage of the store that was rendered
 //! ```
+//! The lineage has a file of its own, because version 0.3 overwrites only the first 128 bytes of the state. It counts only
+//! while there is a state, so removing that one file lets an operator render another store.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -14,6 +17,7 @@ use std::path::{self, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use crate::model::lineage::Lineage;
 use crate::os::calls::inherit_owner;
 
 /// Size of the state file. It is constant and less than a sector, so one write replaces it as a whole.
@@ -92,6 +96,36 @@ impl Target {
         new.persist(&self.path).inspect_err(|_| drop(self.record(previous)))?;
         // Some file systems cannot sync a directory, and need no sync.
         let _ = File::open(self.path.with_file_name("")).and_then(|directory| directory.sync_all());
+        Ok(())
+    }
+
+    /// Reads the lineage of the store that was rendered last.
+    pub(super) fn lineage(&self) -> io::Result<Option<Lineage>> {
+        let (directory, name) = beside(&self.path, "store");
+        let path = directory.join(name);
+        if self.state == State::default() || !path.try_exists()? {
+            return Ok(None);
+        }
+        let damaged = |_| io::Error::other(format!("{} is damaged; remove it", path.display()));
+        fs::read_to_string(&path)?.parse().map(Some).map_err(damaged)
+    }
+
+    /// Records the lineage of the store that is rendered now. Call this before its state is recorded.
+    pub(super) fn record_lineage(&self, lineage: Option<&Lineage>) -> io::Result<()> {
+        let (directory, name) = beside(&self.path, "store");
+        let path = directory.join(&name);
+        match lineage {
+            Some(lineage) if self.lineage()?.as_ref() != Some(lineage) => {
+                let mut new = tempfile::Builder::new().prefix(&name).tempfile_in(&directory)?;
+                new.write_all(lineage.to_string().as_bytes())?;
+                inherit_owner(new.as_file(), &fs::metadata(&directory)?)?;
+                new.as_file().sync_all()?;
+                new.persist(path)?;
+            }
+            // The operator has removed the state. The lineage that was left must not count for the new one.
+            None if self.state == State::default() && path.try_exists()? => fs::remove_file(path)?,
+            _ => {}
+        }
         Ok(())
     }
 

@@ -27,7 +27,7 @@ use crate::compat::form::{self, Parameters};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::memory;
 use crate::http::transport::response::{
-    self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM,
+    self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM, X_SPINNEY_LINEAGE,
 };
 use crate::http::transport::waiting::Waits;
 use crate::model::edit::{Author, Signature};
@@ -59,6 +59,13 @@ pub(super) async fn handle(
     };
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    // Only clients that ask get the lineage, so that other responses stay those of etcd.
+    if parts.headers.contains_key(X_SPINNEY_LINEAGE)
+        && let Some(lineage) = context.store().served_lineage()
+        && let Ok(value) = lineage.to_string().try_into()
+    {
+        response.headers_mut().insert(X_SPINNEY_LINEAGE, value);
+    }
     if response.status().is_success() && response.extensions().get::<Waits>().is_none() {
         context.request_metrics().record_duration(&parts.method, started.elapsed());
     }

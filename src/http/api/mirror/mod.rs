@@ -17,6 +17,7 @@
 //! - A write is applied only before its deadline, and only while the fence of its connection is absent.
 //! - A `Goodbye` is sent only if each write has its answer.
 
+mod announcer;
 mod deadlines;
 mod feed;
 mod greeting;
@@ -37,6 +38,7 @@ use tokio::sync::Semaphore;
 use super::auth::describe_sender;
 use super::context::ApiContext;
 use super::error::ApiError;
+use crate::http::transport::connection::Client;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::transport::upgrade::{self, Upgrade};
 use crate::mirror;
@@ -83,7 +85,7 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
     if let Some(response) = response::unless_allowed(&parts.method, Method::GET.as_str()) {
         return response;
     }
-    // Version 2 only adds questions, so one session serves both.
+    // Version 2 only adds kinds of frames, so one session serves both.
     let known = [mirror::UPGRADE, mirror::UPGRADE_1];
     let Some(protocol) = known.into_iter().find(|protocol| upgrade::is_offered(parts, protocol)) else {
         let message = format!(
@@ -99,12 +101,28 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
                        `axum::serve` or `Server::start`";
         return response::message(StatusCode::NOT_IMPLEMENTED, message);
     };
-    let Some(login) = Login::new(context, parts).await else {
+
+    // A password can wait long for its turn to be hashed, and the mirror may find another member meanwhile. It has to leave
+    // the queue then. Otherwise each server would hash the passwords of all mirrors after a restart.
+    let login = match parts.extensions.get::<Client>() {
+        None => Login::new(context, parts).await,
+        Some(client) => tokio::select! {
+            biased;
+            login = Login::new(context, parts) => {
+                client.connection.set_waiting(false);
+                login
+            }
+            () = client.connection.half_closed() => {
+                return response::message(StatusCode::REQUEST_TIMEOUT, "the mirror has closed its connection");
+            }
+        },
+    };
+    let Some(login) = login else {
         refusals::record(context, &describe_sender(context, parts), WRONG_CREDENTIALS);
         return ApiError::unauthorized().into_response();
     };
     let shared = Arc::clone(context);
     upgrade.accept(HeaderValue::from_static(protocol), context.limits(), move |stream, stop| async move {
-        session::serve(&shared, login, stream, stop).await;
+        session::serve(&shared, protocol, login, stream, stop).await;
     })
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
+use super::announcer::LineageAnnouncer;
 use super::deadlines::{Deadlines, Reading};
 use super::feed::{Feed, Taken};
 use super::greeting::{self, Start};
@@ -60,12 +61,20 @@ impl From<Error> for Abort {
 }
 
 /// Serves a mirror until its connection ends.
-pub(super) async fn serve(context: &ApiContext, mut login: Login, stream: UpgradedStream, mut stop: Stop) {
+pub(super) async fn serve(
+    context: &ApiContext,
+    protocol: &str,
+    mut login: Login,
+    stream: UpgradedStream,
+    mut stop: Stop,
+) {
     let mut socket = Socket::new(context, stream);
+    let mut announcer = LineageAnnouncer::new(protocol);
     let greeting = async {
         let hello = receive_hello(context, &mut socket).await?;
         let (welcome, start) = greeting::greet(context, &mut login, &hello).await?;
         socket.frame_bytes_max = welcome.frame_bytes_max as usize;
+        announcer.announce(context.store(), &mut socket).await?;
         socket.send(&ToMirror::Welcome(welcome)).await?;
         socket.flush().await?;
         Ok((hello, start))
@@ -79,7 +88,7 @@ pub(super) async fn serve(context: &ApiContext, mut login: Login, stream: Upgrad
         Ok((_, Start::Nothing)) => Abort::Refused(None),
         Ok((hello, start)) => {
             let _counted = Arc::clone(&context.mirrors().sessions);
-            Session::new(context, &hello, &mut socket, &mut login, stop).serve(start).await
+            Session::new(context, &hello, &mut socket, &mut login, announcer, stop).serve(start).await
         }
         Err(abort) => abort,
     };
@@ -110,6 +119,7 @@ struct Session<'a, 'b> {
     hello: &'a Hello,
     socket: &'a mut Socket<'b>,
     login: &'a mut Login,
+    announcer: LineageAnnouncer,
     /// `None` before the first content, and after a gap.
     feed: Option<Feed<'a>>,
     requests: Requests<'a>,
@@ -130,6 +140,7 @@ impl<'a, 'b> Session<'a, 'b> {
         hello: &'a Hello,
         socket: &'a mut Socket<'b>,
         login: &'a mut Login,
+        announcer: LineageAnnouncer,
         stop: Stop,
     ) -> Self {
         Self {
@@ -137,6 +148,7 @@ impl<'a, 'b> Session<'a, 'b> {
             hello,
             socket,
             login,
+            announcer,
             feed: None,
             requests: Requests::new(context, hello.connection, hello.name.clone()),
             reports: MirrorReporter::new(context.store(), hello),
@@ -253,6 +265,9 @@ impl<'a, 'b> Session<'a, 'b> {
             None => (Vec::new(), Box::pin(self.send_image()).await?),
         };
         self.check_rights(position.index).await?;
+        if self.announcer.is_pending() {
+            self.announcer.announce(self.context.store(), self.socket).await?;
+        }
         self.send_changes(changes, position).await?;
         for finished in self.requests.take_finished() {
             self.send_answer(finished).await?;
@@ -328,6 +343,8 @@ impl<'a, 'b> Session<'a, 'b> {
             }
         };
         self.check_rights(position.index).await?;
+        // The member itself may have replaced its data by a snapshot.
+        self.announcer.announce(store, self.socket).await?;
         let (past, reading) = (store.past(Index::default(), usize::MAX), self.read_clocks());
         self.deadlines.observe(reading);
         let image = Image::new(prefixes, view.root(), past.changes, past.first, position, reading.log_time);

@@ -4,9 +4,11 @@
 //! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back. No
 //! renewal waits for an image, or for the write of another key.
 //!
-//! These promises hold under any faults. [`liveness`] has those that need a working majority.
+//! These promises hold under any faults. [`liveness`] has those that need a working majority, and [`operators`]
+//! those about servers with other data.
 
 mod liveness;
+mod operators;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -104,7 +106,7 @@ fn greeting(index: u64, has_leader: bool) -> Greeting {
         frame_bytes_max: 1_000,
         election_timeout_ms: 600,
     };
-    Greeting { welcome, is_old_member: false }
+    Greeting { welcome, lineage: None, is_old_member: false }
 }
 
 fn port_of(attempt: &Attempt) -> u16 {
@@ -332,7 +334,7 @@ impl World {
                     if let Some(position) = changes.position {
                         let own = self.session.position();
                         assert!(own.is_none_or(|own| own.index <= position.index), "the mirror goes back");
-                        self.session.check_position(position, own.is_none()).unwrap();
+                        self.session.accept_position(position, own.is_none()).unwrap();
                         self.session.reached(now, position);
                     }
                     self.has_heard = true;
@@ -465,8 +467,12 @@ fn a_member_without_a_leader_is_not_preferred_to_a_newer_cache() {
     let change = Store::in_memory().set("/a", "").unwrap();
     for (cached, has_leader, is_taken) in [(3, false, true), (4, false, false), (4, true, true)] {
         let mut world = World::new(0, &change);
-        world.session.set_cache_position(position(cached));
-        let attempt = world.session.attempt(Duration::ZERO).unwrap();
-        assert_eq!(world.session.attempted(Duration::ZERO, attempt, Ok(greeting(3, has_leader))), is_taken);
+        world.session.set_cache_position(position(cached), None);
+        let has_connected = (0..4).any(|second| {
+            let now = Duration::from_secs(second);
+            let attempt = world.session.attempt(now).unwrap();
+            world.session.attempted(now, attempt, Ok(greeting(3, has_leader)))
+        });
+        assert_eq!(has_connected, is_taken);
     }
 }

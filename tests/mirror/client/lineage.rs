@@ -1,0 +1,91 @@
+//! Servers with the data of another store, or with data from before a restore.
+
+use std::time::Duration;
+
+use spinney::{Error, Store};
+
+use super::{Member, PATIENCE, text, wait_for_problem, wait_for_text};
+use crate::support::{directory, patiently};
+
+/// Starts a member of a new store that has written `value` to `/a` so many `times`.
+fn member_with(value: &str, times: usize) -> Member {
+    let member = Member::start();
+    for _ in 0..times {
+        member.store.set("/a", value).unwrap();
+    }
+    member
+}
+
+#[test]
+fn a_stray_server_is_skipped_whether_it_is_behind_or_ahead() {
+    for writes in [1, 50] {
+        let own = member_with("own", 10);
+        let stray = member_with("stray", writes);
+        stray.link.cut();
+        let mirror = Store::connector([own.url(), stray.url()]).request_timeout(PATIENCE).connect().unwrap();
+
+        stray.link.mend();
+        own.link.cut();
+        wait_for_problem(&mirror, &format!("{}: it has the data of another store", stray.url()));
+        assert_eq!(text(&mirror, "/a").unwrap(), "own");
+
+        let write = mirror.put("/b").value(1).submit();
+        own.link.mend();
+        write.wait().unwrap();
+        assert!(own.store.get("/b").is_ok() && stray.store.get("/b").is_err());
+    }
+}
+
+#[test]
+fn a_mirror_of_a_wiped_store_continues_when_a_backup_is_restored() {
+    let mut member = member_with("old", 1);
+    let original = member.store.clone();
+    let mirror = member.mirror("/");
+    member.link.cut();
+    original.set("/a", "saved").unwrap();
+    let mut backup = Vec::new();
+    original.backup(&mut backup).unwrap();
+
+    member.replace("n1", member_with("wiped", 50).store);
+    member.link.mend();
+    wait_for_problem(&mirror, "the cluster has lost data");
+    assert!(matches!(mirror.set("/a", 1), Err(Error::Stopped { .. })));
+
+    let directory = directory();
+    Store::restore(&backup[..], directory.path()).unwrap();
+    member.replace("n1", patiently(|| Store::open(directory.path())).unwrap());
+    wait_for_text(&mirror, "/a", "saved");
+    crate::support::wait_until("the mirror writes again", || mirror.set("/a", "restored").is_ok());
+
+    member.replace("n1", original);
+    wait_for_problem(&mirror, "from before the last restore");
+    assert_eq!(text(&mirror, "/a").unwrap(), "restored");
+}
+
+#[test]
+fn the_cache_remembers_whose_data_it_has() {
+    let own = member_with("own", 1);
+    let stray = member_with("stray", 50);
+    let directory = directory();
+    let start = |members: &[&Member], timeout| {
+        let connector = Store::connector(members.iter().map(|member| member.url()));
+        connector.cache(directory.path().join("cache")).request_timeout(timeout).connect().unwrap()
+    };
+    drop(start(&[&own], PATIENCE));
+
+    // The order of the addresses is random.
+    for _ in 0..5 {
+        let mirror = start(&[&own, &stray], PATIENCE);
+        assert!(text(&mirror, "/a").unwrap() == "own" && mirror.status().warnings.is_empty());
+    }
+
+    stray.link.cut();
+    let from_cache = start(&[&stray], Duration::from_millis(50));
+    stray.link.mend();
+    wait_for_problem(&from_cache, "the data of another store");
+    drop(from_cache);
+
+    let restarted = start(&[&stray], PATIENCE);
+    assert_eq!(text(&restarted, "/a").unwrap(), "stray");
+    assert!(restarted.status().warnings.concat().contains("the data of another store"));
+}

@@ -1,0 +1,169 @@
+//! Operators wipe servers, restore backups, boot old copies, and leave stray servers at a mirror's addresses.
+//!
+//! The mirror never takes a stranger's data or goes back. It reports what it skips, and it follows again by itself as soon
+//! as one address has data that continues its own. The model judges by what has happened, and not by comparing lineages.
+
+use spinney::internals::lineage::Lineage;
+use spinney::internals::mirror::{Attempt, Changes, Position, Prefixes, Session, Setback};
+use spinney::{ClusterId, Index, Timestamp};
+
+use super::{greeting, port_of, time};
+use crate::support::{Random, quick_and_long, seeds};
+
+/// Milliseconds between two actions of the operator. They exceed the longest pause of a mirror.
+const SETTLING_TIME: u64 = 6_000;
+const STEP: u64 = 100;
+
+/// The content of a data directory.
+#[derive(Clone, Debug)]
+struct Data {
+    lineage: Lineage,
+    /// Time at which its history began on an empty disk.
+    founded_at: u64,
+    /// Time of its last restore, or 0.
+    restored_at: u64,
+    index: u64,
+}
+
+impl Data {
+    fn empty(now: u64) -> Self {
+        Self {
+            lineage: Lineage::stamped(ClusterId::new(0), now, Timestamp::new(now)),
+            founded_at: now,
+            restored_at: 0,
+            index: 1,
+        }
+    }
+
+    fn restored(&self, now: u64) -> Self {
+        Self {
+            lineage: self.lineage.descendant(ClusterId::new(now.into()), Timestamp::new(now)),
+            founded_at: self.founded_at,
+            restored_at: now,
+            index: self.index + 100,
+        }
+    }
+
+    fn continues(&self, seen: &Self) -> bool {
+        let is_same = self.restored_at == seen.restored_at && self.index >= seen.index;
+        let is_restored_later = self.restored_at > seen.restored_at && self.index > seen.index;
+        self.founded_at == seen.founded_at && (is_same || is_restored_later)
+    }
+
+    /// A cluster that is wiped keeps its id, which is a hash of its flags.
+    fn position(&self) -> Position {
+        Position {
+            cluster: ClusterId::new(self.restored_at.into()),
+            index: Index::new(self.index),
+            newest: None,
+        }
+    }
+}
+
+struct World {
+    random: Random,
+    now: u64,
+    /// `None` while the server is down.
+    servers: Vec<Option<Data>>,
+    copies: Vec<Data>,
+    session: Session<()>,
+    /// The data that the mirror has, or has in its cache.
+    content: Data,
+}
+
+fn new_session(seed: u64) -> Session<()> {
+    let addresses = (1..=3).map(|port| format!("member:{port}").parse().unwrap()).collect();
+    Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(0), seed)
+}
+
+impl World {
+    /// Changes one server, and ends the mirror's connection or its program.
+    fn operate(&mut self) {
+        self.copies.extend(self.servers.iter().flatten().cloned());
+        let copy = self.copies[self.random.below(self.copies.len() as u64) as usize].clone();
+        let server = self.random.below(3) as usize;
+        self.servers[server] = match self.random.below(5) {
+            0 => None,
+            1 => Some(Data::empty(self.now)),
+            2 => Some(copy.restored(self.now)),
+            3 => Some(copy),
+            _ => Some(self.content.clone()),
+        };
+        // A busy store passes any index sooner or later.
+        if let Some(data) = &mut self.servers[server]
+            && self.random.one_in(2)
+        {
+            data.index += self.random.below(500);
+        }
+
+        self.session.broke(time(self.now), Setback::Passing(String::new()));
+        if self.session.position().is_some() && self.servers[server].is_some() && self.random.one_in(8) {
+            let lineage = self.session.lineage().cloned();
+            self.session = new_session(self.now);
+            self.session.set_cache_position(self.content.position(), lineage);
+        }
+    }
+
+    fn has_successor(&self) -> bool {
+        self.servers.iter().flatten().any(|data| data.continues(&self.content))
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..SETTLING_TIME / STEP {
+            self.now += STEP;
+            while let Some(attempt) = self.session.attempt(time(self.now)) {
+                self.respond(attempt);
+            }
+        }
+        let problem = self.session.problem();
+        assert_eq!(problem.is_none(), self.has_successor(), "{problem:?}");
+        assert!(self.session.position().is_some(), "a program that restarts takes any data");
+    }
+
+    fn respond(&mut self, attempt: Attempt) {
+        let now = time(self.now);
+        let Some(data) = self.servers[usize::from(port_of(&attempt) - 1)].clone() else {
+            self.session.attempted(now, attempt, Err(Setback::Passing(String::new())));
+            return;
+        };
+        let position = data.position();
+        let mut greeting = greeting(data.index, true);
+        greeting.welcome.cluster = position.cluster;
+        greeting.lineage = Some(data.lineage.clone());
+        if !self.session.attempted(now, attempt, Ok(greeting)) {
+            return;
+        }
+
+        let may_take_any = self.session.position().is_none() && !self.has_successor();
+        assert!(may_take_any || data.continues(&self.content), "{data:?} replaces {:?}", self.content);
+        self.content = data;
+        self.session.accept_position(position, true).unwrap();
+        self.session.reached(now, position);
+        let time = Timestamp::new(self.now);
+        let frame =
+            Changes { changes: Vec::new(), position: Some(position), time, has_leader: true, version: 3 };
+        self.session.heard(now, &frame);
+    }
+}
+
+fn a_mirror_follows_only_the_successors_of_its_data(count: u64) {
+    for seed in seeds(0..count) {
+        println!("seed {seed}");
+        let first = Data::empty(1);
+        let mut world = World {
+            random: Random(seed),
+            now: 1,
+            servers: vec![Some(first.clone()); 3],
+            copies: Vec::new(),
+            session: new_session(seed),
+            content: first,
+        };
+        world.settle();
+        for _ in 0..30 {
+            world.operate();
+            world.settle();
+        }
+    }
+}
+
+quick_and_long!(a_mirror_follows_only_the_successors_of_its_data, 50, 2_000);
