@@ -331,6 +331,7 @@ pub mod internals {
     }
     /// Whose data a process has.
     pub mod lineage {
+        pub use crate::engine::{NewHistory, backup_of};
         pub use crate::lineage::*;
         pub use crate::model::lineage::*;
         pub use crate::model::term_history::*;

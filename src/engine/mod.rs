@@ -53,6 +53,7 @@ pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_U
 #[cfg(feature = "connect")]
 pub(crate) use mirror::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
+pub use offline::new_history::{NewHistory, backup_of};
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;
 pub(crate) use result::pending::sealed::FromWriteResult;

@@ -120,7 +120,7 @@ impl ClusterRecovery {
     ///
     /// Errors of the disk. In any case, the directory is either unchanged or completely recovered.
     pub fn recover(self) -> Result<BackupInfo, Error> {
-        Ok(self.directory.recover()?.into())
+        Ok(self.directory.recover(engine::NewHistory::draw())?.into())
     }
 }
 

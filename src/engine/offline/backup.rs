@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::load::recover_committed;
+use super::new_history::NewHistory;
 use super::restored_index::{restored_index, restored_revision};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
-use crate::engine::ids::{FIRST_MEMBER, random, random_cluster};
+use crate::engine::ids::FIRST_MEMBER;
 use crate::error::Error;
 use crate::lineage::stop_file;
 use crate::model::codec;
@@ -21,7 +22,7 @@ use crate::replica::Recovered;
 use crate::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
 use crate::wal::{
     self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
-    Wal, WalConfig,
+    Wal, WalError,
 };
 
 /// Summary of a backup or of a data directory.
@@ -71,20 +72,31 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
-    let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) = read_backup(reader)?;
+    restore_as(NewHistory::draw(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
+}
+
+/// Does the work of [`restore`]. The disk is opened only after the backup was read, so that a damaged backup creates no
+/// directory.
+pub(super) fn restore_as(
+    new: NewHistory,
+    reader: impl Read,
+    open_disk: impl FnOnce() -> Result<Arc<dyn Disk>, WalError>,
+) -> Result<BackupFacts, Error> {
+    let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
+        snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, new.now)?;
     // The new cluster may get members of earlier versions.
     edits.was_signed = false;
     // The snapshot covers one entry that was never written, and the log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
-    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(path, true)?);
+    let disk = open_disk()?;
     // An interrupted restore may have left this snapshot. It is written again.
     let is_empty = wal::snapshots(&disk)?.iter().all(|&index| index == last.index);
     if !is_empty || Recovery::scan(Arc::clone(&disk))?.identity().is_some() {
-        let what = format!("{} holds a store already", path.display());
+        let what = format!("{} holds a store already", disk.path("").display());
         return Err(Error::Backup { what, source: None });
     }
     stop_file::clear(&*disk)?;
-    let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
+    let identity = Identity { cluster: new.cluster, member: FIRST_MEMBER };
     let time = tree.time();
     let meta = SnapshotMeta { index: restored_index(tree.index(), backed_up, time), time };
     tree.raise_revision(restored_revision(tree.revision(), backed_up, time));
@@ -102,8 +114,7 @@ pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Err
     };
     let header = content.header(SnapshotKind::Snapshot, identity, last, Membership::alone(FIRST_MEMBER));
     wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
-    let config = WalConfig { segment_bytes: StoreConfig::default().segment_bytes, salt_seed: random() };
-    Wal::create(disk, config, identity, Some(last))?.close()?;
+    Wal::create(disk, new.wal, identity, Some(last))?.close()?;
     Ok(BackupFacts { identity, meta, files })
 }
 
@@ -112,7 +123,7 @@ pub(crate) fn verify_directory(path: &Path) -> Result<BackupFacts, Error> {
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(path)?);
     let recovery = Recovery::scan(Arc::clone(&disk))?;
     let Some(identity) = recovery.identity() else {
-        return Err(Error::Log(wal::WalError::NoLog { path: path.to_owned() }));
+        return Err(Error::Log(WalError::NoLog { path: path.to_owned() }));
     };
     let (Recovered { tree, .. }, _) = recover_committed(&disk, &recovery, &StoreConfig::default())?;
     let meta = SnapshotMeta { index: tree.index(), time: tree.time() };

@@ -2,5 +2,6 @@
 
 pub(super) mod backup;
 pub(super) mod load;
+pub(super) mod new_history;
 pub(super) mod recover;
 pub(super) mod restored_index;

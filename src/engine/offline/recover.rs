@@ -15,15 +15,14 @@ use std::sync::atomic::AtomicBool;
 
 use super::backup::BackupFacts;
 use super::load::recover;
+use super::new_history::NewHistory;
 use super::restored_index::{restored_index, restored_revision};
 use crate::engine::StoreConfig;
-use crate::engine::clock::Clock;
-use crate::engine::ids::{random, random_cluster};
 use crate::error::Error;
 use crate::lineage::stop_file;
 use crate::model::dedup::AppliedProposals;
 use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
-use crate::model::ids::{MemberId, Timestamp};
+use crate::model::ids::MemberId;
 use crate::model::term_history::TermHistory;
 use crate::replica::Recovered;
 use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
@@ -93,7 +92,7 @@ impl RecoverableDirectory {
     }
 
     /// Turns the directory into a new cluster of one, with a new id. The tree's index jumps ahead.
-    pub(crate) fn recover(self) -> Result<BackupFacts, Error> {
+    pub(crate) fn recover(self, new: NewHistory) -> Result<BackupFacts, Error> {
         let Self {
             disk,
             recovery,
@@ -106,7 +105,7 @@ impl RecoverableDirectory {
             meta,
         } = self;
         recovery.remove_unfinished()?;
-        let identity = Identity { cluster: random_cluster(), member };
+        let identity = Identity { cluster: new.cluster, member };
         let term = last.term.max(hard_state.term);
         // The snapshot covers one entry that was never written, so its file name differs from all existing
         // snapshots.
@@ -114,7 +113,7 @@ impl RecoverableDirectory {
         let membership = alone(member, &membership);
         let mut applied_proposals = AppliedProposals::default();
         applied_proposals.follow(&membership);
-        let now = Clock::start(Timestamp::default()).now();
+        let now = new.now;
         let meta = SnapshotMeta { index: restored_index(meta.index, meta.time, now), ..meta };
         tree.raise_revision(restored_revision(tree.revision(), meta.time, now));
         let files = tree.file_count();
@@ -133,7 +132,7 @@ impl RecoverableDirectory {
         wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
         let hard_state =
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };
-        recovery.replace_log(random(), identity, hard_state, last)?.close()?;
+        recovery.replace_log(new.wal.salt_seed, identity, hard_state, last)?.close()?;
         // Only now, so that an interrupted recovery does not let the former member back in.
         stop_file::clear(&*disk)?;
         for old in wal::snapshots(&disk)?.into_iter().filter(|index| *index != last.index) {
