@@ -56,6 +56,9 @@ pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decisio
     if own.profile.phase == Phase::Leaderless {
         return Decision::Wait(why_no_leader(own, config, replies));
     }
+    if own.profile.phase == Phase::Empty && own.is_leader_overdue {
+        return Decision::Wait(WaitReason::NoData { directory: config.directory.clone() });
+    }
     Decision::Serve
 }
 

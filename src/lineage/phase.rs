@@ -130,6 +130,12 @@ impl PhaseTracker {
         RunningTime(self.now * 100 / self.election_ticks)
     }
 
+    /// Whether this member has run without a leader for longer than an election takes.
+    #[must_use]
+    pub fn is_leader_overdue(&self) -> bool {
+        self.now - self.leader_seen_at.unwrap_or(0) >= LEADERLESS_TIMEOUTS * self.election_ticks
+    }
+
     /// Notes that this member would have to stop if `claim` is true.
     pub fn note_rival(&mut self, claim: RivalClaim) {
         if let Some((_, last)) = self.rivals.get_mut(&claim.boot) {

@@ -16,6 +16,8 @@ pub struct OwnState {
     pub is_bootstrapping: bool,
     /// Whether the cluster has removed it after a long absence, so that it has to join again.
     pub is_forgotten: bool,
+    /// Whether it has had no leader for longer than an election takes. The phase of an empty member does not show that.
+    pub is_leader_overdue: bool,
     /// See [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
     pub rival_claims: Vec<RivalClaim>,
     /// The index that a restore would have given at the time of its last change. Versions before 0.4 record no ancestors,

@@ -20,6 +20,11 @@ pub enum WaitReason {
     NotAdded(String),
     /// A member that its cluster has forgotten reaches no member that could add it again.
     NoMemberToRejoin,
+    /// A member has begun or joined a cluster, but no leader has sent it any data.
+    NoData {
+        /// This member's directory.
+        directory: PathBuf,
+    },
     /// A member with data has no leader.
     NoMajority {
         /// Names of the voters that take no part.
@@ -66,6 +71,12 @@ impl fmt::Display for WaitReason {
             Self::NoMemberToRejoin => f.write_str(
                 "waiting for a member with a leader that adds this one again; start the other members, or start this one \
                  with the address of one that runs",
+            ),
+            Self::NoData { directory } => write!(
+                f,
+                "waiting for a leader to send this member its first data; start the other members; if their cluster was \
+                 replaced or has removed this member, delete {} and start with setting `join`",
+                shell_word(directory)
             ),
             Self::NoMajority { missing, .. } if missing.is_empty() => f.write_str(
                 "waiting for the voters to elect a leader; if that lasts, check their disks with `spinney cluster-health`",

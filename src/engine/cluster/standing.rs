@@ -87,6 +87,7 @@ impl Standing {
             // Once the check has ended, late replies no longer count, even while its result is not durable yet.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
+            is_leader_overdue: self.phases.is_leader_overdue(),
             rival_claims: self.phases.rival_claims(),
         }
     }
