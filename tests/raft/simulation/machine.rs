@@ -125,6 +125,8 @@ pub struct Machine {
     pub watchers: Vec<Watcher>,
     /// Greatest position that its log has ever had.
     pub highest: LogIndex,
+    /// Commit index that was last written to the log in a record of its own.
+    pub recorded_commit: LogIndex,
     /// Time since which the process leads with a full log although others have space.
     pub full_leader_since: Option<Time>,
     /// State of this process at its last event.
@@ -167,6 +169,7 @@ impl Machine {
             wall_ms: 0,
             stopped: false,
             watchers: Vec::new(),
+            recorded_commit: LogIndex::default(),
             highest: LogIndex::default(),
             full_leader_since: None,
             seen: super::invariants::Seen::default(),

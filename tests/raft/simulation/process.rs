@@ -66,9 +66,21 @@ impl World {
         for _ in 0..ticks {
             if self.is_running(place, process) {
                 self.machines[place.0].ticks += 1;
+                self.record_commit_index(place);
                 self.step(place, Input::Tick);
+                self.check_no_false_alarm(place);
                 self.tick_voters(place);
             }
+        }
+    }
+
+    /// Sometimes writes a new commit index to the log, as the engine does when writes pause.
+    fn record_commit_index(&mut self, place: Place) {
+        let machine = &mut self.machines[place.0];
+        let Some(replica) = &mut machine.replica else { return };
+        if machine.ticks.is_multiple_of(8) && machine.recorded_commit != replica.raft().committed() {
+            machine.recorded_commit = replica.raft().committed();
+            replica.record_commit_index();
         }
     }
 

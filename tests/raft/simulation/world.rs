@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use spinney::internals::entry::Membership;
+use spinney::internals::lineage::DataSummary;
 use spinney::internals::replica::{BackgroundJob, ReplicaConfig, StartMode, SyncJob};
 use spinney::internals::wal::SimulatedDisk;
 use spinney::{ClusterId, MemberId, Term};
@@ -93,6 +94,8 @@ pub struct World {
     pub(super) log_time: super::log_time::Seen,
     pub(super) statements: Statements,
     pub(super) fresh_answers: FreshAnswers,
+    /// Summaries of the data that members had at earlier times.
+    pub(super) summaries: Vec<DataSummary>,
     /// Random numbers for optional checks.
     pub(super) checks: Random,
     /// One commit in this number is looked for on the disks.
@@ -147,6 +150,7 @@ impl World {
             log_time: super::log_time::Seen::default(),
             statements: Statements::default(),
             fresh_answers: FreshAnswers::default(),
+            summaries: Vec::new(),
             checks: Random::stream(plan.seed, "checks"),
             check_every: 8,
             power_loss_odds: [20, 100, 1_000][(plan.seed % 3) as usize],
