@@ -1,5 +1,5 @@
 //! Tests of the consensus core and the replicated state, without threads, clocks and sockets: scripts, random
-//! inputs, exhaustive search, and the simulator of whole clusters.
+//! inputs, exhaustive search, the simulator of whole clusters, and the model of an operator's actions.
 //!
 //! A test belongs here if a script or a seed decides everything that happens.
 
@@ -7,10 +7,12 @@
 
 mod cores;
 mod exhaustive;
+mod lineage;
 mod log_time;
 #[path = "../support/model/mod.rs"]
 #[allow(dead_code, reason = "tests/api plays the model against the tree")]
 mod model;
+mod operators;
 mod partial_graphs;
 mod random;
 mod replica;

@@ -1,0 +1,270 @@
+//! `decide` for each meeting of two members: all relations, phases and settings, and whichever of them asks.
+
+use spinney::internals::BootId;
+use spinney::internals::entry::LogPosition;
+use spinney::internals::lineage::{
+    DataSummary, Decision, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply, ReplySource,
+    RivalClaim, RunningTime, StopKind, Target, WaitReason, decide,
+};
+use spinney::internals::raft::InitialMemberReply;
+use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
+
+use super::mark;
+
+/// The cluster that the setting `peers` describes.
+const CONFIGURED: ClusterId = ClusterId::new(7);
+
+/// Data, and the truth about where it came from.
+#[derive(Clone, Debug)]
+struct Data {
+    /// Data of different families has no common history.
+    family: char,
+    /// Within a family, the order of the restores.
+    generation: u64,
+    summary: DataSummary,
+}
+
+fn all_data() -> Vec<Data> {
+    let created = |family, cluster, lineage, leader_time| {
+        let second_term = mark(2, 5, leader_time);
+        let mut summary = DataSummary {
+            cluster,
+            lineage,
+            index: Index::new(9),
+            term: second_term.id.term,
+            applied: second_term.id,
+            ..DataSummary::default()
+        };
+        summary.terms.push(mark(1, 1, 1));
+        summary.terms.push(second_term);
+        Data { family, generation: 0, summary }
+    };
+    let restored = |parent: &Data, generation: u64| {
+        let cluster = ClusterId::new((100 - generation).into());
+        let lineage = parent.summary.lineage.descendant(cluster, Timestamp::new(100 + generation));
+        Data { generation, ..created(parent.family, cluster, lineage, 10) }
+    };
+    let stamped = |stamp| Lineage::stamped(CONFIGURED, stamp, Timestamp::new(stamp));
+    let alone = |family, id| created(family, ClusterId::new(id), Lineage::of_cluster(ClusterId::new(id)), 10);
+
+    let original = created('a', CONFIGURED, stamped(1), 10);
+    let fork = created('a', CONFIGURED, stamped(1), 11);
+    let child = restored(&original, 1);
+    let second_child = restored(&original, 2);
+    let grandchild = restored(&child, 3);
+    let after_wipe = created('b', CONFIGURED, stamped(2), 10);
+    let restored_stranger = restored(&after_wipe, 4);
+    vec![
+        original,
+        fork,
+        child,
+        second_child,
+        grandchild,
+        after_wipe,
+        restored_stranger,
+        alone('c', 20),
+        alone('d', 21),
+    ]
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Settings {
+    /// It names no other member.
+    None,
+    /// The setting `peers` names the members of its cluster.
+    Peers,
+    /// It is alone, although it has the setting `peers`.
+    UnusedPeers,
+    /// It is alone, although it has the setting `join`.
+    UnusedJoin,
+}
+
+#[derive(Debug)]
+struct Member {
+    data: Data,
+    state: OwnState,
+}
+
+impl Member {
+    fn new(id: u64, data: &Data, phase: Phase, settings: Settings) -> Self {
+        let member = MemberId::new(id);
+        let mut profile = Profile {
+            member,
+            boot: BootId::new(id),
+            addresses: vec![format!("m{id}")],
+            is_outside_settings: matches!(settings, Settings::UnusedPeers | Settings::UnusedJoin),
+            phase,
+            running_time: RunningTime(1_000),
+            data: data.summary.clone(),
+            members: [(member, KnownMember::default())].into(),
+            ..Profile::default()
+        };
+        if matches!(settings, Settings::Peers | Settings::UnusedPeers) {
+            profile.configured = Some((CONFIGURED, member));
+        }
+        if phase == Phase::Empty {
+            // A term says nothing about data.
+            profile.data =
+                DataSummary { cluster: data.summary.cluster, term: 99.into(), ..DataSummary::default() };
+            profile.bootstrap = Some(InitialMemberReply::Position(LogPosition::default()));
+        }
+        // The other member has claimed to serve long ago already.
+        let rival_claims = [1, 2].map(|id| RivalClaim { boot: BootId::new(id), at: RunningTime(0) }).to_vec();
+        Self {
+            data: data.clone(),
+            state: OwnState {
+                profile,
+                rival_claims,
+                restored_index: Index::new(RESTORE_INDEX_JUMP),
+                ..OwnState::default()
+            },
+        }
+    }
+
+    fn phase(&self) -> Phase {
+        self.state.profile.phase
+    }
+
+    fn reply(&self, source: &ReplySource) -> [Reply; 1] {
+        [Reply { source: source.clone(), ..Reply::told(self.state.profile.clone()) }]
+    }
+
+    /// Returns why this member stops for `other`, if that keeps up its claim.
+    fn stop_for(&self, other: &Self, source: &ReplySource) -> Option<StopKind> {
+        match decide(&self.state, &JoinConfig::default(), &other.reply(source)) {
+            Decision::Retire(reason) => Some(reason.kind()),
+            _ => None,
+        }
+    }
+
+    fn supersedes(&self, other: &Self) -> bool {
+        self.data.family == other.data.family && self.data.generation > other.data.generation
+    }
+
+    /// Whether the setting `peers` of this member leads clients to `other`.
+    fn describes(&self, other: &Self) -> bool {
+        self.state.profile.configured.is_some()
+            && (other.state.profile.configured.is_some() || matches!(other.data.family, 'a' | 'b'))
+    }
+}
+
+fn all_members(id: u64, phases: &[Phase]) -> Vec<Member> {
+    let mut members = Vec::new();
+    for data in all_data() {
+        let mut all_settings = vec![Settings::None, Settings::Peers];
+        if data.summary.cluster != CONFIGURED {
+            all_settings.extend([Settings::UnusedPeers, Settings::UnusedJoin]);
+        }
+        for settings in all_settings {
+            members.extend(phases.iter().map(|phase| Member::new(id, &data, *phase, settings)));
+        }
+    }
+    members
+}
+
+const RUNNING: &[Phase] = &[Phase::Starting, Phase::Leaderless, Phase::Electing, Phase::Serving];
+
+/// Checks each pair of members in these phases, with each way in which the first can have heard of the second.
+fn for_all_meetings(own: &[Phase], theirs: &[Phase], holds: impl Fn(&Member, &Member, &ReplySource) -> bool) {
+    let configured = Target { is_configured: true, founder: Some(MemberId::new(2)), ..Target::at("m2") };
+    let sources = [ReplySource::Told, ReplySource::Asked(Target::at("m2")), ReplySource::Asked(configured)];
+    let others = all_members(2, theirs);
+    for one in &all_members(1, own) {
+        for other in &others {
+            for source in &sources {
+                assert!(holds(one, other, source), "{one:?}\nmeets {other:?}\nby {source:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_empty_member_stops_no_member_with_data() {
+    for_all_meetings(RUNNING, &[Phase::Empty], |one, empty, source| one.stop_for(empty, source).is_none());
+}
+
+#[test]
+fn of_two_relatives_only_the_superseded_one_stops() {
+    for_all_meetings(RUNNING, &[RUNNING, &[Phase::Stopped]].concat(), |one, other, source| {
+        let stop = one.stop_for(other, source);
+        if one.supersedes(other) || one.data.summary == other.data.summary {
+            return stop.is_none();
+        }
+        (stop == Some(StopKind::Superseded)) == other.supersedes(one)
+    });
+}
+
+#[test]
+fn two_members_never_stop_for_each_other() {
+    for_all_meetings(RUNNING, RUNNING, |one, other, source| {
+        one.stop_for(other, source).is_none() || other.stop_for(one, &ReplySource::Told).is_none()
+    });
+}
+
+#[test]
+fn at_most_one_side_serves() {
+    for_all_meetings(&[Phase::Starting, Phase::Serving], &[Phase::Serving], |one, other, source| {
+        let has_same_id = one.data.summary.cluster == other.data.summary.cluster;
+        let is_one_store = has_same_id
+            || one.data.family == other.data.family
+            || one.describes(other)
+            || other.describes(one);
+        // Only members of one cluster greet each other. In any other meeting, one of the two has asked.
+        let answered = match source {
+            ReplySource::Told if !has_same_id => ReplySource::Asked(Target::at("m1")),
+            _ => ReplySource::Told,
+        };
+        let do_both_serve = one.stop_for(other, source).is_none() && other.stop_for(one, &answered).is_none();
+        !do_both_serve || !is_one_store || one.data.summary == other.data.summary
+    });
+}
+
+#[test]
+fn a_cluster_that_serves_continues_beside_strangers_and_forks_that_do_not() {
+    let not_serving = [Phase::Starting, Phase::Leaderless, Phase::Electing, Phase::Stopped];
+    for_all_meetings(&[Phase::Serving, Phase::Electing], &not_serving, |one, other, source| {
+        let has_run_alone = one.state.profile.is_outside_settings && one.data.generation == 0;
+        has_run_alone || other.supersedes(one) || one.stop_for(other, source).is_none()
+    });
+}
+
+#[test]
+fn a_running_member_waits_until_a_fork_repeats_its_claim() {
+    for_all_meetings(&[Phase::Leaderless, Phase::Serving], &[Phase::Serving], |one, other, source| {
+        let state = OwnState { rival_claims: Vec::new(), ..one.state.clone() };
+        let at_first = decide(&state, &JoinConfig::default(), &other.reply(source));
+        one.stop_for(other, source) != Some(StopKind::Forked)
+            || matches!(at_first, Decision::Wait(WaitReason::Contested { .. }))
+    });
+}
+
+#[test]
+fn a_forgotten_member_joins_only_a_serving_member_with_its_data() {
+    for_all_meetings(&[Phase::Leaderless], RUNNING, |one, other, source| {
+        let state = OwnState { is_forgotten: true, ..one.state.clone() };
+        let joins = matches!(decide(&state, &JoinConfig::default(), &other.reply(source)), Decision::Join(_));
+        joins == (other.phase() == Phase::Serving && one.data.summary == other.data.summary)
+    });
+}
+
+#[test]
+fn an_empty_member_begins_no_cluster_beside_a_restored_one() {
+    let mut empty = Member::new(1, &all_data()[0], Phase::Empty, Settings::Peers).state;
+    empty.is_bootstrapping = true;
+    empty.profile.addresses.clear();
+    for restored in all_members(2, RUNNING).iter().filter(|member| member.data.generation > 0) {
+        for waits_for_peers in [false, true] {
+            let config = JoinConfig { waits_for_peers, ..JoinConfig::default() };
+            let is_right =
+                match decide(&empty, &config, &restored.reply(&ReplySource::Asked(Target::at("m2")))) {
+                    Decision::Retire(reason) => !waits_for_peers && reason.kind() == StopKind::MustRejoin,
+                    Decision::Join(addresses) => {
+                        waits_for_peers && restored.phase() == Phase::Serving && addresses == ["m2"]
+                    }
+                    Decision::Wait(_) => waits_for_peers && restored.phase() != Phase::Serving,
+                    Decision::Bootstrap(_) | Decision::Serve => false,
+                };
+            assert!(is_right, "{restored:?} with {config:?}");
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The pure functions of `src/lineage`, for all small inputs. `operators` tests them together with replicas.
+
+mod decisions;
+mod encoding;
+mod forks;
+
+use spinney::internals::entry::EntryId;
+use spinney::internals::lineage::EntryMark;
+use spinney::{LogIndex, Term, Timestamp};
+
+fn mark(term: u64, index: u64, time: u64) -> EntryMark {
+    EntryMark {
+        time: Timestamp::new(time),
+        id: EntryId { term: Term::new(term), index: LogIndex::new(index) },
+    }
+}

@@ -1,0 +1,213 @@
+//! The faults of a run, and the actions of its operator.
+
+use spinney::internals::lineage::{NewHistory, backup_of};
+use spinney::internals::raft::Change;
+use spinney::{ClusterId, Error};
+
+use super::start::wal_config;
+use super::world::{Directory, MACHINES, NotRunning, SPARE, World, clock, first_config, joining_config};
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Operator {
+    /// Changes the members, but leaves the disks of members alone.
+    Careful,
+    /// Also wipes, copies, restores and recovers at any moment.
+    Reckless,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Crash,
+    LosePower,
+    SwitchOff,
+    Freeze,
+    Partition,
+    Heal,
+    Compact,
+    Remove,
+    Wipe,
+    GoBack,
+    CopyToSpare,
+    Restore,
+    Recover,
+}
+
+use Action::*;
+
+const ORDINARY: &[Action] = &[Crash, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
+
+/// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to fork.
+const TAMPERING: [&[Action]; 4] = [
+    &[Wipe, GoBack, CopyToSpare, Restore, Recover],
+    &[GoBack, GoBack, GoBack, CopyToSpare],
+    &[Wipe, Wipe, GoBack],
+    &[Wipe, Restore, Recover],
+];
+
+impl World {
+    /// Carries out one random action on some of the machines, and lets some time pass.
+    pub(super) fn act(&mut self, operator: Operator) {
+        let (chosen, others): (Vec<_>, Vec<_>) = (0..MACHINES).partition(|_| self.random.chance(600));
+        let mut ticks = self.random.exponential(40);
+        let mut choices = ORDINARY;
+        if operator == Operator::Reckless {
+            self.take_copies();
+            if self.random.one_in(3) {
+                self.truth.has_tampered = true;
+                choices = TAMPERING[self.seed as usize % TAMPERING.len()];
+                ticks += self.random.below(150);
+                if self.random.one_in(2) {
+                    self.carry_out(Heal, &chosen);
+                }
+                // Most harm is done while the machines that know better are away.
+                let absence = *self.random.pick(&[SwitchOff, Freeze, Partition, Heal]);
+                self.carry_out(absence, &others);
+            }
+        }
+        match *self.random.pick(choices) {
+            action @ (Remove | CopyToSpare | Restore | Recover) => {
+                let at = self.random.below(SPARE as u64) as usize;
+                self.carry_out(action, &[at]);
+            }
+            action => self.carry_out(action, &chosen),
+        }
+        self.pass(ticks);
+    }
+
+    fn carry_out(&mut self, action: Action, machines: &[usize]) {
+        self.truth.log(format!("{action:?} {machines:?}"));
+        let copies_back = self.random.exponential(2) as usize;
+        for &at in machines {
+            match action {
+                Crash => self.kill(at),
+                LosePower => self.lose_power(at),
+                SwitchOff => {
+                    self.lose_power(at);
+                    self.machines[at].is_off = true;
+                }
+                Freeze => self.machines[at].is_frozen = true,
+                Partition => self.machines[at].side = self.truth.now,
+                Heal => self.heal(at),
+                Compact => {
+                    self.with_process(at, |process, truth, _| process.take_snapshot(truth));
+                }
+                Remove => self.remove(at),
+                Wipe => {
+                    self.replace_directory(at, Directory::default());
+                    self.machines[at].config = first_config(at, self.waits_for_peers);
+                }
+                GoBack => {
+                    let moment = self.old_copies.len().saturating_sub(2 + copies_back);
+                    self.replace_directory(at, self.old_copies[moment][at].copy());
+                }
+                CopyToSpare => self.copy_to_spare(at),
+                Restore => self.restore(at),
+                Recover => self.recover(at),
+            }
+        }
+    }
+
+    pub(super) fn heal(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        machine.is_off = false;
+        machine.is_frozen = false;
+        machine.side = 0;
+    }
+
+    /// Follows the advice in the messages of most stopped members: empties their directories, and lets them join.
+    pub(super) fn replace_stopped_members(&mut self) {
+        for at in 0..MACHINES {
+            if matches!(self.machines[at].last_message, Some(NotRunning::Stopped(_)))
+                && !self.random.one_in(4)
+            {
+                self.truth.log(format!("m{at} is emptied, and gets the setting `join`"));
+                self.replace_directory(at, Directory::default());
+                self.machines[at].config = joining_config(at);
+            }
+        }
+        self.pass(60);
+    }
+
+    fn take_copies(&mut self) {
+        self.old_copies.push(self.machines.each_ref().map(|machine| machine.directory.copy()));
+        let at = self.any_machine();
+        if let Some(process) = self.awake(at)
+            && process.facts().has_data
+        {
+            let backup = backup_of(&process.replica, clock(at, self.truth.now).wall).unwrap();
+            self.backups.push((process.directory.history.unwrap(), backup));
+        }
+    }
+
+    fn lose_power(&mut self, at: usize) {
+        let disk = self.machines[at].directory.disk.power_loss(self.random.next());
+        self.machines[at].directory.disk = disk;
+        self.kill(at);
+    }
+
+    fn replace_directory(&mut self, at: usize, directory: Directory) {
+        self.machines[at].directory = directory;
+        self.machines[at].is_off = false;
+        self.kill(at);
+    }
+
+    /// Asks each leader to remove the member on a machine, whether that runs or not.
+    fn remove(&mut self, at: usize) {
+        let name = self.machines[at].config.name.clone();
+        for asked in 0..MACHINES {
+            self.with_process(asked, |process, truth, _| {
+                let contacts = &process.replica.raft().membership().contacts;
+                if process.is_leader()
+                    && let Some((&member, _)) = contacts.iter().find(|(_, known)| known.name == name)
+                {
+                    process.change_members(vec![Change::Remove(member)], truth);
+                }
+            });
+        }
+    }
+
+    fn copy_to_spare(&mut self, at: usize) {
+        if self.machines[at].directory.has_writes {
+            self.replace_directory(SPARE, self.machines[at].directory.copy());
+            self.machines[SPARE].config = self.machines[at].config.clone();
+            self.machines[SPARE].is_installed = true;
+        }
+    }
+
+    fn restore(&mut self, at: usize) {
+        if self.backups.is_empty() {
+            return;
+        }
+        let (parent, backup) = self.random.pick(&self.backups).clone();
+        let directory =
+            Directory { history: Some(self.truth.begin_history(Some(parent))), ..Directory::default() };
+        self.new_history(at).restore(&backup, directory.shared_disk()).unwrap();
+        self.replace_directory(at, directory);
+        self.machines[at].is_installed = true;
+    }
+
+    fn recover(&mut self, at: usize) {
+        self.kill(at);
+        let mut directory = self.machines[at].directory.clone();
+        if !directory.has_writes {
+            return;
+        }
+        match self.new_history(at).recover(directory.shared_disk()) {
+            Err(Error::NothingToRecover { .. }) => return,
+            result => result.unwrap(),
+        }
+        directory.history = Some(self.truth.begin_history(directory.history));
+        directory.final_stop = None;
+        self.replace_directory(at, directory);
+    }
+
+    fn new_history(&mut self, at: usize) -> NewHistory {
+        // The step takes a tick, so that the clocks of all machines agree on the order of two steps.
+        self.truth.now += 1;
+        NewHistory {
+            cluster: ClusterId::new(self.random.next().into()),
+            now: clock(at, self.truth.now).wall,
+            wal: wal_config(self.random.next()),
+        }
+    }
+}

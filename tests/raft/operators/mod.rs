@@ -1,0 +1,98 @@
+//! A seeded model of what operators do to the disks of a cluster, under a supervisor that restarts whatever exits.
+//!
+//! Replicas, logs, restores, recoveries and all of `src/lineage` are the real ones. The engine needs threads and sockets,
+//! so `start`, `process` and `network` take its place. They have to follow `src/engine/cluster` when that changes.
+//!
+//! The model does not trust the product's lineage: `truth` records where the data of each directory came from, and
+//! `checks` judges each start, stop and message by that. The rules are:
+//!
+//! 1. An empty member never stops a member that has data.
+//! 2. Data that was restored or recovered later replaces its relatives, and never the other way round.
+//! 3. Strangers exchange no entries, and the side that serves continues.
+//! 4. A member follows a leader only if their writes agree, even after it was forgotten and has joined again.
+//! 5. When members with different writes find each other, one side stops, and lost writes are reported as a fork.
+//! 6. A member that does not serve says why.
+//!
+//! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events.
+
+mod actions;
+mod checks;
+mod network;
+mod process;
+mod start;
+mod truth;
+mod world;
+
+use spinney::internals::lineage::StopKind;
+
+use crate::support::quick_and_long;
+use crate::support::seeds;
+use actions::Operator;
+use truth::Mark;
+use world::World;
+
+/// Number of periods of faults in a run. After each, the cluster has to settle.
+const PERIODS: usize = 4;
+
+/// Situations that only a long sweep has to reach.
+const RARE_MARKS: [Mark; 3] = [Mark::Rejoined, Mark::ReportedLoss, Mark::Contested];
+const SEEDS_FOR_RARE_MARKS: u64 = 100;
+
+fn run(seed: u64, operator: Operator) -> World {
+    let mut world = World::new(seed);
+    world.settle();
+    for _ in 0..PERIODS {
+        for _ in 0..world.random.between(1, 6) {
+            world.act(operator);
+        }
+        world.settle();
+        world.replace_stopped_members();
+    }
+    world
+}
+
+/// Runs `count` seeds, which together have to reach the `expected` situations.
+fn sweep(count: u64, operator: Operator, expected: &[Mark]) {
+    let mut missing = expected.to_vec();
+    for seed in seeds(0..count) {
+        let world = run(seed, operator);
+        missing.retain(|mark| !world.truth.reached.contains(mark));
+    }
+    if count < SEEDS_FOR_RARE_MARKS {
+        missing.retain(|mark| !RARE_MARKS.contains(mark));
+    }
+    if seeds(0..count) == (0..count) {
+        assert_eq!(missing, [], "no seed has reached these situations");
+    }
+}
+
+fn ordinary_faults_raise_no_alarm(count: u64) {
+    let expected = [Mark::Joined, Mark::Rejoined, Mark::InstalledSnapshot, Mark::Stopped(StopKind::Removed)];
+    sweep(count, Operator::Careful, &expected);
+}
+quick_and_long!(ordinary_faults_raise_no_alarm, 8, 100);
+
+fn the_rules_hold_whatever_the_operator_does(count: u64) {
+    let expected = [
+        Mark::Stopped(StopKind::Removed),
+        Mark::Stopped(StopKind::LostData),
+        Mark::Stopped(StopKind::MustRejoin),
+        Mark::Stopped(StopKind::OtherCluster),
+        Mark::Stopped(StopKind::Superseded),
+        Mark::Stopped(StopKind::Forked),
+        Mark::Stopped(StopKind::RunsElsewhere),
+        Mark::StayedOut,
+        Mark::ReportedLoss,
+        Mark::Contested,
+        Mark::Rejoined,
+    ];
+    sweep(count, Operator::Reckless, &expected);
+}
+quick_and_long!(the_rules_hold_whatever_the_operator_does, 20, 200);
+
+#[test]
+fn a_run_depends_only_on_its_seed() {
+    let runs = [1, 1, 2].map(|seed| run(seed, Operator::Reckless).truth.events.clone());
+    assert_eq!(runs[0], runs[1]);
+    assert_ne!(runs[0], runs[2]);
+}
