@@ -1,7 +1,7 @@
 //! What a replica knows about single entries and terms of its log, so that members can compare their logs.
 
 use super::Replica;
-use crate::model::entry::{EntryId, LogAppend};
+use crate::model::entry::EntryId;
 use crate::model::ids::{BootId, MemberId};
 use crate::model::term_history::{EntryMark, TermHistory};
 use crate::wal::Reserve;
@@ -53,7 +53,7 @@ impl Replica {
             && wal.try_ensure_space(COMMIT_RECORD_BYTES, Reserve::Ordinary).unwrap_or(false)
         {
             // The index is only a hint, and a failed append changes nothing.
-            let _ = wal.append(&LogAppend { committed: self.raft.committed(), ..LogAppend::default() });
+            let _ = wal.append_commit_hint(self.raft.committed());
         }
     }
 }

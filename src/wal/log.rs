@@ -69,6 +69,8 @@ pub struct Wal {
     has_end_marker: bool,
     /// The record that is being encoded.
     buffer: Vec<u8>,
+    /// Start of the records of [`Wal::append_commit_hint`] at the end of the log, if it ends with any.
+    hints_from: Option<Position>,
     /// Repairs that recovery could not write to a full disk. They are written before the next record.
     pub(super) unrepaired: Vec<Repair>,
 }
@@ -139,6 +141,7 @@ impl Wal {
             payload_bytes_max: payload_space - record::HEADER_BYTES,
             has_end_marker,
             buffer: Vec::new(),
+            hints_from: None,
             unrepaired,
         }
     }
@@ -168,6 +171,15 @@ impl Wal {
         self.write(watermark)?;
         self.state = state;
         self.has_end_marker = false;
+        self.hints_from = None;
+        Ok(())
+    }
+
+    /// Appends a record that contains only the commit index, and for which the caller starts no sync.
+    pub fn append_commit_hint(&mut self, committed: LogIndex) -> Result<(), WalError> {
+        let hints_from = self.hints_from.unwrap_or(self.active.position());
+        self.append(&LogAppend { committed, ..LogAppend::default() })?;
+        self.hints_from = Some(hints_from);
         Ok(())
     }
 
@@ -223,7 +235,9 @@ impl Wal {
     /// Segments without other entries are recycled or removed once the mark is durable; [`Wal::spare_wanted`]
     /// returns the jobs.
     pub fn release(&mut self, upto: LogIndex) {
-        self.released = (upto.min(self.state.covered().index), self.active.position());
+        // Hints may stay unsynced until the next write, so the release must not wait for them.
+        let marked_before = self.hints_from.unwrap_or(self.active.position());
+        self.released = (upto.min(self.state.covered().index), marked_before);
     }
 
     pub(crate) fn release_segments(&mut self) {
