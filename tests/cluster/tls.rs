@@ -283,6 +283,7 @@ fn a_certificate_for_another_host_serves_an_existing_member_but_displaces_none()
     let cluster = store.cluster().unwrap();
     let claimed = member.cluster().unwrap().member_id();
     let identity = LocalIdentity { cluster: cluster.id(), member: claimed, boot: BootId::new(1) };
+    #[allow(clippy::disallowed_methods, reason = "the timeouts of sockets use the real clock")]
     let config = NetConfig { tls: Some(tls(&authority, "web")), ..NetConfig::new(Instant::now) };
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (impostor, _events) = Endpoint::start(listener, identity, None, config, || {}).unwrap();

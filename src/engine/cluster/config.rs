@@ -81,6 +81,10 @@ pub(crate) struct ClusterConfig {
 #[derive(Clone)]
 pub(crate) struct WaitListener(pub(crate) Arc<dyn Fn(&WaitReason) + Send + Sync>);
 
+// `Builder` has always had these traits. The listener only reports, so a panic leaves nothing half changed.
+impl std::panic::UnwindSafe for WaitListener {}
+impl std::panic::RefUnwindSafe for WaitListener {}
+
 impl fmt::Debug for WaitListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("WaitListener")
