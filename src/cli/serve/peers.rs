@@ -380,8 +380,7 @@ fn own_addresses(
     if serve.initial_cluster_state == ClusterState::New && !listed.is_empty() && listed != given {
         let listed = listed.iter().map(|address| encryption.url(address)).collect::<Vec<_>>().join(",");
         return Err(format!(
-            "this member has the URL {listed} in --initial-cluster, but {text} in --initial-advertise-peer-urls; \
-             use the same in both, or join with --initial-cluster-state existing"
+            "this member has the URL {listed} in --initial-cluster, but {text} in --initial-advertise-peer-urls"
         ));
     }
     Ok(given)
