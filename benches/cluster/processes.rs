@@ -18,10 +18,12 @@ const TRY: Duration = Duration::from_millis(25);
 /// Time to reconnect all members before the next leader fails.
 const REST: Duration = Duration::from_millis(500);
 
-/// Program of the servers. Both programs accept the same flags.
+/// Program of the servers. All programs accept the same flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Spinney,
+    /// The version of Spinney that `SPINNEY_EARLIER` names.
+    Earlier,
     Etcd,
 }
 
@@ -40,10 +42,24 @@ struct Member {
 }
 
 impl Kind {
+    /// The program that Spinney is compared with, and its name in the table.
+    pub(crate) fn baseline() -> (Self, &'static str) {
+        if std::env::var_os("SPINNEY_EARLIER").is_some() {
+            (Self::Earlier, "earlier")
+        } else {
+            (Self::Etcd, "etcd")
+        }
+    }
+
     fn command(self) -> Command {
         match self {
             Self::Spinney => {
                 let mut command = Command::new(env!("CARGO_BIN_EXE_spinney"));
+                command.arg("serve");
+                command
+            }
+            Self::Earlier => {
+                let mut command = Command::new(std::env::var_os("SPINNEY_EARLIER").unwrap_or_default());
                 command.arg("serve");
                 command
             }

@@ -1,4 +1,5 @@
-//! Rows about members in their own processes, compared with etcd if it is installed.
+//! Rows about members in their own processes, compared with etcd if it is installed, or with the earlier version of
+//! the program that `SPINNEY_EARLIER` names.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -17,6 +18,9 @@ const KEYS: usize = 1_000;
 
 /// Numbers of connections, each with the promised ratio to etcd.
 const PUTS: [(usize, f64); 3] = [(1, 2.0), (16, 2.5), (64, 3.0)];
+
+/// The aim for the ratio to an earlier version.
+const SHARE_OF_EARLIER: f64 = 0.97;
 
 const KILLED: &str = "a leader is killed: until the next write";
 const FROZEN: &str = "a leader is frozen: until the next write";
@@ -46,25 +50,25 @@ pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> R
 }
 
 fn put_row(connections: usize) -> String {
-    format!("HTTP PUT to three processes, {connections} connections; three etcd")
+    format!("HTTP PUT to three processes, {connections} connections; three {}", Kind::baseline().1)
 }
 
 struct Contestants {
     spinney: RefCell<Trio>,
-    etcd: Option<RefCell<Trio>>,
+    baseline: Option<RefCell<Trio>>,
 }
 
 impl Contestants {
     fn start(scratch: &Path) -> Result<Self> {
         let spinney = Trio::start(Kind::Spinney, scratch)?.ok_or("no spinney")?;
-        let etcd = Trio::start(Kind::Etcd, scratch)?;
-        if etcd.is_none() {
+        let baseline = Trio::start(Kind::baseline().0, scratch)?;
+        if baseline.is_none() {
             eprintln!("etcd is not installed: nothing is compared with it");
         }
-        for trio in [Some(&spinney), etcd.as_ref()].into_iter().flatten() {
+        for trio in [Some(&spinney), baseline.as_ref()].into_iter().flatten() {
             fill(trio.addresses()[0], KEYS)?;
         }
-        Ok(Self { spinney: RefCell::new(spinney), etcd: etcd.map(RefCell::new) })
+        Ok(Self { spinney: RefCell::new(spinney), baseline: baseline.map(RefCell::new) })
     }
 
     /// Measures both clusters in turns.
@@ -75,17 +79,18 @@ impl Contestants {
     ) -> Result<[(Series, Option<Series>); VALUES]> {
         let turn = |trio: &RefCell<Trio>| turn(&mut trio.borrow_mut());
         let spinney: Turn<'_, VALUES> = Box::new(|| turn(&self.spinney));
-        let Some(etcd) = &self.etcd else {
+        let Some(baseline) = &self.baseline else {
             let [spinney] = in_turns(rounds, [spinney])?;
             return Ok(spinney.map(|series| (series, None)));
         };
-        let [spinney, etcd] = in_turns(rounds, [spinney, Box::new(|| turn(etcd))])?;
-        let mut etcd = etcd.into_iter();
-        Ok(spinney.map(|series| (series, etcd.next())))
+        let [spinney, baseline] = in_turns(rounds, [spinney, Box::new(|| turn(baseline))])?;
+        let mut baseline = baseline.into_iter();
+        Ok(spinney.map(|series| (series, baseline.next())))
     }
 
     /// Measures the rate of writes, and the processor time of the whole machine for each.
     fn puts(&self, options: &Options, connections: usize, times: f64, what: String) -> Result<[Row; 3]> {
+        let times = if Kind::baseline().0 == Kind::Earlier { SHARE_OF_EARLIER } else { times };
         let requests: Vec<Vec<u8>> = (0..KEYS).map(put).collect();
         // In this time, the slowest cluster completes a few hundred writes.
         let slice = options.slice.max(Duration::from_millis(300));
@@ -134,7 +139,13 @@ impl Contestants {
             reach,
         };
         Ok([
-            Row { what: format!("{what}; etcd"), unit, spinney, limit, reach: Reach::AtMost(median) },
+            Row {
+                what: format!("{what}; {}", Kind::baseline().1),
+                unit,
+                spinney,
+                limit,
+                reach: Reach::AtMost(median),
+            },
             highest,
         ])
     }
