@@ -80,7 +80,7 @@ pub(super) struct Channel<'a> {
 }
 
 /// Whether `ask` only renews TTLs.
-pub(super) fn is_renewal(ask: &Ask) -> bool {
+fn is_renewal(ask: &Ask) -> bool {
     matches!(ask, Ask::Write(command) if command.operations().all(OperationRef::is_renewal))
 }
 

@@ -26,7 +26,7 @@ use std::time::Duration;
 use super::Address;
 use super::progress::Progress;
 use super::provenance::Provenance;
-use super::requests::{Channel, FENCE_MARGIN, Requests, is_renewal};
+use super::requests::{Channel, FENCE_MARGIN, Requests};
 use super::search::{RunningAttempt, Search, Setback, Urgency};
 use crate::error::Error;
 use crate::mirror::{
@@ -174,9 +174,12 @@ impl<T> Session<T> {
         if self.is_closed {
             return Err(Error::Closed);
         }
-        // This error would end a registration, which has to continue if the right cluster returns.
+        // This error would end a registration, which has to continue if the right cluster returns. That includes the
+        // renewal that writes a missing key again.
+        let keeps_lease =
+            matches!(&ask, Ask::Write(command) if command.operations().any(OperationRef::is_renewal));
         if let Some(error) = self.lost_data_error()
-            && !is_renewal(&ask)
+            && !keeps_lease
         {
             return Err(error);
         }
@@ -233,9 +236,11 @@ impl<T> Session<T> {
     }
 
     fn urgency(&self, now: Duration) -> Urgency {
+        // With long pauses, a start could fall back to its cache although a server with other data would do.
+        let is_about_to_use_cache = self.position.is_none() && self.cached.is_some();
         if self.requests.len() > 0 {
             Urgency::RequestWaits
-        } else if now < self.leases_until {
+        } else if now < self.leases_until || is_about_to_use_cache {
             Urgency::LeaseRuns
         } else {
             Urgency::Idle

@@ -20,7 +20,8 @@ use crate::cli::args::Render;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::wrap::{Ending, Job, Plan, note, now, reap};
-use crate::mirror::check_succession;
+use crate::mirror::{ForeignData, check_succession};
+use crate::model::lineage::Lineage;
 use source::Source;
 use target::{State, Target};
 use template::Template;
@@ -75,6 +76,10 @@ fn update(context: &CommandContext, flags: &Render, source: &mut Source) -> Resu
                 Some(format!("the store is at index {index}, older than the {newest} that was rendered"))
             }
             Err(foreign) => Some(format!("{file} stays as it is, because the server has {foreign}")),
+            // A server of 0.3 names no lineage, but it cannot belong to a cluster that a later version has created.
+            Ok(()) if source.lineage.is_none() && rendered.as_ref().is_some_and(Lineage::is_stamped) => {
+                Some(format!("{file} stays as it is, because the server has {}", ForeignData::Stranger))
+            }
             Ok(()) => None,
         };
         if let Some(what) = objection {
