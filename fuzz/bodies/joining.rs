@@ -10,6 +10,9 @@ use std::time::Duration;
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
+use spinney::internals::lineage::{
+    Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, disputes_log,
+};
 use spinney::internals::raft::{Change, InitialMemberReply, Request};
 use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
 use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
@@ -48,6 +51,11 @@ pub(crate) fn run(bytes: &[u8]) {
             }
             JoinResponse::WrongMember => InitialMemberReply::Unreachable,
             JoinResponse::AlreadyMember => InitialMemberReply::MustRejoin,
+            JoinResponse::Profile(profile) => {
+                asked.judge(&profile);
+                asker.judge(&profile);
+                profile.bootstrap.unwrap_or(InitialMemberReply::NoPosition)
+            }
         };
         answers.insert(MemberId::new(2 + u64::from(what >> 1 & 1)), witness);
         if what & 4 == 0 {
@@ -103,6 +111,20 @@ impl Member {
             }
         }
         panic!("it never comes to rest");
+    }
+
+    /// Compares this member with the sender of a profile, and decides what to do.
+    fn judge(&self, peer: &Profile) {
+        let config = JoinConfig::default();
+        let own = OwnState {
+            profile: Profile::of(&self.replica, &config, Phase::Serving, |_| false),
+            is_bootstrapping: self.replica.raft().is_bootstrapping(),
+            ..OwnState::default()
+        };
+        let peer = Profile { is_log_disputed: disputes_log(&self.replica, &peer.data), ..peer.clone() };
+        if let Decision::Retire(reason) = decide(&own, &config, &[Reply::told(peer)]) {
+            assert!(!reason.to_string().contains('\n'), "a peer can forge lines in the log");
+        }
     }
 
     /// Closes the member, and opens its log again.

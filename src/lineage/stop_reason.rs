@@ -140,7 +140,7 @@ impl fmt::Display for StopReason {
             _ => format!("move {directory} away"),
         };
         let join = format!("to join as a new member, {make_room} and start with setting `join`");
-        let export = format!("`spinney export --data-dir {directory} /` shows its keys");
+        let export = format!("`spinney export --all --data-dir {directory} /` shows its keys");
         let recover = format!("stop all members and run `spinney recover {directory}`");
         f.write_str(&self.finding)?;
         match self.kind {
@@ -160,9 +160,9 @@ impl fmt::Display for StopReason {
             ),
             StopKind::OtherCluster => write!(
                 f,
-                "; {export}; {join}; if this directory has the right data, instead stop both clusters, start this \
-                 one, and let the other members join it with empty directories; if they are meant to be two, remove that \
-                 member from setting `peers`"
+                "; {export}; {join}; if this directory has the right data, instead stop both clusters, run `spinney recover \
+                 {directory}` unless most of its members still have their data, and let the others join with empty \
+                 directories; if they are meant to be two, remove that member from setting `peers`"
             ),
             StopKind::DiskFailed => Ok(()),
         }

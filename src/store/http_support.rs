@@ -194,7 +194,12 @@ impl Store {
     pub(crate) fn voter_problems(&self) -> Vec<String> {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
-            return engine.status().get().voter_problems().map(|problem| problem.text).collect();
+            let status = engine.status().get();
+            let forks = status
+                .problems
+                .iter()
+                .filter(|problem| problem.kind == crate::problem::ProblemKind::PeerForked);
+            return forks.cloned().chain(status.voter_problems()).map(|problem| problem.text).collect();
         }
         Vec::new()
     }

@@ -18,7 +18,7 @@ use crate::model::entry::LogPosition;
 use crate::model::ids::ClusterId;
 use crate::net::{self, Secret};
 use crate::store::{ClusterRecovery, LostMember, Store};
-use crate::wal::{Disk, FORCED_FILE, FileDisk};
+use crate::wal::{Disk, FORCED_FILE, FileDisk, STOP_FILE};
 
 const FLAG: &str = "--force-new-cluster";
 
@@ -29,6 +29,13 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
             "note: {FLAG} is ignored: it has recovered {0} at an earlier start; remove the flag; to recover again, run \
              `spinney recover {0}`",
             path.display()
+        ));
+        return Ok(());
+    }
+    if path.join(STOP_FILE).exists() {
+        // A recovery would stop the cluster that this member has given way to. The start goes on to fail with the reason.
+        log(&format!(
+            "note: {FLAG} is ignored: this member has stopped for good, and only `spinney recover` overrides that"
         ));
         return Ok(());
     }
@@ -60,7 +67,10 @@ fn recover(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> 
             log(&format!("note: {FLAG} is ignored: {} is already a cluster of one member", path.display()));
             return Ok(());
         }
-        Err(error) => return Err(failed(&error)),
+        Err(error) => {
+            let way_out = "to start without recovering, as with an empty directory, remove the flag";
+            return Err(Failure::plain(format_args!("{FLAG}: {}; {way_out}", explain(&error))));
+        }
     };
     let (secret, tls) =
         membership.map(Membership::credentials).transpose().map_err(Failure::plain)?.unwrap_or_default();

@@ -9,7 +9,7 @@ use super::log;
 use super::store_limits::with_flags;
 use crate::http::Tls;
 use crate::model::ids::Timestamp;
-use crate::problem::Problem;
+use crate::problem::{Problem, ProblemKind};
 use crate::store::Store;
 
 /// Time after the start of a cluster's member without reports, since others may still be starting.
@@ -33,9 +33,6 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
     let started = Instant::now();
     let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
     let mut last_check = read_clocks();
-    if store.cluster().is_some() {
-        tokio::time::sleep(START_TIME).await;
-    }
     let mut problem_log = ProblemLog::default();
     loop {
         let (_, mut problems) = store.engine().log_status();
@@ -43,10 +40,19 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
         problems.extend(tls.iter().filter_map(Tls::certificate_problem));
         problems.extend(descriptors.problem());
         let now = read_clocks();
+        if store.cluster().is_some() && now.running < START_TIME {
+            problems.retain(is_urgent);
+        }
         last_check.update(now).iter().for_each(|line| log(line));
         problem_log.update(problems, now).iter().for_each(|line| log(line));
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// Whether a problem is logged at once. A loss of writes never passes by itself, and its report ends as soon as the
+/// operator replaces the member that has them.
+fn is_urgent(problem: &Problem) -> bool {
+    problem.kind == ProblemKind::PeerForked
 }
 
 /// Clocks at a check.
@@ -112,7 +118,7 @@ impl ProblemLog {
             }
         }
         for problem in self.0.iter_mut().filter(|problem| problem.is_present && !problem.is_logged) {
-            if problem.checks >= CHECKS_MIN {
+            if problem.checks >= CHECKS_MIN || is_urgent(&problem.first) {
                 problem.is_logged = true;
                 lines.push(format!("{} problem: {}", problem.began.time(), problem.first.text));
             }
@@ -132,7 +138,6 @@ impl ProblemLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::problem::ProblemKind;
 
     fn clocks(wall: u64, running: u64) -> Clocks {
         Clocks { wall: Duration::from_secs(wall), running: Duration::from_secs(running) }

@@ -113,7 +113,7 @@ fn fork_problems(local: &Local) -> Vec<Problem> {
         let name = &members.get(member)?.name;
         let text = format!(
             "acknowledged writes may be lost: member {name} has writes that this member lacks, because a member went back \
-             to an old copy of its disk; read them there with `spinney export --data-dir`, then replace {name}"
+             to an old copy of its disk; read them there with `spinney export --all --data-dir DIR /`, then replace {name}"
         );
         Some(Problem::new(ProblemKind::PeerForked, text).about(member))
     };

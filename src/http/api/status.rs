@@ -97,7 +97,7 @@ struct MemberStatus<'a> {
     /// Whether the member is new, and gets a vote when it has caught up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     awaits_vote: bool,
-    /// Those of `problems` that concern the number of voters.
+    /// Those of `problems` that concern the number of voters, or a member that has forked. `cluster-health` shows them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     voter_problems: Vec<String>,
     /// Number of connected mirrors.

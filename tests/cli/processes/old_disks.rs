@@ -198,10 +198,15 @@ fn an_old_copy_continued_with_a_member_that_lagged() {
     let loss = "acknowledged writes may be lost";
     assert_in_manual(loss);
     wait_until("the cluster reports the loss", || cluster.said(2).contains(loss));
+    wait_until("cluster-health reports the loss", || {
+        let health =
+            spinney().args(["--endpoints", &url(cluster.members[2].clients), "cluster-health"]).run();
+        String::from_utf8_lossy(&health.stdout).contains(loss)
+    });
     refusal(&mut cluster, 0, FORKED);
 
-    let exported = spinney().args(["export", "--data-dir"]).arg(cluster.data(0)).arg("/").run();
-    assert!(String::from_utf8_lossy(&exported.stdout).contains("\"lost\""), "{exported:?}");
+    let exported = spinney().args(["export", "--all", "--data-dir"]).arg(cluster.data(0)).arg("/").run();
+    assert!(String::from_utf8_lossy(&exported.stdout).contains("lost\""), "{exported:?}");
     replace(&mut cluster, 0, "/after");
     cluster.wait_until_whole(2);
 }
@@ -249,6 +254,10 @@ fn two_members_were_recovered() {
     write(&cluster, 0, "/right");
     recover(&cluster, 1);
     start(&mut cluster, &[1]);
+    exit_message(&mut cluster, 0, SUPERSEDED);
+
+    // A flag in a unit file must not turn the tables.
+    cluster.start_with(0, "new", &["--force-new-cluster"]);
     exit_message(&mut cluster, 0, SUPERSEDED);
 
     // The second recovery was the mistake.
