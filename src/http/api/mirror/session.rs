@@ -40,6 +40,10 @@ const IMAGE_TURN_MAX: Duration = Duration::from_secs(10);
 /// Pause until a watch is checked again. Its position can advance without an event: by changes that do not match.
 const WATCH_PAUSE: Duration = Duration::from_millis(1);
 
+/// Maximum time for which requests are started before the mirror hears from its member again. On a busy machine, a
+/// burst of writes would otherwise look like a member that makes no progress.
+const RECEIVE_TIME_MAX: Duration = Duration::from_millis(20);
+
 /// Reason why a session ends at once.
 enum Abort {
     /// Nothing more can be sent.
@@ -214,11 +218,13 @@ impl<'a, 'b> Session<'a, 'b> {
             .map_or(Ok(()), |reason| Err(Abort::Refused(reason)))
     }
 
-    /// Handles the frames that have arrived, within the limits. Returns whether a change of the rights has stopped it.
+    /// Handles the frames that have arrived, within the limits. Returns whether it was interrupted, by a change of the
+    /// rights or by [`RECEIVE_TIME_MAX`].
     fn receive_frames(&mut self, task: &mut Context<'_>) -> Result<bool, Abort> {
         if self.leaving.is_none() && self.stop.as_mut().poll(task).is_ready() {
             self.leaving = Some(None);
         }
+        let began = Instant::now();
         // No request starts by old rights.
         while self.login.poll_changed(task).is_pending() {
             if self.leaving.is_some() || self.requests.is_full() {
@@ -236,6 +242,9 @@ impl<'a, 'b> Session<'a, 'b> {
                 }
                 Err(InputError::Refused(error)) => self.leaving = Some(Some(error)),
                 Err(InputError::Ended) => return Err(Abort::Broken),
+            }
+            if began.elapsed() >= RECEIVE_TIME_MAX {
+                break;
             }
         }
         Ok(true)
