@@ -82,6 +82,8 @@ fn cluster_health_tells_clusters_apart() {
     let recovered = spinney().args(["recover", "--yes"]).arg(cluster.data(apart)).run();
     let warnings = String::from_utf8(recovered.stderr).unwrap();
     assert!(recovered.status.success() && warnings.matches(" seems to run at ").count() == 2, "{warnings}");
+    // The others would stop for the recovered data, so an unrelated store takes the address instead.
+    fs::remove_dir_all(cluster.data(apart)).unwrap();
     // With the others in this flag, the member would refuse to serve beside them.
     let alone = cluster.initial_cluster().split(',').nth(apart).unwrap().to_owned();
     cluster.start_with(apart, "new", &["--initial-cluster", &alone]);
@@ -104,7 +106,7 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
     let leader = cluster.leader(&[0, 1, 2]);
     let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
     let rules: Vec<_> = manual.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
-    assert_eq!(rules.len(), 7);
+    assert_eq!(rules.len(), 8);
     let metrics = cluster.ask(leader, "GET", "/metrics", None).unwrap().text();
     let words = rules.iter().flat_map(|rule| rule.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for name in words.filter(|word| word.starts_with("spinney_") || word.starts_with("etcd_")) {
