@@ -178,6 +178,8 @@ impl World {
         (machine.heard, machine.lease_granted_at, machine.lost_boot) = Default::default();
         machine.policy = Some(Policy::new(config));
         self.places.insert(member, place);
+        // A copy from before would open as the former member, but a simulated machine has only one identity.
+        self.images.remove(&place);
         if has_failed {
             self.destroy_disk(place);
         } else {
