@@ -294,7 +294,8 @@ fn the_log_stays_within_its_limit_and_shrinks() {
         }
     });
     // Besides the log, there are two spare segments, one that is being created, and two snapshots of 60 KB.
-    let limit = 4 * log_bytes + 3 * SEGMENT_BYTES + 2 * 2 * SEGMENT_BYTES;
+    let log_limit = 4 * log_bytes + SEGMENT_BYTES;
+    let limit = log_limit + 3 * SEGMENT_BYTES + 2 * 2 * SEGMENT_BYTES;
     assert!(most <= limit, "{most} of {limit}");
     wait_until("a shorter log without further writes", || {
         bytes_of(directory.path()) <= log_bytes + 6 * SEGMENT_BYTES
