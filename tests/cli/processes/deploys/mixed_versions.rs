@@ -145,17 +145,18 @@ fn join_earlier_replica(mut deployment: Deployment) {
     assert_started(deployment.start(2, Current, Original), &kept, Some("/app/timeout"));
 }
 
+/// Version 0.3 cannot read the newer cache. The rollbacks above show that it starts from its server instead.
 #[test]
 #[ignore = "long"]
-fn each_version_starts_from_the_cache_of_the_other() {
+fn this_version_starts_from_the_caches_of_both() {
     if is_skipped() {
         return;
     }
-    start_from_caches(Earlier, Current);
-    start_from_caches(Current, Earlier);
+    start_from_caches(Earlier);
+    start_from_caches(Current);
 }
 
-fn start_from_caches(written_by: Release, read_by: Release) {
+fn start_from_caches(written_by: Release) {
     // Replica 0 leaves a cache with good content, and replica 1 one from the time of a typo.
     let mut deployment = Deployment::of_mirrors(written_by, &[Current]);
     let database = move_database(&mut deployment);
@@ -168,7 +169,7 @@ fn start_from_caches(written_by: Release, read_by: Release) {
     deployment.kill_servers();
 
     for number in [0, 1] {
-        let state = deployment.run_once(number, read_by, Original).unwrap();
+        let state = deployment.run_once(number, Current, Original).unwrap();
         assert_eq!(state.values["database"], database, "cache {number} of {written_by:?}");
 
         // The cache contains the history, too, and with it the retired database.
