@@ -9,7 +9,7 @@ use crate::store::{ClusterRecovery, Store};
 
 // Former name of `LeaderError`. Programs import the variants, as in `use spinney::Denied::NoLeader`. This is
 // impossible with a type alias, and an import cannot be deprecated.
-pub use crate::raft::LeaderError as Denied;
+pub use crate::consensus::raft::LeaderError as Denied;
 
 /// Former name of [`ClusterRecovery`].
 #[deprecated(since = "0.1.0", note = "renamed to `ClusterRecovery`")]
@@ -18,7 +18,7 @@ pub type Survivor = ClusterRecovery;
 /// Former name of [`RejectedConnections`](crate::RejectedConnections).
 #[cfg(feature = "cluster")]
 #[deprecated(since = "0.1.0", note = "renamed to `RejectedConnections`")]
-pub type TurnedAway = crate::net::RejectedConnections;
+pub type TurnedAway = crate::consensus::net::RejectedConnections;
 
 impl Store {
     /// Former name of [`Store::recover_cluster`].
@@ -31,9 +31,9 @@ impl Store {
 
 #[cfg(feature = "cluster")]
 mod cluster {
+    use crate::base::model::ids::MemberId;
+    use crate::consensus::net::RejectedConnections;
     use crate::error::Error;
-    use crate::model::ids::MemberId;
-    use crate::net::RejectedConnections;
     use crate::store::{Builder, Cluster};
 
     impl Builder {

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::os::threads::spawn;
+use crate::base::os::threads::spawn;
 
 /// Idle time after which the system sends the first keep-alive probe.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(10);

@@ -168,10 +168,12 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod base;
 #[cfg(feature = "client")]
 pub mod cli;
 #[cfg(any(feature = "client", feature = "http"))]
 mod compat;
+mod consensus;
 mod deprecated;
 #[cfg(any(feature = "client", feature = "ui"))]
 mod dial;
@@ -181,19 +183,10 @@ pub mod error;
 pub mod http;
 mod lineage;
 pub mod locks;
-#[cfg(any(feature = "connect", feature = "http"))]
-mod mirror;
-mod model;
-#[cfg(feature = "cluster")]
-mod net;
-mod node;
-mod os;
 #[cfg(feature = "cli")]
 mod parsers;
-mod problem;
-mod raft;
-mod replica;
 pub mod settings;
+mod state;
 mod store;
 #[cfg(feature = "stream")]
 mod stream;
@@ -204,19 +197,16 @@ mod test_sizes;
 pub mod testing;
 #[cfg(any(feature = "client", feature = "connect-tls", feature = "tls"))]
 mod tls;
-mod tree;
-mod voters;
-mod wal;
-mod watch;
 
+pub use base::model::edit::{Author, Edit, NOTE_BYTES_MAX};
+pub use base::model::event::{Action, Change, Event, Resync};
+pub use base::model::ids::{Index, Timestamp};
+pub use base::model::key::{KEY_PARTS_MAX, Key};
+pub use base::node::Node;
 pub use engine::{Durability, Outcome, Pending};
 #[doc(inline)]
 pub use error::Error;
-pub use model::edit::{Author, Edit, NOTE_BYTES_MAX};
-pub use model::event::{Action, Change, Event, Resync};
-pub use model::ids::{Index, Timestamp};
-pub use model::key::{KEY_PARTS_MAX, Key};
-pub use node::Node;
+pub use state::watch::{Subscription, Watch, WatchIter, WatchStats};
 pub use store::{
     Builder, CheckBuilder, Delete, Difference, IntoValue, LogStatus, Put, Status, Store, Transaction, View,
     Waiter, WatchBuilder, WeakStore, backup,
@@ -225,7 +215,6 @@ pub use store::{
 pub use store::{Connector, MirrorStatus};
 #[cfg(feature = "connect-tls")]
 pub use tls::mirror::ClientTls;
-pub use watch::{Subscription, Watch, WatchIter, WatchStats};
 
 // Paths from before the modules. Programs use them, but the front page does not list them.
 #[doc(hidden)]
@@ -283,16 +272,16 @@ pub use deprecated::{Denied, Survivor};
 ///
 /// The ids are here without the feature `cluster`, too: a single store is a cluster of one.
 pub mod cluster {
+    pub use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term};
+    #[cfg(all(feature = "cluster", feature = "tls"))]
+    pub use crate::consensus::net::PeerTls;
+    #[cfg(feature = "cluster")]
+    pub use crate::consensus::net::{RejectedConnections, Rejection};
+    pub use crate::consensus::wal::Identity;
     #[cfg(feature = "cluster")]
     pub use crate::lineage::{StopKind, StopReason};
-    pub use crate::model::ids::{ClusterId, LogIndex, MemberId, Term};
-    #[cfg(all(feature = "cluster", feature = "tls"))]
-    pub use crate::net::PeerTls;
-    #[cfg(feature = "cluster")]
-    pub use crate::net::{RejectedConnections, Rejection};
     #[cfg(feature = "cluster")]
     pub use crate::store::{Cluster, MemberInfo};
-    pub use crate::wal::Identity;
 }
 
 /// Replication statistics of a cluster member, from [`Cluster::traffic`].
@@ -307,19 +296,20 @@ pub mod traffic {
 pub mod internals {
     /// Encoding of stored and sent data.
     pub mod codec {
-        pub use crate::model::codec::*;
+        pub use crate::base::model::codec::*;
     }
     /// Entries of the Raft log.
     pub mod entry {
-        pub use crate::model::entry::*;
+        pub use crate::base::model::entry::*;
     }
     /// Tree of keys.
     pub mod tree {
-        pub use crate::tree::*;
+        pub use crate::state::tree::*;
+        pub use crate::state::wheel;
     }
     /// Write-ahead log, snapshots and disks.
     pub mod wal {
-        pub use crate::wal::*;
+        pub use crate::consensus::wal::*;
     }
     /// Write through etcd's v3 API without a server.
     pub use crate::store::v3::{PendingV3, submit_v3};
@@ -327,39 +317,39 @@ pub mod internals {
     pub use crate::store::{open_on, recover_cluster_on};
     /// Duplicate detection for proposals.
     pub mod dedup {
-        pub use crate::model::dedup::*;
+        pub use crate::base::model::dedup::*;
     }
     /// Whose data a process has.
     pub mod lineage {
+        pub use crate::base::model::lineage::*;
+        pub use crate::base::model::term_history::*;
         pub use crate::engine::{NewHistory, backup_of};
         pub use crate::lineage::*;
-        pub use crate::model::lineage::*;
-        pub use crate::model::term_history::*;
     }
     /// Number of a member's start.
-    pub use crate::model::ids::BootId;
+    pub use crate::base::model::ids::BootId;
     /// Cluster member without threads, clock and sockets.
     pub mod replica {
-        pub use crate::replica::*;
-        pub use crate::watch::HistoryLimits;
+        pub use crate::state::replica::*;
+        pub use crate::state::watch::HistoryLimits;
     }
     /// Choice of the members that vote.
     pub mod voters {
-        pub use crate::voters::*;
+        pub use crate::consensus::voters::*;
     }
     /// Network protocol between members.
     #[cfg(feature = "cluster")]
     pub mod net {
-        pub use crate::net::*;
+        pub use crate::consensus::net::*;
     }
     /// Protocol between mirrors and members.
     #[cfg(any(feature = "connect", feature = "http"))]
     pub mod mirror {
         #[cfg(feature = "connect")]
-        pub use crate::engine::mirror::{
+        pub use crate::engine::mirror::client::{
             Address, Attempt, Cache, CacheHeader, CachedSettings, Greeting, Session, Setback,
         };
-        pub use crate::mirror::*;
+        pub use crate::engine::mirror::protocol::*;
     }
     /// Messages for joining a cluster.
     #[cfg(feature = "cluster")]
@@ -377,7 +367,7 @@ pub mod internals {
     }
     /// Raft implementation.
     pub mod raft {
-        pub use crate::raft::*;
+        pub use crate::consensus::raft::*;
     }
 }
 

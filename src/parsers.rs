@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 pub use crate::cli::plain_files::{Document, read_file, write_file, write_variables};
 use crate::error::Error;
 use crate::http::EventDecoder;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
 use crate::settings;
 use crate::tls::certificate::Certificate;
 use crate::tls::{pem, subject};

@@ -5,10 +5,10 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 
+use crate::base::model::event::Event;
 use crate::locks::{Leader, Leaders};
-use crate::model::event::Event;
 use crate::settings::{Current, Updates};
-use crate::watch::Watch;
+use crate::state::watch::Watch;
 
 /// The stream ends when the store is closed.
 impl Stream for Watch {

@@ -12,7 +12,7 @@ use super::client::{ClientError, Cluster, Credentials, Deadline, Endpoint, TlsFi
 use super::failure::{Failure, exit};
 use super::output::Format;
 use super::terminal::shell_word;
-use crate::model::redact::Redacted;
+use crate::base::model::redact::Redacted;
 use crate::store::{Connector, Store};
 use crate::tls::mirror::ClientTls;
 

@@ -13,7 +13,7 @@ use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
 use super::failure::Failure;
-use crate::os::threads::spawn;
+use crate::base::os::threads::spawn;
 
 /// A signal that stops the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

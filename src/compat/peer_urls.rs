@@ -1,7 +1,7 @@
 //! Checks peer URLs like etcd and etcdctl, with the messages of Go's `net/url`.
 
 use super::url::{hex_pair, is_scheme};
-use crate::model::url::UrlParts;
+use crate::base::model::url::UrlParts;
 
 /// Parses, normalizes and sorts peer URLs.
 pub(crate) fn peer_urls<T: AsRef<str>>(given: impl IntoIterator<Item = T>) -> Result<Vec<String>, String> {

@@ -14,12 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
+use crate::base::model::codec;
+use crate::base::node::Node;
 use crate::error::Error;
-use crate::model::codec;
-use crate::node::Node;
-use crate::replica::StateMachine;
-use crate::tree::v3::Action;
-use crate::tree::{Command, OperationRef, Transaction, growth, growth_bound, v3_growth, v3_growth_bound};
+use crate::state::replica::StateMachine;
+use crate::state::tree::v3::Action;
+use crate::state::tree::{
+    Command, OperationRef, Transaction, growth, growth_bound, v3_growth, v3_growth_bound,
+};
 
 /// The last write may take the tree beyond its limit by one part in this number. So a store that fills up with
 /// ordinary writes reaches the limit, and reports that it is full.

@@ -9,9 +9,9 @@ pub(super) mod stepping;
 use std::time::{Duration, Instant, SystemTime};
 
 #[cfg(feature = "cluster")]
-use crate::model::ids::BootId;
-use crate::model::ids::Timestamp;
-use crate::replica::ClockReading;
+use crate::base::model::ids::BootId;
+use crate::base::model::ids::Timestamp;
+use crate::state::replica::ClockReading;
 
 #[cfg(feature = "testing")]
 pub(crate) use faults::{ClockControl, ClockFaults};

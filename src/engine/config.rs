@@ -1,8 +1,8 @@
 //! Config of a store, with its defaults and limits.
 
 use crate::error::Error;
-use crate::tree::EditLimits;
-use crate::watch::HistoryLimits;
+use crate::state::tree::EditLimits;
+use crate::state::watch::HistoryLimits;
 
 /// Options that a store has with or without a cluster.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ impl StoreConfig {
     /// it.
     #[cfg(feature = "http")]
     pub(crate) fn log_bytes_max(&self) -> u64 {
-        self.log_bytes.saturating_mul(crate::replica::LOG_SIZES_MAX)
+        self.log_bytes.saturating_mul(crate::state::replica::LOG_SIZES_MAX)
     }
 
     /// Maximum size of the values of one write, including a value to compare with. They must fit into one log
@@ -87,7 +87,7 @@ impl StoreConfig {
 
     /// Maximum size of an encoded write that fits into a log record.
     pub(crate) fn record_bytes_max(&self) -> usize {
-        (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::model::codec::ENCODED_BYTES_MAX / 2)
+        (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::base::model::codec::ENCODED_BYTES_MAX / 2)
     }
 
     /// Maximum size of the writes in progress at a member. It is more than `queue_bytes` admits, so that submitted

@@ -25,21 +25,21 @@ use super::result::pending;
 use super::result::pending::{Answer, Outcome, Pending};
 use super::shared::{Deadline, Help, Shared};
 use super::{BackupFacts, LogStats, StandaloneEngine, StoreConfig};
-use crate::error::Error;
-#[cfg(feature = "connect")]
-use crate::mirror::Ask;
-use crate::model::ids::{Index, Timestamp};
+use crate::base::model::ids::{Index, Timestamp};
 #[cfg(feature = "http")]
-use crate::model::ids::{LogIndex, Term};
+use crate::base::model::ids::{LogIndex, Term};
 #[cfg(feature = "connect")]
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::os::calls::Process;
-use crate::problem::Problem;
-use crate::replica::StateMachine;
-use crate::tree::{self, Command, OperationRef, Transaction, Tree};
-use crate::wal::{Disk, Identity};
-use crate::watch::{Watch, WatchRequest};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::os::calls::Process;
+use crate::base::problem::Problem;
+use crate::consensus::wal::{Disk, Identity};
+#[cfg(feature = "connect")]
+use crate::engine::mirror::protocol::Ask;
+use crate::error::Error;
+use crate::state::replica::StateMachine;
+use crate::state::tree::{self, Command, OperationRef, Transaction, Tree};
+use crate::state::watch::{Watch, WatchRequest};
 
 /// Maximum time that closing waits for the cluster to answer one guarded write. It is longer than an election with
 /// the default timeouts.

@@ -36,14 +36,14 @@ use super::result::callbacks::Callbacks;
 use super::result::pending::{self, Answer, Outcome, Pending, Queued, WriteResult};
 use super::result::responder::Responder;
 use super::shared::Deadline;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::os::threads::spawn;
 use crate::error::Error;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::os::threads::spawn;
-use crate::replica::StateMachine;
-use crate::tree::v3::Action;
-use crate::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
+use crate::state::replica::StateMachine;
+use crate::state::tree::v3::Action;
+use crate::state::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
 
 /// Maximum number of tries, if other members change the directory at the same time.
 const TRIES_MAX: usize = 100;

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use crate::model::ids::{ClusterId, MemberId};
+use crate::base::model::ids::{ClusterId, MemberId};
 
 /// Id of the member that starts a cluster alone.
 pub(super) const FIRST_MEMBER: MemberId = MemberId::new(1);

@@ -5,7 +5,7 @@
 //!               │         (admission, guards)              └─► cluster/ ────┘
 //!               └─► Shared: config, tree, watchers
 //! ```
-//! The [`Replica`](crate::replica::Replica) decides what a write does, and when a snapshot is taken. An engine steps
+//! The [`Replica`](crate::state::replica::Replica) decides what a write does, and when a snapshot is taken. An engine steps
 //! it, executes its outputs, and sends each caller a [`result`]. There are two such engines, because a store without a
 //! cluster needs no tick and no socket, and writes on the caller's thread. Each folder describes its threads and locks.
 //! [`offline`] works on directories and backups that no engine has open.
@@ -24,7 +24,7 @@ mod config;
 mod dispatch;
 mod guards;
 mod ids;
-#[cfg(feature = "connect")]
+#[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod mirror;
 mod offline;
 mod result;
@@ -39,9 +39,9 @@ pub(crate) use clock::{ClockControl, ClockFaults};
 #[cfg(feature = "cli")]
 pub(crate) use cluster::catch_up::OTHER_CLUSTER_PREFIX;
 #[cfg(feature = "cluster")]
-pub(crate) use cluster::join_protocol;
+pub(crate) use cluster::join::protocol as join_protocol;
 #[cfg(feature = "cli")]
-pub(crate) use cluster::join_request::has_refusal;
+pub(crate) use cluster::join::request::has_refusal;
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::{ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus};
 #[cfg(feature = "cluster")]
@@ -51,7 +51,7 @@ pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::Engine;
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
 #[cfg(feature = "connect")]
-pub(crate) use mirror::{Address, Credentials, MirrorConfig, MirrorEngine};
+pub(crate) use mirror::client::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
 pub use offline::new_history::{NewHistory, backup_of};
 pub(crate) use offline::recover::RecoverableDirectory;

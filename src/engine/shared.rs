@@ -11,9 +11,9 @@ use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
 use super::result::callbacks::Callbacks;
-use crate::problem::{Problem, ProblemKind};
-use crate::replica::StateMachine;
-use crate::wal::Identity;
+use crate::base::problem::{Problem, ProblemKind};
+use crate::consensus::wal::Identity;
+use crate::state::replica::StateMachine;
 
 /// Instant of [`Clock::monotonic`] by which a request has its result. `None` without a cluster, where a write waits
 /// for nothing but the disk.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::entry::EntryId;
+use crate::base::model::entry::EntryId;
 
 /// Number of buckets. As in etcd's metrics, the first is for syncs of up to a millisecond, and each further
 /// one reaches twice as far. Longer syncs count in `sum` and `count` only.

@@ -42,15 +42,15 @@ use std::sync::Arc;
 
 pub use crossbeam_channel::{RecvError, RecvTimeoutError, TryRecvError};
 
-use crate::model::ids::Index;
-use crate::model::key::Key;
-pub use crate::model::key::KeyError;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+pub use crate::base::model::key::KeyError;
+use crate::base::node::Node;
 #[cfg(feature = "cluster")]
-pub use crate::net::{NetError, Refusal};
-use crate::node::Node;
-pub use crate::raft::LeaderError;
-use crate::tree::TreeError;
-pub use crate::wal::WalError;
+pub use crate::consensus::net::{NetError, Refusal};
+pub use crate::consensus::raft::LeaderError;
+pub use crate::consensus::wal::WalError;
+use crate::state::tree::TreeError;
 pub use kind::ErrorKind;
 pub(crate) use message::{excerpt, explain};
 

@@ -29,20 +29,27 @@
 // `transport/` calls its `Handler`, and imports none of the others. `metrics/` and `ui/` serve both handlers. The
 // router of `api/` passes the paths of the v3 API to `v3/`.
 
-mod api;
+mod auth;
+mod context;
+mod cors;
 mod metrics;
+mod mirror;
 #[cfg(feature = "cli")]
 mod proxy;
+mod route;
+mod router;
+mod routes;
 mod server;
 #[cfg(feature = "cli")]
 mod startup;
 mod transport;
 #[cfg(feature = "ui")]
 mod ui;
+mod v2;
 #[cfg(feature = "v3")]
 mod v3;
 
-pub use api::cors::Cors;
+pub use cors::Cors;
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
 pub use server::{Running, Server, Stopper};

@@ -13,9 +13,9 @@ use tokio::runtime::{self, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::api::context::{ApiContext, ServerInfo};
-use super::api::cors::Cors;
-use super::api::router::ApiRouter;
+use super::context::{ApiContext, ServerInfo};
+use super::cors::Cors;
+use super::router::ApiRouter;
 use super::transport::busy_poll::{BusyPoll, Load};
 use super::transport::connection::{Handler, ServerContext};
 use super::transport::hosts::HostWhitelist;
@@ -23,7 +23,7 @@ use super::transport::limits::Limits;
 use super::transport::listener::{self, BoundListener, Listener, Protocol};
 use super::transport::memory::Pool;
 use super::transport::workers::{Worker, WorkerPool};
-use crate::os::threads::spawn;
+use crate::base::os::threads::spawn;
 use crate::store::Store;
 
 /// Reason why a server refuses the store of a mirror.

@@ -21,11 +21,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use super::api::error::ApiError;
-use super::api::route::{Report, Route};
-use super::api::router::ApiRouter;
-use super::api::status;
 use super::metrics::{self, MetricsText, RequestMetrics};
+use super::route::{Report, Route};
+use super::router::ApiRouter;
+use super::routes::status;
 use super::server::{Running, Server, start_threads, threads};
 use super::transport::busy_poll::Load;
 use super::transport::connection::Handler;
@@ -34,6 +33,7 @@ use super::transport::limits::Limits;
 use super::transport::listener::{Listener, Protocol};
 use super::transport::memory::SMALL_BYTES_MAX;
 use super::transport::response::{self, ApiResponse};
+use super::v2::error::ApiError;
 
 /// Most starts take less time. A script that starts a server and asks for its health then gets `true` at once.
 const MONITORING_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::entry::EntryId;
-use crate::model::ids::{ClusterId, Index, LogIndex, Term};
-use crate::model::lineage::{Lineage, Relation};
-use crate::model::term_history::{EntryMark, TermHistory};
-use crate::raft::Role;
-use crate::replica::Replica;
+use crate::base::model::entry::EntryId;
+use crate::base::model::ids::{ClusterId, Index, LogIndex, Term};
+use crate::base::model::lineage::{Lineage, Relation};
+use crate::base::model::term_history::{EntryMark, TermHistory};
+use crate::consensus::raft::Role;
+use crate::state::replica::Replica;
 
 /// Describes a member's data well enough to compare it with that of another member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

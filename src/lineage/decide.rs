@@ -9,8 +9,8 @@ use super::retirement::{Retirement, retirement_for};
 use super::stop_reason::{StopKind, StopReason};
 use super::targets::JoinConfig;
 use super::wait_reason::WaitReason;
-use crate::model::ids::MemberId;
-use crate::raft::InitialMemberReply;
+use crate::base::model::ids::MemberId;
+use crate::consensus::raft::InitialMemberReply;
 
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]

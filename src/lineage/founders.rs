@@ -8,9 +8,9 @@ use super::profile::Profile;
 use super::reply::{Reply, Response};
 use super::retirement::is_meant_as_one_cluster;
 use super::targets::JoinConfig;
-use crate::model::entry::LogPosition;
-use crate::model::ids::{ClusterId, MemberId};
-use crate::raft::InitialMemberReply;
+use crate::base::model::entry::LogPosition;
+use crate::base::model::ids::{ClusterId, MemberId};
+use crate::consensus::raft::InitialMemberReply;
 
 /// Returns the reply of `peer` to the empty initial member `asking`, which expected the initial member `expected` at
 /// that address. `None` if `peer` is another member, and knows nothing that matters.

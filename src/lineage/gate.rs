@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::conflict::{DataSummary, disputes_log};
 use super::profile::Profile;
-use crate::model::entry::EntryId;
-use crate::model::ids::{MemberId, Term};
-use crate::raft::{Envelope, Message, Raft, RaftConfig, Role};
-use crate::replica::Replica;
+use crate::base::model::entry::EntryId;
+use crate::base::model::ids::{MemberId, Term};
+use crate::consensus::raft::{Envelope, Message, Raft, RaftConfig, Role};
+use crate::state::replica::Replica;
 
 /// Number of ticks between two greetings in a conflict. Which side stops depends on phases, and those change.
 const CONFLICT_GREETING_TICKS: u64 = 25;

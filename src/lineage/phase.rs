@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::ids::{BootId, Index};
-use crate::raft::RaftConfig;
-use crate::replica::Replica;
+use crate::base::model::ids::{BootId, Index};
+use crate::consensus::raft::RaftConfig;
+use crate::state::replica::Replica;
 
 /// Number of longest election timeouts without a leader after which a member no longer expects one.
 const LEADERLESS_TIMEOUTS: u64 = 8;

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::conflict::{Conflict, DataSummary};
 use super::phase::{Phase, RunningTime};
 use super::targets::JoinConfig;
-use crate::model::ids::{BootId, ClusterId, MemberId};
-use crate::model::lineage::Lineage;
-use crate::raft::InitialMemberReply;
-use crate::replica::Replica;
+use crate::base::model::ids::{BootId, ClusterId, MemberId};
+use crate::base::model::lineage::Lineage;
+use crate::consensus::raft::InitialMemberReply;
+use crate::state::replica::Replica;
 
 /// What a member tells the others about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use super::phase::RivalClaim;
 use super::profile::Profile;
 use super::targets::Target;
-use crate::model::ids::{BootId, Index};
+use crate::base::model::ids::{BootId, Index};
 
 /// What a member knows about itself.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@
 use std::io::{self, Read, Write};
 
 use super::stop_reason::{StopKind, StopReason};
-use crate::wal::{Disk, STOP_FILE, WalError};
+use crate::consensus::wal::{Disk, STOP_FILE, WalError};
 
 const FIRST_LINE: &str = "spinney stop reason 1";
 
@@ -90,7 +90,7 @@ fn io_error(disk: &dyn Disk, action: &'static str) -> impl FnOnce(io::Error) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wal::FileDisk;
+    use crate::consensus::wal::FileDisk;
 
     #[test]
     fn any_damage_keeps_the_member_out() {

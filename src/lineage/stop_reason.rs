@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::conflict::DataSummary;
 use super::reply::Reply;
 use super::targets::JoinConfig;
-use crate::model::lineage::Lineage;
+use crate::base::model::lineage::Lineage;
 
 /// Why a member no longer takes part in its cluster, from `Cluster::stop_reason`.
 ///

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use crate::model::entry::{MemberAddresses, Membership};
-use crate::model::ids::MemberId;
-use crate::raft::is_initial_member;
-use crate::wal::Identity;
+use crate::base::model::entry::{MemberAddresses, Membership};
+use crate::base::model::ids::MemberId;
+use crate::consensus::raft::is_initial_member;
+use crate::consensus::wal::Identity;
 
 /// The settings with which a member finds its cluster.
 #[derive(Clone, Debug, Default)]

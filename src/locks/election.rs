@@ -8,10 +8,10 @@ use crossbeam_channel::RecvTimeoutError;
 use super::TTL_DEFAULT;
 use super::lock::{Lock, LockBuilder};
 use super::queue;
+use crate::base::model::ids::Index;
 use crate::error::Error;
-use crate::model::ids::Index;
+use crate::state::watch::Watch;
 use crate::store::{IntoValue, Store, Waiter, WeakStore, block_for, block_on};
-use crate::watch::Watch;
 
 /// Election of a leader among the processes that campaign, from [`Store::election`]. The leader is the holder
 /// of the [`Lock`] at the same key.

@@ -11,11 +11,11 @@ use super::Loss;
 use super::leases::{self, Member};
 use super::ledger::{Kind, Status, Target};
 use super::renewer::{Listener, Ticket};
+use crate::base::model::event::Change;
+use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::model::key::Key;
+use crate::state::watch::Watch;
 use crate::store::{IntoValue, Store, Waiter};
-use crate::watch::Watch;
 
 /// Keys that expire together unless this process renews them, from [`Store::lease`].
 ///

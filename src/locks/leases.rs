@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use super::ledger::{Now, Time};
 use super::renewer::{Backend, Renewer};
+use crate::base::model::event::Change;
+use crate::base::model::key::Key;
+use crate::base::os::calls::Process;
+use crate::base::os::threads::spawn;
 use crate::engine::{Moment, Pending};
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::model::key::Key;
-use crate::os::calls::Process;
-use crate::os::threads::spawn;
+use crate::state::tree::{Command, Transaction};
 use crate::store::{Service, Store, Unpark};
-use crate::tree::{Command, Transaction};
 
 /// Addition to the minimum TTL on a mirror. A renewal is sent after 1/3 of the TTL, and must be answered by 9/10 of it.
 /// So a change of the member has to fit into the 17/30 in between.
 #[cfg(feature = "connect")]
 const MIRROR_FAILOVER: Duration =
-    Duration::from_millis(crate::mirror::FAILOVER_TIME.as_millis() as u64 * 30 / 17);
+    Duration::from_millis(crate::engine::mirror::protocol::FAILOVER_TIME.as_millis() as u64 * 30 / 17);
 
 /// Renewer of a store, with its thread. It starts with the first lease and ends with the store.
 struct Leases {

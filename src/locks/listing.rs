@@ -3,10 +3,10 @@
 use serde::Serialize;
 
 use super::queue::{self, Contender};
-use crate::model::ids::{Index, Timestamp, millis};
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::node::leased::is_leased;
+use crate::base::model::ids::{Index, Timestamp, millis};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::node::leased::is_leased;
 
 /// Contender for a lock, or another key that a process keeps alive.
 #[derive(Debug, Serialize)]

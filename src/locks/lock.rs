@@ -10,12 +10,12 @@ use std::time::Duration;
 use super::lease::Lease;
 use super::ledger::{Kind, Target};
 use super::{Loss, TTL_DEFAULT, leases, queue};
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::key::Key;
+use crate::base::node::leased::{self, Mode};
 use crate::error::Error;
-use crate::model::ids::{Index, Timestamp};
-use crate::model::key::Key;
-use crate::node::leased::{self, Mode};
+use crate::state::watch::Watch;
 use crate::store::{IntoValue, Store, Transaction, View, Waiter};
-use crate::watch::Watch;
 
 /// Options of a lock or semaphore, from [`Store::lock`] and [`Store::semaphore`]. Call
 /// [`acquire`](LockBuilder::acquire) or [`try_acquire`](LockBuilder::try_acquire) to contend for it.

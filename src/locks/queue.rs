@@ -10,11 +10,11 @@
 //! The first line has the mode and a random id, the rest is the value of the contender. No contender watches
 //! more keys than it needs, so a release wakes only the next one.
 
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::node::leased::{Mode, decode};
 use crate::error::Error;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::node::leased::{Mode, decode};
 use crate::store::View;
 
 /// First 20 bits of an id whose next 44 bits are the time at which the contender has joined the queue, in milliseconds.
@@ -114,7 +114,7 @@ impl Mode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::leased::encode;
+    use crate::base::node::leased::encode;
     use crate::store::Store;
 
     /// Returns the tokens that a contender waits for, behind others with these modes. Tokens count from 1.

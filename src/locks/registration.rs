@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::Loss;
 use super::lease::Lease;
 use super::ledger::Kind;
+use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::model::key::Key;
 use crate::store::{IntoValue, Store, Waiter};
 
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From

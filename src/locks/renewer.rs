@@ -14,8 +14,8 @@ use super::ledger::{
     Answer, CallId, CallResult, Input, Kind, LeaseId, Ledger, Now, Output, Status, Target, Time, WriteId,
 };
 use super::sync_primitives::{Mutex, park, park_timeout};
-use crate::model::key::Key;
-use crate::tree::Transaction;
+use crate::base::model::key::Key;
+use crate::state::tree::Transaction;
 
 /// Store in which a renewer writes. Its functions neither wait for a write nor call the renewer.
 pub(super) trait Backend {

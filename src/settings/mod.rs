@@ -65,89 +65,43 @@
 // `start` decides how far a replica may go back after a bad edit, and `judge` tells a writer whether an edit is active.
 // Each replica also reports its `keys`, from the `shape` of its type. `overview` and `outline` sum these reports up.
 
-mod bad_keys;
-mod builder;
-mod content;
-mod de;
-mod directory;
-mod duration;
+mod convert;
 mod edit;
-mod environment;
-#[cfg(feature = "settings-file")]
-mod file;
-#[cfg(feature = "settings-file")]
-mod file_watcher;
-mod fleet;
-mod forward;
 mod guard;
-mod hints;
-mod json;
-#[cfg(feature = "http")]
-mod judge;
-mod keys;
+mod layers;
 mod live;
-mod members;
-#[cfg(feature = "http")]
-mod mirror_writes;
-#[cfg(any(feature = "connect", feature = "http"))]
-mod mirrored;
-mod names;
-#[cfg(any(feature = "http", feature = "client"))]
-mod outline;
-#[cfg(any(feature = "http", feature = "client"))]
-mod overview;
-mod plan;
-mod probe;
-mod read_error;
-mod reader;
-mod record;
-mod refusal;
-#[cfg(feature = "http")]
 mod reports;
-mod scalar;
 mod secret;
-mod ser;
-mod shape;
-mod source;
-mod start;
-mod summary;
-#[cfg(feature = "http")]
-mod tally;
 #[cfg(test)]
 #[cfg(feature = "http")]
 mod tests;
-mod unknown;
-mod update;
-#[cfg(any(feature = "http", feature = "client"))]
-mod verdict;
-mod write;
 
-pub use crate::model::settings_problem::Problem;
-pub use builder::SettingsBuilder;
+pub use crate::base::model::settings_problem::Problem;
 #[cfg(feature = "cli")]
-pub(crate) use de::read;
+pub(crate) use convert::de::read;
 #[cfg(feature = "cli")]
-pub(crate) use duration::format as format_duration;
+pub(crate) use convert::duration::format as format_duration;
 #[cfg(feature = "client")]
-pub(crate) use environment::variable_key;
+pub(crate) use convert::names::{decode as decode_name, encode as encode_name};
 pub use guard::Guard;
-#[cfg(feature = "http")]
-pub(crate) use judge::{directories_near, replica_counts, verdicts, watch_reports};
-pub use live::{Current, Live, Updates};
-pub use members::Applied;
-#[cfg(feature = "http")]
-pub(crate) use members::{applied, members};
-#[cfg(feature = "http")]
-pub(crate) use mirrored::{member_states, saved_state};
 #[cfg(feature = "client")]
-pub(crate) use names::{decode as decode_name, encode as encode_name};
-pub use reader::Origin;
+pub(crate) use layers::environment::variable_key;
+pub use live::builder::SettingsBuilder;
+pub use live::handle::{Current, Live, Updates};
+pub use live::reader::Origin;
 #[cfg(feature = "http")]
-pub(crate) use reports::MirrorReporter;
+pub(crate) use live::start::on_member::plan_for_mirror;
+#[cfg(feature = "http")]
+pub(crate) use reports::judge::{directories_near, replica_counts, verdicts, watch_reports};
+pub use reports::members::Applied;
+#[cfg(feature = "http")]
+pub(crate) use reports::members::applied;
+#[cfg(feature = "http")]
+pub(crate) use reports::mirror_reporter::MirrorReporter;
+#[cfg(feature = "http")]
+pub(crate) use reports::mirrored::{member_states, saved_state};
 pub use secret::Secret;
-#[cfg(feature = "http")]
-pub(crate) use start::on_member::plan_for_mirror;
-#[cfg(any(feature = "http", feature = "client"))]
-pub(crate) use {outline::Outline, overview::Overview, verdict::Verdict};
 #[cfg(feature = "client")]
-pub(crate) use {secret::REDACTED, source::is_variable_for};
+pub(crate) use {convert::source::is_variable_for, secret::REDACTED};
+#[cfg(any(feature = "http", feature = "client"))]
+pub(crate) use {reports::outline::Outline, reports::overview::Overview, reports::verdict::Verdict};

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use super::read_error::MISSING;
+use super::convert::read_error::MISSING;
 
 /// Text that `Debug` and serializers show instead of a secret.
 pub(crate) const REDACTED: &str = "[secret]";

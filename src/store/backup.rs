@@ -36,10 +36,10 @@ use std::path::Path;
 
 pub use super::recover::{ClusterRecovery, LostMember};
 use super::{Store, View};
+use crate::base::model::ids::{ClusterId, Index, Timestamp};
 use crate::engine;
 pub use crate::engine::RESTORE_INDEX_JUMP;
 use crate::error::Error;
-use crate::model::ids::{ClusterId, Index, Timestamp};
 
 /// Content of a backup or a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]

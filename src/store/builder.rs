@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Store;
+use crate::base::model::ids::Index;
+use crate::consensus::wal::{Disk, FileDisk};
 #[cfg(feature = "testing")]
 use crate::engine::ClockFaults;
 #[cfg(feature = "cluster")]
 use crate::engine::{ClusterConfig, ClusterEngine};
 use crate::engine::{Durability, Engine, StandaloneEngine, StoreConfig};
 use crate::error::Error;
-use crate::model::ids::Index;
-use crate::tree::Command;
-use crate::wal::{Disk, FileDisk};
+use crate::state::tree::Command;
 
 /// Settings of a new handle, from [`Store::builder`]. Call [`Builder::open`] to open the store.
 ///
@@ -230,7 +230,7 @@ pub(crate) fn start_in_test(
     disk: Arc<dyn Disk>,
     mut builder: Builder,
     clock_faults: ClockFaults,
-    resolver: crate::net::Resolver,
+    resolver: crate::consensus::net::Resolver,
 ) -> Result<Store, Error> {
     (builder.cluster.clock_faults, builder.cluster.resolver) = (clock_faults, Some(resolver));
     start_on(disk, builder)

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Status, Store};
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term};
+#[cfg(feature = "tls")]
+use crate::consensus::net::PeerTls;
+use crate::consensus::net::RejectedConnections;
+use crate::consensus::raft::Role;
 use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic};
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
-use crate::model::entry::MemberAddresses;
-use crate::model::ids::{ClusterId, LogIndex, MemberId, Term};
-#[cfg(feature = "tls")]
-use crate::net::PeerTls;
-use crate::net::RejectedConnections;
-use crate::raft::Role;
 
 impl Store {
     /// Returns the cluster that this store is a member of. `None` if it has no cluster.

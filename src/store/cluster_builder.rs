@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::Builder;
-use crate::model::redact::Redacted;
+use crate::base::model::redact::Redacted;
 #[cfg(feature = "tls")]
-use crate::net::PeerTls;
+use crate::consensus::net::PeerTls;
 
 /// Settings of a cluster member. [`listen`](Self::listen) makes the store a member. A data directory keeps
 /// its identity: when it is opened again, `peers` and `join` do not change the members.

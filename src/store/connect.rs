@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{Store, parse};
+use crate::base::model::key::Key;
+use crate::base::model::redact::Redacted;
+use crate::engine::mirror::protocol::{NAME_BYTES_MAX, Prefixes};
 use crate::engine::{Address, Credentials, Engine, MirrorConfig, MirrorEngine, StoreConfig};
 use crate::error::Error;
-use crate::mirror::{NAME_BYTES_MAX, Prefixes};
-use crate::model::key::Key;
-use crate::model::redact::Redacted;
 #[cfg(feature = "connect-tls")]
 use crate::tls::mirror::ClientTls;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::value::{IntoValue, value};
 use super::{Store, parse};
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::tree::{Condition, Delete as DeleteCommand, Operation};
+use crate::state::tree::{Condition, Delete as DeleteCommand, Operation};
 
 /// Delete with options, from [`Store::remove`]. Run it with [`send`](Delete::send),
 /// [`submit`](Delete::submit) or `.await`.

@@ -8,16 +8,16 @@ mod revert;
 use std::sync::Arc;
 
 use super::{Store, View, Waiter, parse};
-use crate::error::Error;
+use crate::base::model::edit::Edit;
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 #[cfg(feature = "connect")]
-use crate::mirror::{Ask, Reply};
-use crate::model::edit::Edit;
-use crate::model::event::Change;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::tree::{Command, undo, undo_edits};
-use crate::watch::{Filter, Recorded};
+use crate::engine::mirror::protocol::{Ask, Reply};
+use crate::error::Error;
+use crate::state::tree::{Command, undo, undo_edits};
+use crate::state::watch::{Filter, Recorded};
 use revert::Revert;
 
 /// Maximum number of tries of [`Store::revert`], if other writers change the directory at the same time.

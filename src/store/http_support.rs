@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Store, View};
+use crate::base::model::edit::Author;
+use crate::base::model::event::Change;
+use crate::base::model::ids::{Index, LogIndex, Term, Timestamp};
+use crate::base::model::key::Key;
+use crate::base::model::lineage::Lineage;
+use crate::base::node::Node;
+use crate::consensus::wal::Identity;
 use crate::engine::{Deadline, Outcome, Pending, SyncTimes};
 use crate::error::Error;
-use crate::model::edit::Author;
-use crate::model::event::Change;
-use crate::model::ids::{Index, LogIndex, Term, Timestamp};
-use crate::model::key::Key;
-use crate::model::lineage::Lineage;
-use crate::node::Node;
-use crate::tree::{self, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES};
-use crate::wal::Identity;
-use crate::watch::{Past, Watch, WatchRequest};
+use crate::state::tree::{
+    self, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES,
+};
+use crate::state::watch::{Past, Watch, WatchRequest};
 
 /// Result of a read at one index.
 pub(crate) struct ReadResult {
@@ -198,7 +200,7 @@ impl Store {
             let forks = status
                 .problems
                 .iter()
-                .filter(|problem| problem.kind == crate::problem::ProblemKind::PeerForked);
+                .filter(|problem| problem.kind == crate::base::problem::ProblemKind::PeerForked);
             return forks.cloned().chain(status.voter_problems()).map(|problem| problem.text).collect();
         }
         Vec::new()
@@ -253,8 +255,8 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::tree::{Put, PutMode, Value};
     use crate::test_sizes::quick_and_long;
-    use crate::tree::{Put, PutMode, Value};
 
     fn put() -> Command {
         let (key, value) = (Key::parse("/a").unwrap(), Value::default());

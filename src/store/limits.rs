@@ -1,13 +1,13 @@
 //! [`Limits`]: checks of the size of each request, for the library and the HTTP API alike.
 
 use super::Store;
+use crate::base::model::codec;
+use crate::base::model::edit::NOTE_BYTES_MAX;
+use crate::base::model::key::Key;
 use crate::engine::StoreConfig;
 use crate::error::Error;
-use crate::model::codec;
-use crate::model::edit::NOTE_BYTES_MAX;
-use crate::model::key::Key;
-use crate::tree::v3::{self, Action, Write};
-use crate::tree::{Command, Condition};
+use crate::state::tree::v3::{self, Action, Write};
+use crate::state::tree::{Command, Condition};
 
 /// Length that a node created in order adds to the key of its directory: a slash and 20 digits.
 pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
@@ -90,7 +90,7 @@ impl Limits<'_> {
     /// Checks each operation of a command: first the key, then the values.
     #[cfg(feature = "http")]
     pub(super) fn operations(self, command: &Command) -> Result<(), Error> {
-        use crate::tree::{OperationRef, PutMode};
+        use crate::state::tree::{OperationRef, PutMode};
 
         if let Command::Signed(signed) = command {
             self.note(signed.signature.note.as_deref().unwrap_or_default())?;

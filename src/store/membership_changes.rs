@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Cluster;
+use crate::base::model::entry::{MemberAddresses, Membership};
+use crate::base::model::ids::MemberId;
+use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request, Role};
+use crate::consensus::voters::Intent;
 use crate::engine::ClusterStatus;
 use crate::error::Error;
 use crate::lineage::StopKind;
-use crate::model::entry::{MemberAddresses, Membership};
-use crate::model::ids::MemberId;
-use crate::raft::{Change, LeaderError, LeaderResponse, Request, Role};
-use crate::voters::Intent;
 
 /// Maximum time that a fail-fast request waits for a condition that may change.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(1);

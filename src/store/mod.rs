@@ -61,12 +61,12 @@ pub(crate) use waiter::{Unpark, block_for, block_on};
 pub use watch::WatchBuilder;
 pub use weak::WeakStore;
 
+use crate::base::model::event::Change;
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::key::{self, Key};
+use crate::base::node::Node;
 use crate::engine::{Engine, StandaloneEngine};
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::model::ids::{Index, Timestamp};
-use crate::model::key::{self, Key};
-use crate::node::Node;
 
 /// Election timeout of a cluster with default settings. A store without a cluster has it too, so a program learns that
 /// the TTL of a lock is too short before it gets replicas.

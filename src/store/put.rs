@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::value::{IntoValue, value};
 use super::{Store, parse};
+use crate::base::model::event::Change;
+use crate::base::model::ids::{Index, ttl_millis};
+use crate::base::model::key::Key;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::model::ids::{Index, ttl_millis};
-use crate::model::key::Key;
-use crate::tree::{Command, Condition, CreateInOrder, Operation, Put as PutCommand, PutMode, Value};
+use crate::state::tree::{Command, Condition, CreateInOrder, Operation, Put as PutCommand, PutMode, Value};
 
 /// Write of one node with options, from [`Store::put`]. Run it with [`send`](Put::send),
 /// [`submit`](Put::submit) or `.await`.

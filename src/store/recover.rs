@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{BackupInfo, Store};
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::{ClusterId, Index, MemberId};
+use crate::consensus::wal::Disk;
 use crate::engine;
 use crate::error::Error;
-use crate::model::entry::MemberAddresses;
-use crate::model::ids::{ClusterId, Index, MemberId};
-use crate::wal::Disk;
 
 /// Data directory of a member whose cluster is lost, from [`Store::recover_cluster`]. The directory is locked
 /// while this value exists. Nothing in it has been changed yet.

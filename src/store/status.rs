@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
+use crate::base::model::ids::{ClusterId, Index, LogIndex, MemberId};
+use crate::consensus::wal::Identity;
 use crate::engine::Engine;
-use crate::model::ids::{ClusterId, Index, LogIndex, MemberId};
-use crate::wal::Identity;
-use crate::watch::WatchStats;
+use crate::state::watch::WatchStats;
 
 /// Statistics and problems of a store, from [`Store::status`](super::Store::status).
 ///

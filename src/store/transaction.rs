@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::value::{IntoValue, value};
 use super::{Delete, Put, Store, View, Waiter, parse};
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::tree::{
+use crate::state::tree::{
     ADVANCED_INDEX_MAX, Check, Command, Expect, Operation, Signature, Signed,
     Transaction as TransactionCommand, find, newest_and_count,
 };

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::model::ids::Index;
-use crate::tree::Value;
+use crate::base::model::ids::Index;
+use crate::state::tree::Value;
 
 /// Type that can be written as the value of a file. Text and bytes are written unchanged, and numbers,
 /// booleans, addresses, durations and indexes as text, as [`Node::deserialize`](crate::Node::deserialize) reads

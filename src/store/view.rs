@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::canonical;
-use crate::error::Error;
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 #[cfg(feature = "connect")]
-use crate::mirror::Prefixes;
-use crate::model::ids::{Index, Timestamp};
-use crate::model::key::Key;
-use crate::node::Node;
+use crate::engine::mirror::protocol::Prefixes;
+use crate::error::Error;
 
 /// All keys at one index, from [`Store::view`](super::Store::view). Later writes do not change a view, and
 /// cloning it is cheap.
@@ -109,7 +109,7 @@ impl View {
         let path = canonical(key.as_ref())?;
         #[cfg(feature = "connect")]
         self.prefixes.iter().try_for_each(|prefixes| prefixes.check(&path))?;
-        Ok(crate::tree::find(&self.root, &path, self.index)?.clone())
+        Ok(crate::state::tree::find(&self.root, &path, self.index)?.clone())
     }
 
     /// Returns the children of the directory at `key`, sorted by name and without hidden ones.

@@ -1,9 +1,9 @@
 //! [`WatchBuilder`]: the options of a watch.
 
 use super::{Store, parse};
+use crate::base::model::ids::Index;
 use crate::error::Error;
-use crate::model::ids::Index;
-use crate::watch::{Watch, WatchRequest};
+use crate::state::watch::{Watch, WatchRequest};
 
 /// Maximum number of events in the buffer of a watch.
 const BUFFER_MAX: usize = 1 << 16;

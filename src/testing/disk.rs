@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, RwLock};
 
+use crate::consensus::wal::{Disk, FileDisk, Region, Sink, Source, SyncRegion};
 use crate::engine::Clock;
 use crate::error::Error;
-use crate::wal::{Disk, FileDisk, Region, Sink, Source, SyncRegion};
 
 /// Directory of a member, from its start until it is killed.
 #[derive(Clone, Debug)]

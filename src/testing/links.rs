@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use crate::base::os::threads::spawn;
 use crate::engine::Clock;
-use crate::os::threads::spawn;
 
 const THREAD_NAME: &str = "spinney-testing";
 

@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 
 use super::links::Links;
 use super::{Cluster, name};
+use crate::consensus::net::NetError;
 use crate::engine::Clock;
 use crate::error::Error;
 use crate::http::{Running, Server};
-use crate::net::NetError;
 use crate::store::{Connector, Store, WeakStore};
 
 /// Client URL of each server. Mirrors do not follow it, so they cannot get around their links.

@@ -35,11 +35,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use crate::consensus::net::{NetError, Resolver};
+use crate::consensus::wal::WalError;
 use crate::engine::{Clock, ClockControl, ClusterStatus};
 use crate::error::Error;
-use crate::net::{NetError, Resolver};
 use crate::store::{Builder, Store, start_in_test};
-use crate::wal::WalError;
 use disk::MemberDisk;
 #[cfg(feature = "v3")]
 pub use etcd::Etcd;

@@ -7,7 +7,7 @@
 //! This reader verifies nothing: rustls decides whether a certificate is valid.
 
 use super::pem::field;
-use crate::model::ids::Timestamp;
+use crate::base::model::ids::Timestamp;
 
 /// Tags of the optional fields of the signed part.
 const VERSION: u8 = 0xa0;

@@ -24,8 +24,8 @@ use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use super::session::TlsSession;
 use super::validity::Validity;
 use super::{provider, server_name, system_cas, verifier};
-use crate::model::ids::Timestamp;
-use crate::problem::{Problem, ProblemKind};
+use crate::base::model::ids::Timestamp;
+use crate::base::problem::{Problem, ProblemKind};
 
 /// PKCS#8 encoding of an Ed25519 key, without its last field, the 32 bytes of the key.
 const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];

@@ -16,8 +16,8 @@ use super::certificate::Certificate;
 use super::pem::shown;
 use super::subject::common_name_in;
 use super::verifier::timestamp;
-use crate::model::ids::Timestamp;
-use crate::problem::{Problem, ProblemKind};
+use crate::base::model::ids::Timestamp;
+use crate::base::problem::{Problem, ProblemKind};
 
 /// Maximum time before the end of a certificate at which its file should have been replaced.
 const RENEWAL_TIME: Duration = Duration::from_secs(21 * 24 * 3600);

@@ -18,7 +18,7 @@ use rustls::{
 };
 
 use super::provider;
-use crate::model::ids::Timestamp;
+use crate::base::model::ids::Timestamp;
 
 /// Creates a verifier of server certificates, for a client.
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect-tls"))]

@@ -12,21 +12,32 @@ const LAYERS: &[&[&str]] = &[
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
     &["store"],
     &["engine"],
-    &["mirror", "lineage"],
-    &["replica", "error", "voters"],
-    &["tree", "watch", "raft", "wal", "net"],
-    &["tls", "node"],
-    &["model", "os", "problem"],
+    &["engine::mirror::protocol", "lineage"],
+    &["state::replica", "error", "consensus::voters"],
+    &["state::revisions"],
+    &["state::tree", "state::watch", "consensus::raft", "consensus::wal", "consensus::net"],
+    &["tls", "state::wheel", "base::node"],
+    &["base::model", "base::os", "base::problem"],
 ];
+
+/// Files that only declare and export the modules below them.
+const DECLARATIONS: &[&str] = &["lib.rs", "main.rs", "base/mod.rs", "consensus/mod.rs", "state/mod.rs"];
 
 /// Imports that point up: the file, and the module that it imports.
 const EXCEPTIONS: &[(&str, &str)] = &[
-    // A change has nodes, and a node has keys and indexes. Both modules are plain data.
-    ("model/event.rs", "node"),
+    // A change contains nodes, and a node contains keys and indexes. Both modules are plain data.
+    ("base/model/event.rs", "base::node"),
 ];
 
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
+/// Returns the innermost module of `LAYERS` that contains the item at `path`, and the number of its line.
+fn layer(path: &[&str]) -> Option<(String, usize)> {
+    for length in (1..=path.len()).rev() {
+        let module = path[..length].join("::");
+        if let Some(line) = LAYERS.iter().position(|layer| layer.contains(&module.as_str())) {
+            return Some((module, line));
+        }
+    }
+    None
 }
 
 /// Returns each source file with its path below `src/`, without comments and unit tests.
@@ -49,24 +60,47 @@ fn sources() -> Vec<(String, String)> {
     sources
 }
 
-/// Returns the name after each `prefix` in `code`. It is empty for a list in braces.
-fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    code.split(prefix).skip(1).flat_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next())
+/// Returns the path of the module in `file`, such as `["state", "tree"]` for `state/tree/mod.rs`.
+fn module_path(file: &str) -> Vec<&str> {
+    file.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
+}
+
+/// Returns each path in `code` that starts with `crate` or `super`, as a path from the root of the crate.
+///
+/// A path ends before a list in braces, so import each module of `LAYERS` by a `use` of its own.
+fn imports<'a>(file: &'a str, code: &'a str) -> Vec<Vec<&'a str>> {
+    let mut imports = Vec::new();
+    for word in code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':') {
+        if !word.starts_with("crate::") && !word.starts_with("super::") {
+            continue;
+        }
+        let mut path = module_path(file);
+        for part in word.split("::") {
+            match part {
+                "crate" => path.clear(),
+                "super" => drop(path.pop()),
+                name => path.push(name),
+            }
+        }
+        imports.push(path);
+    }
+    imports
 }
 
 #[test]
 fn imports_point_down() {
     let mut faults = Vec::new();
-    for (file, code) in sources().iter().filter(|(file, _)| !["lib.rs", "main.rs"].contains(&file.as_str())) {
-        let module = file.split(['/', '.']).next().unwrap();
-        let own = layer(module).unwrap_or_else(|| panic!("add {module} to LAYERS and to ARCHITECTURE.md"));
-        let to_root = "super::".repeat(file.split('/').count() - usize::from(file.ends_with("/mod.rs")));
-        let relative = names_after(code, &to_root).filter(|name| layer(name).is_some());
-        for import in names_after(code, "crate::").chain(relative) {
-            // A name that is no module comes from `lib.rs`, which is above all.
-            let points_down = layer(import).is_some_and(|other| other > own);
-            if !points_down && import != module && !EXCEPTIONS.contains(&(file, import)) {
-                faults.push(format!("{file} imports crate::{import}"));
+    for (file, code) in sources().iter().filter(|(file, _)| !DECLARATIONS.contains(&file.as_str())) {
+        let Some((own_module, own_line)) = layer(&module_path(file)) else {
+            panic!("add the module of {file} to LAYERS and to ARCHITECTURE.md");
+        };
+        for import in imports(file, code) {
+            // An item that is in no layer comes from `lib.rs`, which is above all.
+            let is_allowed = layer(&import).is_some_and(|(module, line)| {
+                line > own_line || module == own_module || EXCEPTIONS.contains(&(file, &module))
+            });
+            if !is_allowed {
+                faults.push(format!("{file} imports crate::{}", import.join("::")));
             }
         }
     }
@@ -79,6 +113,10 @@ fn the_http_transport_knows_no_route() {
         sources().into_iter().filter(|(file, _)| file.starts_with("http/transport/")).collect();
     assert!(!transport.is_empty());
     for (file, code) in transport {
-        assert!(!code.contains("::api") && !code.contains("api::"), "{file} imports http/api");
+        for import in imports(&file, &code) {
+            if let ["http", module, ..] = import[..] {
+                assert!(["transport", "metrics"].contains(&module), "{file} imports http::{module}");
+            }
+        }
     }
 }

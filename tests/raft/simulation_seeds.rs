@@ -31,7 +31,7 @@ const FOUND: &[(u64, &str)] = &[
     (8_001_468, "simulator: no leader can notice an old copy of a disk any more"),
     (9_661_785_617_954, "simulator: all members that a removed one knows are removed, too"),
     (802_011, "simulator: a learner that was just added looks like a removed member that nothing can reach"),
-    (1_386, "a follower takes the log time of its own uncommitted entries: src/raft/terms.rs"),
+    (1_386, "a follower takes the log time of its own uncommitted entries: src/consensus/raft/terms.rs"),
     (9_200_066, "the only electable member is a learner by its own log and does not campaign: script e26"),
 ];
 

@@ -1,6 +1,6 @@
 //! Golden bytes of all encoded types: later versions must be able to read them.
 //!
-//! `src/wal` has golden bytes for segments, records and snapshot files. If a test here fails, the format has
+//! `src/consensus/wal` has golden bytes for segments, records and snapshot files. If a test here fails, the format has
 //! changed. It then needs a new version number and a reader for the old version.
 
 use std::fmt::Debug;

@@ -2,7 +2,7 @@
 //! thread that finds the lock taken returns at once. The file is the crate's own. Only its lock and its
 //! atomics are those of shuttle, which decides the order in which the threads run.
 
-#[path = "../../src/engine/cluster/combiner.rs"]
+#[path = "../../src/engine/cluster/driver/combiner.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod subject;
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::test_sizes::quick_and_long;
 use subject::{Combiner, TurnResult};
 
-/// Replaces `src/engine/cluster/sync_primitives.rs`. As there, a panic does not poison the lock.
+/// Replaces `src/engine/cluster/driver/sync_primitives.rs`. As there, a panic does not poison the lock.
 mod sync_primitives {
     use std::ops::{Deref, DerefMut};
     use std::sync::{PoisonError, TryLockError};

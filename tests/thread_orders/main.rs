@@ -10,9 +10,13 @@ mod test_sizes;
 mod write_queue;
 
 // The included files find these at the root of their crate.
-use spinney::internals::tree;
-mod model {
-    pub(crate) mod key {
-        pub(crate) use spinney::Key;
+mod state {
+    pub(crate) use spinney::internals::tree;
+}
+mod base {
+    pub(crate) mod model {
+        pub(crate) mod key {
+            pub(crate) use spinney::Key;
+        }
     }
 }

@@ -7,7 +7,7 @@ use super::deadline::Deadline;
 use super::error::ClientError;
 use super::members::or_none;
 use super::request::{Reply, Request};
-use crate::model::redact::REDACTED;
+use crate::base::model::redact::REDACTED;
 
 /// Request body for a change of a user.
 #[derive(Default, Serialize)]

@@ -6,9 +6,9 @@ use std::net::Ipv6Addr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::base::model::redact::{Redacted, without_password};
+use crate::base::model::url::{UrlParts, split_port, unix_path};
 use crate::compat::url::{clean_path, escape_path, is_scheme, unescape_leniently};
-use crate::model::redact::{Redacted, without_password};
-use crate::model::url::{UrlParts, split_port, unix_path};
 
 /// URL of a server: scheme, host and port, and optionally a path before that of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]

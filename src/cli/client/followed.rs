@@ -7,8 +7,8 @@ use hyper::header::HeaderName;
 
 use super::endpoint::Endpoint;
 use super::error::ClientError;
-use crate::mirror::check_succession;
-use crate::model::lineage::Lineage;
+use crate::base::model::lineage::Lineage;
+use crate::engine::mirror::protocol::check_succession;
 
 /// In a request, asks for the lineage of the server's data. In the response, contains it.
 pub(super) const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");

@@ -8,8 +8,8 @@ use super::cluster::Cluster;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::request::{Reply, Request};
+use crate::base::model::key::KEY_PARTS_MAX;
 use crate::compat::url::{encode_form, escape_query};
-use crate::model::key::KEY_PARTS_MAX;
 
 /// Response of the keys API. `-o json` prints it.
 #[derive(Debug, Deserialize, Serialize)]

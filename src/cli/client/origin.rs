@@ -2,7 +2,7 @@
 
 use super::endpoint::Endpoint;
 use super::error::{ClientError, unusable};
-use crate::model::url::UrlParts;
+use crate::base::model::url::UrlParts;
 
 /// Parts of a URL.
 pub(super) struct Origin<'a> {

@@ -31,9 +31,9 @@ use super::proxies::{Proxies, Proxy};
 use super::request::{Reply, Request};
 use super::tls::{self, TlsFiles};
 use super::verdict::{VerdictHint, X_SPINNEY_VERDICT};
+use crate::base::model::redact::without_password;
+use crate::base::model::url::{UrlParts, join_port};
 use crate::dial::{connect, http_handshake};
-use crate::model::redact::without_password;
-use crate::model::url::{UrlParts, join_port};
 use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.

@@ -13,9 +13,9 @@ use super::error::ClientError;
 use super::history::{Reverted, parse};
 use super::keys::path_in;
 use super::request::Request;
+use crate::base::model::key::Key;
 use crate::compat::key_encoding;
 use crate::compat::url::escape_query;
-use crate::model::key::Key;
 use crate::settings::Verdict;
 
 /// Header in which a write asks for a hint, and in which the response contains it.

@@ -8,9 +8,9 @@ use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
 use crate::cli::transfer::backend::not_a_data_directory;
 use crate::cli::transfer::reject_etcd_directory;
+use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{BackupInfo, Store};
-use crate::wal::WalError;
 
 pub(crate) fn run(backup: &Backup) -> Result<(), Failure> {
     if backup.wal_dir.is_some() || backup.backup_wal_dir.is_some() {

@@ -11,12 +11,12 @@ use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, kill_process_group};
 
 use super::write::index;
+use crate::base::os::threads::spawn;
 use crate::cli::args::ExecWatch;
 use crate::cli::client::{Answer, Watcher};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::{Failure, exit};
 use crate::cli::signals::{self, Signal};
-use crate::os::threads::spawn;
 
 /// Time between SIGTERM and SIGKILL for the running programs.
 const END_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use crate::cli::transfer::current::{Content, Current};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
 use crate::cli::transfer::formats::{self, Metadata, Variables};
 use crate::compat::url::clean_path;
-use crate::tree::v3::ESCAPE;
+use crate::state::tree::v3::ESCAPE;
 
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
     let key = directory(&export.key)?;

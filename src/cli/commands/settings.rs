@@ -2,12 +2,12 @@
 
 use std::io::{self, Write as _};
 
+use crate::base::model::key::Key;
 use crate::cli::args::Settings;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
-use crate::model::key::Key;
 use crate::settings::Overview;
 
 pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), Failure> {

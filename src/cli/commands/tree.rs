@@ -12,7 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, count};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
-use crate::tree::v3;
+use crate::state::tree::v3;
 
 /// Style of directories, which is that of `ls`.
 const DIRECTORY: Style = AnsiColor::Blue.on_default().bold();

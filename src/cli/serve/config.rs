@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use super::listen::{Listener, Url};
 use super::peers::Peers;
+use crate::base::model::redact::without_password;
 use crate::cli::args::{Durability as DurabilityFlag, Serve, ServerTls, non_empty};
 use crate::engine::Durability;
 use crate::error::Error;
 use crate::http::{Cors, HostWhitelist};
-use crate::model::redact::without_password;
 use crate::store::Store;
 
 /// Settings of a server, from its flags. They are complete and checked before the server opens files or

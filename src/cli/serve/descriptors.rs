@@ -5,8 +5,8 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::base::problem::{Problem, ProblemKind};
 use crate::http::Limits;
-use crate::problem::{Problem, ProblemKind};
 
 /// Number of descriptors reserved for the log, other members and snapshots.
 const RESERVE: usize = 256;

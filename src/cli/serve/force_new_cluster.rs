@@ -8,17 +8,17 @@ use std::path::Path;
 
 use super::log;
 use super::peers::Membership;
+use crate::base::model::codec;
+use crate::base::model::entry::LogPosition;
+use crate::base::model::ids::ClusterId;
 use crate::cli::commands::recover::describe;
 use crate::cli::failure::{Failure, explain};
+use crate::consensus::net::{self, Secret};
+use crate::consensus::wal::{Disk, FORCED_FILE, FileDisk, STOP_FILE};
 use crate::engine::Clock;
 use crate::engine::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::error::Error;
-use crate::model::codec;
-use crate::model::entry::LogPosition;
-use crate::model::ids::ClusterId;
-use crate::net::{self, Secret};
 use crate::store::{ClusterRecovery, LostMember, Store};
-use crate::wal::{Disk, FORCED_FILE, FileDisk, STOP_FILE};
 
 const FLAG: &str = "--force-new-cluster";
 

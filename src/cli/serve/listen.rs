@@ -9,10 +9,10 @@ use socket2::{Domain, Socket, Type};
 
 use super::config::Tls;
 use super::log;
+use crate::base::model::redact::without_password;
+use crate::base::model::url::{UrlParts, join_port, split_port, unix_path};
 use crate::cli::client::with_brackets;
 use crate::http;
-use crate::model::redact::without_password;
-use crate::model::url::{UrlParts, join_port, split_port, unix_path};
 
 /// URL of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]

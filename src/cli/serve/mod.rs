@@ -30,20 +30,20 @@ use signal_hook::consts::SIGXFSZ;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
+use crate::base::model::ids::MemberId;
+use crate::base::problem::ProblemKind;
 use crate::cli::args::Serve;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::count;
 use crate::cli::signals;
 use crate::cli::transfer::reject_etcd_directory;
+use crate::consensus::net::{NetError, Refusal, RejectedConnections, Rejection};
+use crate::consensus::wal::WalError;
 use crate::engine::{OTHER_CLUSTER_PREFIX, has_refusal};
 use crate::error::Error;
 use crate::http::{Limits, Server, Startup};
 use crate::lineage::{StopKind, StopReason};
-use crate::model::ids::MemberId;
-use crate::net::{NetError, Refusal, RejectedConnections, Rejection};
-use crate::problem::ProblemKind;
 use crate::store::{Cluster, Status, Store};
-use crate::wal::WalError;
 use config::ServeConfig;
 use descriptors::Descriptors;
 use listen::{Listener, Url};
@@ -162,7 +162,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     if let Some(cluster) = store.cluster().filter(|_| serve.leave_on_stop && exit_reason.is_none()) {
         match cluster.leave() {
             Ok(()) => log(&format!("member {} has left the cluster", config.name)),
-            Err(Error::Denied { reason: crate::raft::LeaderError::Pointless }) => {
+            Err(Error::Denied { reason: crate::consensus::raft::LeaderError::Pointless }) => {
                 log(&format!("warning: member {} stays in the cluster: it is the last voter", config.name));
             }
             Err(error) if error.may_have_applied() => log(&format!(

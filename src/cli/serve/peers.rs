@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::config::Tls;
 use super::listen::HostAndPort;
 use super::{log, own_address};
+use crate::base::model::ids::MemberId;
+use crate::base::model::redact::without_password;
+use crate::base::model::url::UrlParts;
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
-use crate::model::ids::MemberId;
-use crate::model::redact::without_password;
-use crate::model::url::UrlParts;
-use crate::net::{PeerTls, Secret};
+use crate::consensus::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo};
 
 /// Peer URLs of this member, and its settings as a member of a cluster.

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::descriptors::Descriptors;
 use super::log;
 use super::store_limits::with_flags;
+use crate::base::model::ids::Timestamp;
+use crate::base::problem::{Problem, ProblemKind};
 use crate::http::Tls;
-use crate::model::ids::Timestamp;
-use crate::problem::{Problem, ProblemKind};
 use crate::store::Store;
 
 /// Time after the start of a cluster's member without reports, since others may still be starting.

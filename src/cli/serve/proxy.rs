@@ -9,11 +9,11 @@ use super::config::{tls, urls};
 use super::descriptors::Descriptors;
 use super::listen::{self, Url};
 use super::{cannot_serve, log, log_addresses, runtime, service_manager, until_signal};
+use crate::base::model::redact::without_password;
 use crate::cli::args::{Proxy, non_empty};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
-use crate::model::redact::without_password;
 use crate::tls::member_tls::MemberTls;
 
 pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {

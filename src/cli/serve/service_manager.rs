@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 
-use crate::os::threads::spawn;
+use crate::base::os::threads::spawn;
 
 /// Interval between two requests for more time.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(10);

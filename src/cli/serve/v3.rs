@@ -9,11 +9,11 @@ use super::log;
 use crate::cli::args::{ClusterState, EnableV3, Serve};
 use crate::cli::failure::explain;
 use crate::error::Error;
+use crate::state::tree::VERSION_WITH_V3;
+use crate::state::tree::v3::Action;
 use crate::store::Store;
-use crate::tree::VERSION_WITH_V3;
-use crate::tree::v3::Action;
 
-/// Index of a store that has no write but [`Command::begin`](crate::tree::Command::begin).
+/// Index of a store that has no write but [`Command::begin`](crate::state::tree::Command::begin).
 const BEGUN_INDEX: u64 = 3;
 
 /// Interval between attempts. It is short, since clients of a new cluster are refused meanwhile.

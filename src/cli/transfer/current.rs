@@ -1,11 +1,11 @@
 //! Current content of a server or a data directory.
 
 use super::document::name;
+use crate::base::model::ids::Timestamp;
+use crate::base::node;
+use crate::base::node::leased::{is_contender, is_renewed};
 use crate::cli::client;
 use crate::compat::key_encoding;
-use crate::model::ids::Timestamp;
-use crate::node;
-use crate::node::leased::{is_contender, is_renewed};
 
 /// A key with all keys below it.
 #[derive(Debug)]

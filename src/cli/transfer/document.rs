@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
 
+use crate::base::model::key::KEY_PARTS_MAX;
 use crate::cli::terminal;
-use crate::model::key::KEY_PARTS_MAX;
 
 /// Children of a directory, by name.
 pub(crate) type Children = BTreeMap<String, Document>;

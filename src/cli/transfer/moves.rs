@@ -6,7 +6,7 @@
 use super::current::{Content, Current};
 use super::document::{Document, below, name};
 use super::plan::Lifetimes;
-use crate::tree::v3::OWN_VALUE;
+use crate::state::tree::v3::OWN_VALUE;
 
 /// Moves the values in `wanted`, with their TTLs, to the places of their keys in `current`.
 pub(crate) fn follow_moves(wanted: &mut Document, current: &Current, lifetimes: &mut Option<Lifetimes>) {

@@ -7,10 +7,10 @@ use anstyle::{AnsiColor, Style};
 
 use super::current::{Content, Current};
 use super::document::{self, Document};
+use crate::base::node::leased::is_contender;
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
-use crate::node::leased::is_contender;
-use crate::tree::v3::ESCAPE;
+use crate::state::tree::v3::ESCAPE;
 
 /// Remaining TTLs in seconds, by key. Other keys have no TTL.
 pub(crate) type Lifetimes = BTreeMap<String, u64>;

@@ -10,8 +10,8 @@ use signal_hook::consts::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SI
 use signal_hook::iterator::Signals;
 
 use super::{Order, now};
-use crate::os::calls::unix::is_ignored;
-use crate::os::threads::spawn;
+use crate::base::os::calls::unix::is_ignored;
+use crate::base::os::threads::spawn;
 
 /// Reason to look at the state again.
 pub(super) enum Event {

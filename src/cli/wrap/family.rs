@@ -12,7 +12,7 @@ use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, kill_process_group, test_kill_process_group, wait,
 };
 
-use crate::os::calls::unix::group_and_session;
+use crate::base::os::calls::unix::group_and_session;
 
 /// Process groups of a command.
 pub(super) struct Family {

@@ -16,9 +16,9 @@ use serde::Deserialize as _;
 
 use super::family::{self, Family};
 use super::{Ending, Order, Plan, supervisor};
+use crate::base::os::calls::unix::group_and_session;
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::os::calls::unix::group_and_session;
 
 /// Command under a supervisor. Dropping it stops the command, and waits for its end.
 pub(crate) struct Job {

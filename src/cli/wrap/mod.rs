@@ -32,7 +32,7 @@ use super::args::Supervision;
 use super::context::CommandContext;
 use super::failure::{Failure, exit, with_flags};
 use super::signals::{self, Signal};
-use crate::problem::ProblemKind;
+use crate::base::problem::ProblemKind;
 use crate::store::Store;
 use events::{Event, Events};
 pub(super) use family::reap;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::cli::terminal;
-use crate::model::key::Key;
-use crate::node::Node;
 use crate::settings::{is_variable_for, variable_key};
 
 /// Maximum size of `NAME=VALUE` on Linux.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::Clock;
-use crate::model::ids::{Timestamp, millis};
+use crate::base::model::ids::{Timestamp, millis};
 
 /// Faults of all members in tests, by the number in [`ClockFaults`]. A member has many copies of its clock.
 static FAULTS: Mutex<BTreeMap<u64, Faults>> = Mutex::new(BTreeMap::new());

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use super::ClusterEngine;
 use super::status::ClusterStatus;
+use crate::base::model::entry::EntryId;
+use crate::consensus::raft::is_initial_member;
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
-use crate::model::entry::EntryId;
-use crate::raft::is_initial_member;
 
 /// Comes before the stop reason in an [`Error::InvalidSetting`], whose text begins with the name of the setting.
 pub(crate) const OTHER_CLUSTER_PREFIX: &str = "leads to another cluster: ";

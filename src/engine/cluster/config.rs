@@ -4,15 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::place::MEMBERS_MAX;
+use super::join::place::MEMBERS_MAX;
+use crate::base::model::redact::Redacted;
+use crate::consensus::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
+use crate::consensus::raft;
+use crate::consensus::voters::VotersConfig;
 use crate::engine::clock::{Clock, ClockFaults};
 use crate::engine::ids::random;
 use crate::error::Error;
 use crate::lineage::WaitReason;
-use crate::model::redact::Redacted;
-use crate::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
-use crate::raft;
-use crate::voters::VotersConfig;
 
 /// Resolution of all timeouts of the Raft core.
 pub(super) const TICK: Duration = Duration::from_millis(10);

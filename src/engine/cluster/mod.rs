@@ -1,5 +1,5 @@
 //! Engine of a cluster's member: the threads, the clock and the sockets around a
-//! [`Replica`](crate::replica::Replica).
+//! [`Replica`](crate::state::replica::Replica).
 //!
 //! ```text
 //!   caller ─────── write, read ─┐                             ┌─► results for callers
@@ -27,7 +27,7 @@
 //! | `spinney-watch` | slow watchers |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
-//! The threads of connections are in [`net`](crate::net).
+//! The threads of connections are in [`net`](crate::consensus::net).
 //!
 //! Lock order: the combiner's lock comes first. The driver takes all other locks under it: status, tree, hub,
 //! net.
@@ -45,29 +45,13 @@
 //!   the result.
 
 pub(super) mod catch_up;
-mod combiner;
 mod config;
 mod discovery;
 mod driver;
-mod events;
-mod forwarded;
-mod health;
-mod join;
-pub(crate) mod join_protocol;
-pub(super) mod join_request;
-mod local;
-mod message_codec;
+pub(super) mod join;
 mod open;
-mod pending_requests;
-mod place;
-mod publish;
-mod replication_stats;
-mod sessions;
 mod standing;
 mod status;
-mod sync_primitives;
-mod threads;
-mod votes;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -84,28 +68,28 @@ use super::result::pending::{self, Answer, Outcome, Pending, Queued};
 use super::result::responder::Responder;
 use super::shared::{Deadline, Help, Shared};
 use super::{BackupFacts, LogStats};
-use crate::error::Error;
-use crate::model::codec;
+use crate::base::model::codec;
 #[cfg(feature = "http")]
-use crate::model::entry::EntryId;
-use crate::model::ids::Timestamp;
+use crate::base::model::entry::EntryId;
+use crate::base::model::ids::Timestamp;
 #[cfg(feature = "http")]
-use crate::model::ids::{LogIndex, Term};
+use crate::base::model::ids::{LogIndex, Term};
+use crate::base::problem::Problem;
 #[cfg(feature = "tls")]
-use crate::net::PeerTls;
-use crate::net::{Endpoint, RejectedConnections, wire};
-use crate::problem::Problem;
-use crate::raft::{LeaderError, LeaderResponse, Request};
-use crate::tree::{Command, VERSION_WITH_SIGNATURES, VERSION_WITH_V3};
-use crate::voters::Intent;
-use crate::wal::Identity;
-use crate::watch::{Watch, WatchRequest};
+use crate::consensus::net::PeerTls;
+use crate::consensus::net::{Endpoint, RejectedConnections, wire};
+use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
+use crate::consensus::voters::Intent;
+use crate::consensus::wal::Identity;
+use crate::error::Error;
+use crate::state::tree::{Command, VERSION_WITH_SIGNATURES, VERSION_WITH_V3};
+use crate::state::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
-use events::{DriverEvent, HandleRequest};
-use pending_requests::{PendingRequest, RequestError};
-pub use replication_stats::{Flow, Follower, Latency, Traffic};
+use driver::events::{DriverEvent, HandleRequest};
+use driver::pending_requests::{PendingRequest, RequestError};
+use driver::threads::EventQueue;
+pub use status::replication_stats::{Flow, Follower, Latency, Traffic};
 pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
-use threads::EventQueue;
 
 /// Pause before a membership change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

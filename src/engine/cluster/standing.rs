@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::config::ClusterConfig;
+use crate::base::model::ids::{BootId, MemberId};
+use crate::consensus::wal::{Disk, WalError};
 use crate::engine::offline::restored_index::restored_index;
 use crate::lineage::{
     JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason, stop_file,
 };
-use crate::model::ids::{BootId, MemberId};
-use crate::replica::Replica;
-use crate::wal::{Disk, WalError};
+use crate::state::replica::Replica;
 
 /// What a member knows about its own place in the cluster, besides what its replica contains.
 pub(super) struct Standing {

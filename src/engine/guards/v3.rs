@@ -10,8 +10,8 @@ use crate::engine::Engine;
 use crate::engine::result::pending::{Answer, WriteResult};
 use crate::engine::shared::Deadline;
 use crate::error::Error;
-use crate::tree::v3::{self, Action, Txn};
-use crate::tree::{Command, Effect};
+use crate::state::tree::v3::{self, Action, Txn};
+use crate::state::tree::{Command, Effect};
 
 /// Writes `command`, whose action is `txn`, if the checks of `directories` agree.
 pub(super) fn write(

@@ -8,22 +8,22 @@ use std::sync::atomic::AtomicBool;
 use super::load::recover_committed;
 use super::new_history::NewHistory;
 use super::restored_index::{restored_index, restored_revision};
+use crate::base::model::codec;
+use crate::base::model::dedup::AppliedProposals;
+use crate::base::model::entry::{EntryId, Membership};
+use crate::base::model::ids::{LogIndex, Timestamp};
+use crate::base::model::term_history::TermHistory;
+use crate::consensus::wal::{
+    self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
+    Wal, WalError,
+};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::FIRST_MEMBER;
 use crate::error::Error;
 use crate::lineage::stop_file;
-use crate::model::codec;
-use crate::model::dedup::AppliedProposals;
-use crate::model::entry::{EntryId, Membership};
-use crate::model::ids::{LogIndex, Timestamp};
-use crate::model::term_history::TermHistory;
-use crate::replica::Recovered;
-use crate::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
-use crate::wal::{
-    self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
-    Wal, WalError,
-};
+use crate::state::replica::Recovered;
+use crate::state::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
 
 /// Summary of a backup or of a data directory.
 pub(crate) struct BackupFacts {

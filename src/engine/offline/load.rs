@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::base::model::entry::Membership;
+use crate::base::model::ids::LogIndex;
+use crate::consensus::raft::InitialState;
+use crate::consensus::wal::{self, Disk, Recovery, SnapshotHeader, WalConfig, WalError};
 use crate::engine::config::{Durability, StoreConfig};
 use crate::engine::ids::{FIRST_MEMBER, random};
 use crate::error::Error;
-use crate::model::entry::Membership;
-use crate::model::ids::LogIndex;
-use crate::raft::InitialState;
-use crate::replica::{self, Recovered};
-use crate::wal::{self, Disk, Recovery, SnapshotHeader, WalConfig, WalError};
+use crate::state::replica::{self, Recovered};
 
 /// Loads the snapshot that the log marks, and applies the entries after it.
 ///

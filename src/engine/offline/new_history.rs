@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::backup;
 use super::recover::RecoverableDirectory;
+use crate::base::model::ids::{ClusterId, Timestamp};
+use crate::consensus::wal::{Disk, WalConfig};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::{random, random_cluster};
 use crate::error::Error;
-use crate::model::ids::{ClusterId, Timestamp};
-use crate::replica::Replica;
-use crate::wal::{Disk, WalConfig};
+use crate::state::replica::Replica;
 
 /// The inputs of a restore or a recovery that do not come from the data. Seeded tests choose them.
 #[derive(Clone, Copy, Debug)]

@@ -17,17 +17,17 @@ use super::backup::BackupFacts;
 use super::load::recover;
 use super::new_history::NewHistory;
 use super::restored_index::{restored_index, restored_revision};
+use crate::base::model::dedup::AppliedProposals;
+use crate::base::model::entry::{EntryId, HardState, LogPosition, Membership};
+use crate::base::model::ids::MemberId;
+use crate::base::model::term_history::TermHistory;
+use crate::consensus::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotKind, WalError};
 use crate::engine::StoreConfig;
 use crate::error::Error;
 use crate::lineage::stop_file;
-use crate::model::dedup::AppliedProposals;
-use crate::model::entry::{EntryId, HardState, LogPosition, Membership};
-use crate::model::ids::MemberId;
-use crate::model::term_history::TermHistory;
-use crate::replica::Recovered;
-use crate::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
-use crate::tree::{EditLimits, EditLog, Tree};
-use crate::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotKind, WalError};
+use crate::state::replica::Recovered;
+use crate::state::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
+use crate::state::tree::{EditLimits, EditLog, Tree};
 
 /// A member's directory, locked and read, but not changed.
 pub(crate) struct RecoverableDirectory {

@@ -12,8 +12,8 @@
 //! ```
 //! Stores make fewer changes than that, so their indexes stay below the line.
 
-use crate::model::ids::{Index, Timestamp};
-use crate::model::stamp::Revision;
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::stamp::Revision;
 
 /// Least index of a restored or recovered store, and its least jump if the clock cannot give the index. It is
 /// greater than any number of changes that can have been made since a backup.

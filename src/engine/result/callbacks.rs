@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Sender, unbounded};
 use parking_lot::Mutex;
 
-use crate::os::threads::spawn;
+use crate::base::os::threads::spawn;
 
 /// A callback with its argument.
 type Call = Box<dyn FnOnce() + Send>;

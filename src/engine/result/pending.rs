@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use super::callbacks::Callbacks;
 use super::oneshot::Oneshot;
+use crate::base::model::event::Change;
 use crate::engine::clock::Clock;
 use crate::error::Error;
-use crate::model::event::Change;
-use crate::tree::v3;
+use crate::state::tree::v3;
 
 /// Changes that a write made.
 #[derive(Clone, Debug)]

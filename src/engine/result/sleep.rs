@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::oneshot::Oneshot;
+use crate::base::os::threads::spawn;
 use crate::error::Error;
-use crate::os::threads::spawn;
 
 /// Waits for `duration` without blocking the calling thread. Each call starts a thread, so use it only on rare paths.
 pub(crate) async fn sleep(duration: Duration) -> Result<(), Error> {

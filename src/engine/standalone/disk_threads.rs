@@ -15,7 +15,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use super::write_batch::Writer;
 use crate::engine::{Durability, StandaloneEngine};
 use crate::error::{Error, explain};
-use crate::replica::{BackgroundJob, Input};
+use crate::state::replica::{BackgroundJob, Input};
 
 /// Time from a write to its sync with [`Durability::Process`].
 const SYNC_DELAY: Duration = Duration::from_millis(100);

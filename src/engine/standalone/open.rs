@@ -10,6 +10,10 @@ use parking_lot::{Condvar, Mutex};
 use super::PublishedStatus;
 use super::write_batch::Writer;
 use super::write_queue::WriteQueue;
+use crate::base::model::entry::{EntryId, Membership};
+use crate::base::model::ids::{Index, MemberId};
+use crate::consensus::raft::InitialState;
+use crate::consensus::wal::{self, Disk, FileDisk, Identity, Recovery, Wal, WalError};
 use crate::engine::clock::Clock;
 use crate::engine::ids::{FIRST_MEMBER, random, random_cluster};
 use crate::engine::offline::load::{damaged, recover, recover_committed, replica_config, wal_config};
@@ -18,12 +22,8 @@ use crate::engine::shared::Shared;
 use crate::engine::{StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::lineage::stop_file;
-use crate::model::entry::{EntryId, Membership};
-use crate::model::ids::{Index, MemberId};
-use crate::raft::InitialState;
-use crate::replica::{Recovered, Replica};
-use crate::tree::Command;
-use crate::wal::{self, Disk, FileDisk, Identity, Recovery, Wal, WalError};
+use crate::state::replica::{Recovered, Replica};
+use crate::state::tree::Command;
 
 impl StandaloneEngine {
     /// Opens an empty store without a directory.

@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use super::StandaloneEngine;
 use super::write_batch::Writer;
+use crate::base::problem::{Problem, ProblemKind};
+use crate::consensus::raft::Role;
 use crate::engine::LogStats;
 use crate::error::explain;
-use crate::problem::{Problem, ProblemKind};
-use crate::raft::Role;
 
 /// Maximum time from the start of the writer's step for which callers wait for its end. Without a sync, a step takes
 /// microseconds, unless the write is very large or the disk stalls.
@@ -128,9 +128,9 @@ mod tests {
     use std::thread;
 
     use super::*;
+    use crate::consensus::wal::SimulatedDisk;
     use crate::engine::StoreConfig;
-    use crate::tree::Command;
-    use crate::wal::SimulatedDisk;
+    use crate::state::tree::Command;
 
     fn open() -> Arc<StandaloneEngine> {
         StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), StoreConfig::default()).unwrap()

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::model::ids::millis;
+use crate::base::model::key::Key;
+use crate::consensus::wal::SimulatedDisk;
 use crate::engine::clock::stepping;
 use crate::engine::{StandaloneEngine, StoreConfig};
-use crate::model::ids::millis;
-use crate::model::key::Key;
-use crate::tree::{Command, Put, PutMode, Value};
-use crate::wal::SimulatedDisk;
+use crate::state::tree::{Command, Put, PutMode, Value};
 
 /// Time between two deadlines. It is so long that the worker thread, with its real clock, never expires a key.
 const STEP: Duration = Duration::from_secs(3600);

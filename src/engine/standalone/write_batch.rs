@@ -14,6 +14,10 @@ use std::time::Duration;
 use parking_lot::MutexGuard;
 
 use super::disk_threads::DiskThreads;
+use crate::base::model::codec;
+use crate::base::model::entry::EntryId;
+use crate::base::model::ids::Timestamp;
+use crate::consensus::raft::{ProposalError, Role};
 use crate::engine::admission::Ticket;
 use crate::engine::clock::Clock;
 use crate::engine::result::latch::Opener;
@@ -22,13 +26,9 @@ use crate::engine::result::pending::{Answer, WriteResult};
 use crate::engine::result::responder::Responder;
 use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
-use crate::model::codec;
-use crate::model::entry::EntryId;
-use crate::model::ids::Timestamp;
-use crate::raft::{ProposalError, Role};
-use crate::replica::{self, ApplyObserver, ClockReading, Input, Output, Outputs, Proposal, Replica};
-use crate::tree::{Command, Effect, TreeError, v3};
-use crate::watch::CatchUp;
+use crate::state::replica::{self, ApplyObserver, ClockReading, Input, Output, Outputs, Proposal, Replica};
+use crate::state::tree::{Command, Effect, TreeError, v3};
+use crate::state::watch::CatchUp;
 
 /// Shortest and longest pause before expiry is retried after the log had no space for it. The pause starts short
 /// and then doubles, because the log often waits only a moment for its next segment, while a disk stays full for long.
@@ -58,7 +58,7 @@ pub(super) struct Writer {
     pub(super) snapshot_result: Option<Result<(), String>>,
     /// Problems that were reported to `tracing`.
     #[cfg(feature = "tracing")]
-    reported: crate::problem::ReportedProblems,
+    reported: crate::base::problem::ReportedProblems,
 }
 
 /// One write on its way to the replica.
@@ -199,7 +199,7 @@ impl Writer {
             syncs: SyncTimes::default(),
             snapshot_result: None,
             #[cfg(feature = "tracing")]
-            reported: crate::problem::ReportedProblems::default(),
+            reported: crate::base::problem::ReportedProblems::default(),
         }
     }
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
-use crate::engine::SyncTimes;
 #[cfg(feature = "tls")]
-use crate::model::ids::Timestamp;
+use crate::base::model::ids::Timestamp;
+use crate::engine::SyncTimes;
 
 /// Returns a label with its value in quotes.
 pub(in crate::http) fn label(name: &str, value: &str) -> String {

@@ -1,9 +1,9 @@
 //! Certificates of the proxy: their renewal, and reports about those that expire.
 
+use crate::base::model::ids::Timestamp;
+use crate::base::problem::Problem;
 use crate::http::transport::own_thread::run_on_own_thread;
 use crate::http::transport::tls::Tls;
-use crate::model::ids::Timestamp;
-use crate::problem::Problem;
 use crate::tls::client::TlsClient;
 use crate::tls::member_tls::MemberTls;
 use crate::tls::renewal::REPORT_INTERVAL;

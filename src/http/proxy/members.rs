@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Failure, Upstream};
-use crate::model::url::{UrlParts, split_port};
+use crate::base::model::url::{UrlParts, split_port};
 use crate::tls::member_tls::MemberTls;
 
 /// Maximum interval between requests for the first list of members.

@@ -36,7 +36,7 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::api::cors::Cors;
+use super::cors::Cors;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::server::BoundServer;
 use super::transport::busy_poll::Load;

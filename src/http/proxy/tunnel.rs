@@ -12,10 +12,10 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
+use crate::engine::mirror::protocol;
 use crate::http::transport::limits::Limits;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::transport::upgrade::Upgrade;
-use crate::mirror;
 
 /// Size of the buffer of each direction. All tunnels keep theirs, and most frames are much smaller.
 const BUFFER_BYTES: usize = 4 << 10;
@@ -30,7 +30,7 @@ pub(super) struct Tunnel {
 impl Tunnel {
     /// Returns `None` for other requests. Call this before the hop-by-hop headers are removed.
     pub(super) fn of(parts: &Parts) -> Option<Self> {
-        let upgrade = Upgrade::of(parts).filter(|_| parts.uri.path() == mirror::PATH)?;
+        let upgrade = Upgrade::of(parts).filter(|_| parts.uri.path() == protocol::PATH)?;
         Some(Self { upgrade, offers: parts.headers.get_all(UPGRADE).iter().cloned().collect() })
     }
 

@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::addresses::Addresses;
 use super::certificates::renewed_client;
+use crate::base::model::url::{UrlParts, split_port};
 use crate::dial;
-use crate::model::url::{UrlParts, split_port};
 use crate::tls::member_tls::MemberTls;
 
 /// Maximum time until a member sends the head of a response. Members answer requests sooner, and send the

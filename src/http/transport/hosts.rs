@@ -32,7 +32,7 @@ impl HostWhitelist {
         match hosts.clone().find(|host| *host != "*" && !host.chars().all(is_in_host)) {
             Some(invalid) => Err(format!(
                 "{:?} should be a host name or an IP address, such as db.example.com, without scheme or wildcard",
-                crate::model::redact::without_password(invalid)
+                crate::base::model::redact::without_password(invalid)
             )),
             None => Ok(Self::new(hosts)),
         }

@@ -8,7 +8,7 @@ use std::{fmt, io, thread};
 
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::os::threads::spawn;
+use crate::base::os::threads::spawn;
 
 /// Maximum number of threads of [`Threads::run`]. Each can build a view of the tree, so more requests wait.
 const THREADS_MAX: usize = 16;

@@ -16,8 +16,8 @@ use axum::body::{Body, Bytes};
 use http_body::{Body as HttpBody, Frame};
 
 use super::memory::SMALL_BYTES_MAX;
+use crate::base::node::Node;
 use crate::compat::json_writer;
-use crate::node::Node;
 
 /// Size of a piece in bytes. It ends after the step or the part that reaches this size.
 pub(crate) const PIECE_BYTES: usize = 32 << 10;

@@ -2,6 +2,8 @@
 //!
 //! The files have no data, so they need no permission. The page gets its data from the API, by relative URLs.
 
+pub(super) mod browse;
+
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};

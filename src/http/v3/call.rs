@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::auth::Rights;
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
-use crate::http::api::context::{ApiContext, WatchPermit};
+use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::connection::{Client, Shutdown};
 use crate::http::transport::memory::{BuffersFull, Prepaid, SMALL_BYTES_MAX};

@@ -2,10 +2,10 @@
 
 use super::wire::{Code, Status};
 use crate::error::{Error, ErrorKind};
-use crate::http::api::auth::token::BadCredentials;
+use crate::http::auth::token::BadCredentials;
 use crate::http::transport::memory::BuffersFull;
-use crate::replica::HistoryError;
-use crate::tree::v3;
+use crate::state::replica::HistoryError;
+use crate::state::tree::v3;
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {

@@ -1,9 +1,9 @@
 //! Headers of responses.
 
 use super::wire::messages::ResponseHeader;
-use crate::http::api::context::ApiContext;
-use crate::tree::v3::Revision;
-use crate::wal::Identity;
+use crate::consensus::wal::Identity;
+use crate::http::context::ApiContext;
+use crate::state::tree::v3::Revision;
 
 /// Returns the header of a response that shows the store at `revision`.
 pub(super) fn header(context: &ApiContext, revision: Revision) -> ResponseHeader {

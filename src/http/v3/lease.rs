@@ -9,8 +9,8 @@ use super::header::header;
 use super::kv::{latest, submit, work};
 use super::wire::messages::*;
 use super::wire::{Requests, Responses, Status};
+use crate::state::tree::v3::{self, Action, Reply};
 use crate::store::v3::PendingV3;
-use crate::tree::v3::{self, Action, Reply};
 
 /// Maximum TTL in seconds, as in etcd: about 285 years.
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;

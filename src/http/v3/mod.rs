@@ -27,7 +27,7 @@ use axum::http::request::Parts;
 use self::call::{Answer, Call, Exchange};
 use self::concurrency::{election, lock};
 use self::wire::{Code, Encoding, Status};
-use super::api::context::ApiContext;
+use super::context::ApiContext;
 use super::transport::busy_poll::Load;
 use super::transport::response::{self, ApiResponse};
 

@@ -6,9 +6,9 @@ use super::header::{current_header, header};
 use super::kv::latest;
 use super::wire::messages::*;
 use super::wire::{Code, Status};
-use crate::http::api::members::Membership;
-use crate::model::ids::MemberId;
-use crate::problem::ProblemKind::{DiskFull, OnlyDeletes, TreeFull};
+use crate::base::model::ids::MemberId;
+use crate::base::problem::ProblemKind::{DiskFull, OnlyDeletes, TreeFull};
+use crate::http::v2::members::Membership;
 use crate::store::Store;
 
 /// Version of etcd that `Status` reports. Go's clients can refuse an older one.

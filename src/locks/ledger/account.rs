@@ -10,13 +10,13 @@ use super::operations::{self, OVERHEAD_BYTES};
 use super::time::Timer;
 use super::write::{Failure, Put, Write};
 use super::{CallId, Kind, Now, Output, Status, Target, Time, is_same_file};
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::Loss;
-use crate::model::event::Change;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::tree::{Check, Expect, Transaction};
+use crate::state::tree::{Check, Expect, Transaction};
 
 /// Maximum number of keys that a put renews, so that all have its deadline. In a larger lease that would cost too
 /// much: the new key gets the rest of the TTL, and the next renewal makes the deadlines equal.

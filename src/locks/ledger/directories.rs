@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::iter::successors;
 
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 
 /// Maximum number of remembered directories. One that is dropped may stay in the tree when it is empty.
 const DIRECTORIES_MAX: usize = 1_024;

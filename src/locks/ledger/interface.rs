@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Time;
+use crate::base::model::event::Change;
+use crate::base::model::ids::{ClusterId, Index};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::Loss;
-use crate::model::event::Change;
-use crate::model::ids::{ClusterId, Index};
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::tree::Transaction;
+use crate::state::tree::Transaction;
 
 /// Number of a lease. The driver counts them up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

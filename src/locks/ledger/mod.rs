@@ -35,11 +35,11 @@ pub use interface::{Answer, CallId, CallResult, Input, Kind, LeaseId, Now, Outpu
 pub use time::Time;
 
 use super::Loss;
+use crate::base::model::ids::{ClusterId, Index};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::error::Error;
-use crate::model::ids::{ClusterId, Index};
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::tree::Transaction;
+use crate::state::tree::Transaction;
 use account::Account;
 use directories::Directories;
 use operations::OVERHEAD_BYTES;

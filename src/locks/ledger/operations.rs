@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::Target;
-use crate::model::ids::ttl_millis;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::store::IN_ORDER_NAME_BYTES;
-use crate::tree::{
+use crate::base::model::ids::ttl_millis;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::state::tree::{
     Check, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
 };
+use crate::store::IN_ORDER_NAME_BYTES;
 
 /// Upper bound of the encoded size of an operation, a check or an empty transaction, without key and value.
 pub(super) const OVERHEAD_BYTES: usize = 40;

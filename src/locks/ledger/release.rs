@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::time::Timer;
 use super::write::Failure;
 use super::{CallId, Now, Time, is_same_file};
+use crate::base::node::Node;
 use crate::error::Error;
-use crate::node::Node;
 
 /// Interval between tries of a deletion. A full queue drains in less, and the next contender waits meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::ids::Timestamp;
+use crate::base::model::ids::Timestamp;
 
 /// Reading of both clocks of a machine.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,10 +1,10 @@
 //! Writes of a lease, and the ways in which they fail.
 
 use super::{CallId, Target, Time};
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::error::Error;
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::node::Node;
 
 /// Key that a lease is to write.
 #[derive(Debug)]

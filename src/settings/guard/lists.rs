@@ -4,12 +4,13 @@
 //! replace single items of the file. So deleting `hosts/0` of three hosts does not leave two hosts: it brings in the
 //! file's first one. A reader cannot tell that from an intended replacement of items 1 and 2, but a guard sees the edit.
 
+use crate::base::node::Node;
 use crate::engine::Refusal;
-use crate::node::Node;
-use crate::settings::content::Content;
-use crate::settings::plan::are_single_items;
-use crate::settings::reader::Reader;
-use crate::settings::{directory, names};
+use crate::settings::convert::content::Content;
+use crate::settings::convert::names;
+use crate::settings::edit::plan::are_single_items;
+use crate::settings::live::directory;
+use crate::settings::live::reader::Reader;
 
 /// Refuses the edit from `before` to `after` if it turns a whole list into single items.
 pub(super) fn check<T>(reader: &Reader<T>, before: &Node, after: &Node) -> Result<(), Refusal> {

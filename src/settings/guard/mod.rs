@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::directory;
-use super::reader::Reader;
+use super::live::directory;
+use super::live::reader::Reader;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::engine::{GuardedDirectory, Refusal};
 use crate::error::Error;
-use crate::model::key::Key;
-use crate::node::Node;
 use crate::store::{Store, Waiter, WeakStore, parse};
 
 /// Guard of a directory, from [`Store::guard`]. It works until it is dropped.

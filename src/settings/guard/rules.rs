@@ -4,13 +4,13 @@
 //! without a guard has made a typo, or because a newer version of the program has written a value in its own form. The
 //! guard must then allow a repair in several steps, and still refuse new mistakes.
 
+use crate::base::model::ids::Index;
+use crate::base::node::Node;
 use crate::engine::Refusal;
-use crate::model::ids::Index;
-use crate::node::Node;
-use crate::settings::bad_keys::{BadKeys, content_at};
-use crate::settings::content::Content;
-use crate::settings::directory;
-use crate::settings::reader::Reader;
+use crate::settings::convert::bad_keys::{BadKeys, content_at};
+use crate::settings::convert::content::Content;
+use crate::settings::live::directory;
+use crate::settings::live::reader::Reader;
 
 /// Checks an edit that turns the directory `before` into `after`, on a replica whose values were read from `active`.
 pub(in crate::settings) fn check_edit<T>(

@@ -1,12 +1,12 @@
 //! The bytes of marks, copies and counts, which later versions have to read, and their limits.
 
-use crate::model::ids::Index;
-use crate::model::key::Key;
-use crate::model::settings_fallback::Standing;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::model::settings_fallback::Standing;
 use crate::settings::Problem;
-use crate::settings::fleet::counts::Counts;
-use crate::settings::fleet::timeline::Timeline;
-use crate::settings::fleet::{ReplicaGroup, copies, mark};
+use crate::settings::reports::fleet::counts::Counts;
+use crate::settings::reports::fleet::timeline::Timeline;
+use crate::settings::reports::fleet::{ReplicaGroup, copies, mark};
 use crate::store::Store;
 
 fn dir() -> Key {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::settings::fleet::timeline::Timeline;
-use crate::settings::tally::{KEYS_BYTES_MAX, State, Tally, Write};
+use crate::settings::reports::fleet::timeline::Timeline;
+use crate::settings::reports::tally::{KEYS_BYTES_MAX, State, Tally, Write};
 
 fn report(tally: &mut Tally, connection: u64, keys: &[u8]) -> std::sync::Weak<[u8]> {
     let state =

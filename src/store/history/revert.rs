@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::model::ids::Timestamp;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::node::leased::is_leased;
 use crate::engine::OWN_DIRECTORY;
-use crate::model::ids::Timestamp;
-use crate::model::key::Key;
-use crate::node::Node;
-use crate::node::leased::is_leased;
+use crate::state::tree::v3::OWN_VALUE;
 use crate::store::Transaction;
-use crate::tree::v3::OWN_VALUE;
 
 /// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.
 const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);

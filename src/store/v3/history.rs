@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::node::Node;
-use crate::replica::{Cursor, HistoryError, Revisions};
+use crate::base::node::Node;
+use crate::state::replica::{Cursor, HistoryError, Revisions};
+use crate::state::tree::v3::{self, KeyRange, Revision};
 use crate::store::Store;
-use crate::tree::v3::{self, KeyRange, Revision};
 
 impl Store {
     /// History of v3 on this member.

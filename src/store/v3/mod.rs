@@ -4,13 +4,13 @@
 mod history;
 
 use super::Store;
+use crate::base::model::edit::Author;
+#[cfg(feature = "v3")]
+use crate::base::node::Node;
 use crate::engine::Pending;
 use crate::error::Error;
-use crate::model::edit::Author;
-#[cfg(feature = "v3")]
-use crate::node::Node;
-use crate::tree::Command;
-use crate::tree::v3::{self, Action};
+use crate::state::tree::Command;
+use crate::state::tree::v3::{self, Action};
 
 /// Result of a v3 write. The outer error is that of any write, the inner one a refusal by the tree.
 pub type PendingV3 = Pending<Result<v3::Reply, v3::Error>>;

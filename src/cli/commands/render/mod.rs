@@ -16,12 +16,12 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use crate::base::model::lineage::Lineage;
 use crate::cli::args::Render;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::wrap::{Ending, Job, Plan, note, now, reap};
-use crate::mirror::{ForeignData, check_succession};
-use crate::model::lineage::Lineage;
+use crate::engine::mirror::protocol::{ForeignData, check_succession};
 use source::Source;
 use target::{State, Target};
 use template::Template;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use crossbeam_channel::Select;
 
 use super::template::{Rendered, Template};
+use crate::base::model::key::Key;
+use crate::base::model::lineage::Lineage;
 use crate::cli::failure::{Failure, exit};
+use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
-use crate::mirror::PREFIXES_MAX;
-use crate::model::key::Key;
-use crate::model::lineage::Lineage;
+use crate::state::watch::Watch;
 use crate::store::{Connector, Store, View};
-use crate::watch::Watch;
 
 pub(super) struct Source {
     template: Template,

@@ -17,8 +17,8 @@ use std::path::{self, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::model::lineage::Lineage;
-use crate::os::calls::inherit_owner;
+use crate::base::model::lineage::Lineage;
+use crate::base::os::calls::inherit_owner;
 
 /// Size of the state file. It is constant and less than a sector, so one write replaces it as a whole.
 const STATE_BYTES: usize = 128;

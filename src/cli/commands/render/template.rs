@@ -7,10 +7,10 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Kwargs, Rest, StringInput, Value, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, State, UndefinedBehavior, context, filters};
 
+use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::cli::failure::Failure;
 use crate::error::Error;
-use crate::model::key::Key;
-use crate::node::Node;
 use crate::store::View;
 
 /// Maximum work of one rendering. An instruction, a node or 64 bytes cost one, so memory and text are limited to 128 MB.

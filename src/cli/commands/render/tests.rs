@@ -2,8 +2,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::source::extended;
-use crate::mirror::PREFIXES_MAX;
-use crate::model::key::Key;
+use crate::base::model::key::Key;
+use crate::engine::mirror::protocol::PREFIXES_MAX;
 
 fn covers(prefixes: &[Key], key: &Key) -> bool {
     prefixes.iter().any(|prefix| key == prefix || key.is_below(prefix))

@@ -13,9 +13,9 @@ use crate::cli::args::SnapshotCommand;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::Format;
+use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{BackupInfo, Store};
-use crate::wal::WalError;
 
 pub(crate) fn run(context: &CommandContext, command: &SnapshotCommand) -> Result<(), Failure> {
     match command {

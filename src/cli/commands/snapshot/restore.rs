@@ -4,6 +4,9 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use super::{open, unreadable};
+use crate::base::model::ids::Timestamp;
+use crate::base::node::leased::is_leased;
+use crate::base::node::{Children as Nodes, Node};
 use crate::cli::args::{ImportMode, SnapshotRestore};
 use crate::cli::commands::export::{directory, reject_empty_key};
 use crate::cli::commands::import::{Source, import_source};
@@ -15,12 +18,9 @@ use crate::cli::transfer::backend::Backend;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::plan::Lifetimes;
 use crate::compat::key_encoding;
+use crate::consensus::wal::WalError;
 use crate::error::Error;
-use crate::model::ids::Timestamp;
-use crate::node::leased::is_leased;
-use crate::node::{Children as Nodes, Node};
 use crate::store::{BackupInfo, Store};
-use crate::wal::WalError;
 
 pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result<(), Failure> {
     let SnapshotRestore { file, data_dir, prefix, mode, initial_cluster, .. } = restore;

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{Current, Found, Guard, Refusal, Step, checks, value_too_large};
+use crate::base::node::Node;
 use crate::cli::failure::{Failure, explain};
 use crate::compat::key_encoding::{self, ROLES, USERS};
+use crate::consensus::wal::WalError;
 use crate::error::Error;
-use crate::node::Node;
 use crate::store::{Put as PutBuilder, Store, Transaction};
-use crate::wal::WalError;
 
 /// Maximum size of a value and of a transaction, in bytes: the largest that a server can accept.
 const WRITE_BYTES_MAX: usize = 15 << 20;

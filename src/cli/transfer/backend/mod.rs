@@ -15,9 +15,9 @@ use crate::cli::failure::{Failure, exit, explain};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
+use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::Store;
-use crate::wal::WalError;
 pub(crate) use directory::not_a_data_directory;
 use server::Server;
 

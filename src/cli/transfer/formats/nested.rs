@@ -13,7 +13,7 @@ use crate::cli::output::count;
 use crate::cli::terminal::list;
 use crate::cli::transfer::document::{Document, FormatError, below, children_of};
 use crate::settings::{decode_name, encode_name};
-use crate::tree::v3::ESCAPE;
+use crate::state::tree::v3::ESCAPE;
 
 /// A value as the parser of its format has found it. The parser has limited its depth.
 pub(super) enum Parsed {

@@ -6,8 +6,8 @@ use toml_parser::{ParseError, Source};
 
 use super::nested::{Converter, Parsed};
 use super::text_of;
+use crate::base::model::key::KEY_PARTS_MAX;
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
-use crate::model::key::KEY_PARTS_MAX;
 
 pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Document>, FormatError> {
     check_nesting(text)?;

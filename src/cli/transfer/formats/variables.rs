@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::text_of;
+use crate::base::model::key::Key;
 use crate::cli::output::count;
 use crate::cli::terminal;
 use crate::cli::terminal::list;
 use crate::cli::transfer::current::{Content, Current};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
-use crate::model::key::Key;
 use crate::settings::{is_variable_for, variable_key};
 
 /// Start of the comment with the prefix, by which `import` recognises a file of `export`.

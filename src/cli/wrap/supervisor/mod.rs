@@ -22,9 +22,9 @@ use signal_hook::consts::{SIGINT, SIGKILL};
 use super::events::{Event, Events};
 use super::family::{self, Family};
 use super::{cannot_run, now};
+use crate::base::os::calls::unix::{die_with_parent, inherited};
+use crate::base::os::threads::spawn;
 use crate::cli::output;
-use crate::os::calls::unix::{die_with_parent, inherited};
-use crate::os::threads::spawn;
 use machine::{Ending, Machine, Order, Plan, Step};
 use terminal::Terminal;
 

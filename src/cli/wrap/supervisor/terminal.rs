@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
 
-use crate::os::calls::unix::{group_and_session, ignore};
+use crate::base::os::calls::unix::{group_and_session, ignore};
 
 /// Controlling terminal, which the command borrows from the wrapper's group. Only the foreground group may read it.
 pub(super) struct Terminal {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::engine::cluster::join_protocol::Addresses;
+use crate::base::model::ids::{ClusterId, MemberId};
+use crate::consensus::raft::is_initial_member;
+use crate::engine::cluster::join::protocol::Addresses;
 use crate::lineage::{Reply, Response, Target};
-use crate::model::ids::{ClusterId, MemberId};
-use crate::raft::is_initial_member;
 
 /// Time for which a member that has responded does not count as absent. It may be restarting.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,18 +14,18 @@ use std::collections::BTreeMap;
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::config::ClusterConfig;
-use super::join_protocol::{JoinResponse, outsider_index};
-use super::local::Local;
+use super::driver::local::Local;
+use super::join::protocol::{JoinResponse, outsider_index};
+use crate::base::model::ids::{ClusterId, MemberId};
+use crate::consensus::net::Refusal;
+use crate::consensus::raft::{InitialMemberReply, Role, is_initial_member};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::lineage::{
     Conflict, DataSummary, Decision, Profile, Reply, Response, StopKind, Target, WaitReason, decide,
     disputes_log,
 };
-use crate::model::ids::{ClusterId, MemberId};
-use crate::net::Refusal;
-use crate::raft::{InitialMemberReply, Role, is_initial_member};
-use crate::replica::Input;
+use crate::state::replica::Input;
 pub(super) use founder_memory::FounderMemory;
 pub(super) use prober::Prober;
 

@@ -1,15 +1,15 @@
 //! Versions before 0.4 send no profile. This file translates between their questions and profiles with an unknown
 //! lineage, so that one function decides for all versions.
 
-use crate::engine::cluster::join_protocol::{Addresses, JoinQuestion, JoinResponse, outsider};
+use crate::base::model::entry::LogPosition;
+use crate::base::model::ids::{ClusterId, Index, MemberId};
+use crate::consensus::net::Responder;
+use crate::consensus::raft::InitialMemberReply;
+use crate::engine::cluster::join::protocol::{Addresses, JoinQuestion, JoinResponse, outsider};
 use crate::lineage::{
     DataSummary, KnownMember, OwnState, Phase, Profile, Response, Target, founder_reply,
     is_meant_as_one_cluster,
 };
-use crate::model::entry::LogPosition;
-use crate::model::ids::{ClusterId, Index, MemberId};
-use crate::net::Responder;
-use crate::raft::InitialMemberReply;
 
 /// Returns the question for a member of an older version.
 pub(super) fn question(own: &OwnState, target: &Target, responder: Responder) -> JoinQuestion {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::older_versions;
-use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
-use crate::engine::cluster::place::MEMBERS_MAX;
+use crate::base::model::codec;
+use crate::base::os::threads::spawn;
+use crate::consensus::net::{self, NetConfig, NetError, Responder, Secret};
+use crate::engine::cluster::join::place::MEMBERS_MAX;
+use crate::engine::cluster::join::protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::lineage::{OwnState, Reply, ReplySource, Response, Target};
-use crate::model::codec;
-use crate::net::{self, NetConfig, NetError, Responder, Secret};
-use crate::os::threads::spawn;
-use crate::tree::VERSION_WITH_LINEAGE;
+use crate::state::tree::VERSION_WITH_LINEAGE;
 
 /// Asks other servers for their profiles.
 #[derive(Clone)]

@@ -6,11 +6,11 @@
 //! | only a certificate | for hosts that the certificate names | the same, and it replaces only a member at such a host |
 //! | nothing | it may join | only if `root` has added its address |
 
-use crate::engine::cluster::local::Local;
-use crate::engine::cluster::place::{Place, shares_address};
-use crate::model::entry::MemberAddresses;
-use crate::model::key::{AUTH_ENABLED, Key};
-use crate::net::{Credential, JoinRequest, PeerCertificate};
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::key::{AUTH_ENABLED, Key};
+use crate::consensus::net::{Credential, JoinRequest, PeerCertificate};
+use crate::engine::cluster::driver::local::Local;
+use crate::engine::cluster::join::place::{Place, shares_address};
 
 /// Checks that `server` may take `place` in the membership. The error is the message for the server's operator.
 pub(super) fn check(

@@ -12,7 +12,7 @@
 //! | question | open |
 //! | --- | --- |
 //! | May a server join? | [`authorization`] |
-//! | Which entry does a server get? | [`place`](super::place) |
+//! | Which entry does a server get? | [`place`](place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
 //! | How does a member that was forgotten join again? | [`rejoin`] |
@@ -20,25 +20,28 @@
 mod authorization;
 mod newcomers;
 mod own_entry;
+pub(super) mod place;
+pub(crate) mod protocol;
 mod rejoin;
+pub(crate) mod request;
 
 use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
 use super::discovery::{Discovery, answer_search};
-use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
-use super::local::{Local, NO_TOKEN};
-use super::pending_requests::PendingRequest;
-use super::place::{Place, Refused};
-use crate::model::codec;
-use crate::model::entry::MemberAddresses;
-use crate::model::ids::{LogIndex, MemberId};
-use crate::net::JoinRequest;
-use crate::raft::{Change, LeaderError, LeaderResponse, Request};
-use crate::replica::Input;
-use crate::tree::VERSION_WITH_V3;
+use super::driver::local::{Local, NO_TOKEN};
+use super::driver::pending_requests::PendingRequest;
+use crate::base::model::codec;
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::{LogIndex, MemberId};
+use crate::consensus::net::JoinRequest;
+use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
+use crate::state::replica::Input;
+use crate::state::tree::VERSION_WITH_V3;
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
+use place::{Place, Refused};
+use protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
 pub(super) use rejoin::Rejoin;
 
 /// Number of ticks between two attempts to dial one of the learners that are away.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::entry::{MemberAddresses, Membership};
-use crate::model::ids::MemberId;
+use crate::base::model::entry::{MemberAddresses, Membership};
+use crate::base::model::ids::MemberId;
 
 /// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a slow disk.
 const ARRIVAL_TICKS: u32 = 2_000;

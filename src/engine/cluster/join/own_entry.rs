@@ -1,13 +1,13 @@
 //! This member's own entry in the membership: it publishes its addresses, and asks for a vote.
 
-use crate::engine::cluster::local::{Local, NO_TOKEN};
-use crate::engine::cluster::place::shares_address;
-use crate::model::codec;
-use crate::model::entry::MemberAddresses;
-use crate::model::ids::MemberId;
-use crate::raft::{Change, Request};
-use crate::replica::Input;
-use crate::tree::Command;
+use crate::base::model::codec;
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::MemberId;
+use crate::consensus::raft::{Change, Request};
+use crate::engine::cluster::driver::local::{Local, NO_TOKEN};
+use crate::engine::cluster::join::place::shares_address;
+use crate::state::replica::Input;
+use crate::state::tree::Command;
 
 /// Maximum number of ticks between two requests of a member to the leader. The first requests come sooner,
 /// and each pause is twice as long as the one before: in a new cluster all members have requests, and the

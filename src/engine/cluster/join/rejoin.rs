@@ -8,13 +8,13 @@
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
-use crate::engine::cluster::join_request::{Applicant, JoinFailure};
-use crate::engine::cluster::local::Local;
+use crate::base::model::ids::{LogIndex, MemberId};
+use crate::base::os::threads::spawn;
+use crate::consensus::voters::Intent;
+use crate::consensus::wal::Identity;
+use crate::engine::cluster::driver::local::Local;
+use crate::engine::cluster::join::request::{Applicant, JoinFailure};
 use crate::lineage::StopKind;
-use crate::model::ids::{LogIndex, MemberId};
-use crate::os::threads::spawn;
-use crate::voters::Intent;
-use crate::wal::Identity;
 
 /// Lets this member join its cluster again.
 pub(in crate::engine::cluster) struct Rejoin {

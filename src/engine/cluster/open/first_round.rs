@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::model::entry::LogPosition;
+use crate::base::model::ids::MemberId;
+use crate::consensus::raft::InitialMemberReply;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::ClusterConfig;
 use crate::engine::cluster::discovery::{FounderMemory, Prober};
 use crate::engine::cluster::standing::Standing;
 use crate::error::Error;
 use crate::lineage::{Decision, OwnState, Reply, Target, decide, founder_replies};
-use crate::model::entry::LogPosition;
-use crate::model::ids::MemberId;
-use crate::raft::InitialMemberReply;
-use crate::replica::Replica;
+use crate::state::replica::Replica;
 
 /// Maximum wait for the replies. It is short, because the cluster may need this member's vote. Slower members are asked
 /// again after the start.

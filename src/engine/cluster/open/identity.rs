@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use super::listen::configured_addresses;
+use crate::base::model::entry::{EntryId, HardState, MemberAddresses, Membership};
+use crate::base::model::ids::{ClusterId, MemberId, Term};
+use crate::consensus::raft::is_initial_member;
+use crate::consensus::wal::{Disk, Identity, Recovery};
 use crate::engine::ClusterConfig;
 use crate::engine::cluster::config::without_scheme;
 use crate::engine::ids::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
 use crate::lineage::JoinConfig;
-use crate::model::entry::{EntryId, HardState, MemberAddresses, Membership};
-use crate::model::ids::{ClusterId, MemberId, Term};
-use crate::raft::is_initial_member;
-use crate::replica::{Replica, StartMode};
-use crate::wal::{Disk, Identity, Recovery};
+use crate::state::replica::{Replica, StartMode};
 
 /// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.
 const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";

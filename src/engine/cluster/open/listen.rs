@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
+use crate::base::model::entry::MemberAddresses;
 use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::error::Error;
-use crate::model::entry::MemberAddresses;
 
 /// Maximum number of further attempts to listen at an address that is in use.
 const BIND_RETRIES_MAX: u32 = 50;

@@ -9,31 +9,31 @@ use parking_lot::Mutex;
 
 use super::first_round::FirstRound;
 use super::listen::{listen, own_addresses};
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::MemberId;
+use crate::base::os::threads::spawn;
+use crate::consensus::net::{self, Endpoint, LocalIdentity, Secret};
+use crate::consensus::raft::InitialMemberReply;
+use crate::consensus::wal::WalConfig;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::ClusterEngine;
 use crate::engine::cluster::config::ClusterConfig;
 use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
-use crate::engine::cluster::events::WakeSignal;
-use crate::engine::cluster::forwarded::ForwardedWrites;
+use crate::engine::cluster::driver::events::WakeSignal;
+use crate::engine::cluster::driver::forwarded::ForwardedWrites;
+use crate::engine::cluster::driver::local::Local;
+use crate::engine::cluster::driver::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
+use crate::engine::cluster::join::request::Applicant;
 use crate::engine::cluster::join::{JoinState, Rejoin};
-use crate::engine::cluster::join_request::Applicant;
-use crate::engine::cluster::local::Local;
-use crate::engine::cluster::publish::Publisher;
 use crate::engine::cluster::standing::Standing;
+use crate::engine::cluster::status::publish::Publisher;
 use crate::engine::cluster::status::{ClusterStatus, PeerStatus, SharedStatus};
-use crate::engine::cluster::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
 use crate::engine::ids::random;
 use crate::engine::shared::Shared;
 use crate::engine::{StoreConfig, SyncTimes};
 use crate::error::Error;
-use crate::model::entry::MemberAddresses;
-use crate::model::ids::MemberId;
-use crate::net::{self, Endpoint, LocalIdentity, Secret};
-use crate::os::threads::spawn;
-use crate::raft::InitialMemberReply;
-use crate::replica::{self, Input, Output, Replica, UnopenedReplica};
-use crate::wal::WalConfig;
+use crate::state::replica::{self, Input, Output, Replica, UnopenedReplica};
 
 /// Listeners, addresses and config of a member's network.
 pub(super) struct ListenConfig {

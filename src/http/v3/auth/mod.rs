@@ -12,11 +12,11 @@ use super::Call;
 use super::header::current_header;
 use super::wire::Status;
 use super::wire::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
-use crate::http::api::auth::KeyRights;
-use crate::http::api::auth::token::{self, BadCredentials, Login};
-use crate::http::api::context::ApiContext;
-use crate::model::edit::Author;
-use crate::tree::v3::KeyRange;
+use crate::base::model::edit::Author;
+use crate::http::auth::KeyRights;
+use crate::http::auth::token::{self, BadCredentials, Login};
+use crate::http::context::ApiContext;
+use crate::state::tree::v3::KeyRange;
 
 pub(super) async fn authenticate(
     call: Call,

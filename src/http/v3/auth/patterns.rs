@@ -7,7 +7,7 @@
 //! ```
 //! A pattern is compared with keys, not with the paths of their files, so the escapes of odd parts give no right.
 
-use crate::tree::v3::KeyRange;
+use crate::state::tree::v3::KeyRange;
 
 /// Start of the patterns for keys that do not begin with a slash.
 const RELATIVE: &str = "/~/";

@@ -11,7 +11,7 @@ use crate::http::v3::header::header;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Requests, Responses, Status};
 use crate::http::v3::{Call, kv};
-use crate::replica::HistoryError;
+use crate::state::replica::HistoryError;
 
 pub(in crate::http::v3) async fn campaign(
     call: Call,

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::base::model::edit::Author;
 use crate::http::v3::auth::{Access, Rights};
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::http::v3::{Call, kv, lease};
-use crate::model::edit::Author;
+use crate::state::tree::v3::{self, Action, KeyRange, Op, Relation, Revision, Target, Txn};
 use crate::store::Store;
-use crate::tree::v3::{self, Action, KeyRange, Op, Relation, Revision, Target, Txn};
 
 /// TTL of the lease for a contender that names none, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;

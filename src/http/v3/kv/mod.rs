@@ -19,10 +19,10 @@ use super::auth::Rights;
 use super::header::header;
 use super::wire::messages::*;
 use super::wire::{Code, Status};
-use crate::http::api::context::ApiContext;
+use crate::base::node::Node;
+use crate::http::context::ApiContext;
 use crate::http::transport::busy_poll::Load;
-use crate::node::Node;
-use crate::tree::v3::{self, Action, Reply};
+use crate::state::tree::v3::{self, Action, Reply};
 
 /// Maximum number of keys that a call visits on the thread of its connection. They take about as long as the start of
 /// a few threads.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use crate::http::v3::auth::{Access, Rights};
 use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::*;
+use crate::state::tree::Value;
+use crate::state::tree::v3::{self, KeyRange, OPS_MAX, Op, Relation, Target, Txn, Write};
 use crate::store::Store;
-use crate::tree::Value;
-use crate::tree::v3::{self, KeyRange, OPS_MAX, Op, Relation, Target, Txn, Write};
 
 /// Maximum number of ranges in a request, at all depths. Each can visit all keys, and a transaction without nesting
 /// can have so many.

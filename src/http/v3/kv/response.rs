@@ -3,12 +3,12 @@
 use bytes::{Bytes, BytesMut};
 
 use super::selection::{Selection, select};
-use crate::http::api::context::ApiContext;
+use crate::base::model::event::PREFETCHED;
+use crate::base::node::Node;
+use crate::http::context::ApiContext;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
-use crate::model::event::PREFETCHED;
-use crate::node::Node;
-use crate::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
+use crate::state::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
 
 /// Maximum size of a value that a message copies. Sharing costs an allocation, too.
 const COPIED_BYTES_MAX: usize = 256;

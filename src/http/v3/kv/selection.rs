@@ -3,8 +3,8 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 
+use crate::base::node::Node;
 use crate::http::v3::wire::messages::{RangeRequest, SortOrder, SortTarget};
-use crate::node::Node;
 
 /// Files that a range returns.
 pub(super) struct Selection {

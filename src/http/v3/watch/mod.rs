@@ -28,7 +28,7 @@ use super::auth::{Access, Caller};
 use super::header::header;
 use super::wire::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use super::wire::{Requests, Responses, Status};
-use crate::tree::v3::KeyRange;
+use crate::state::tree::v3::KeyRange;
 
 /// Interval between the notifications of a watch with `progress_notify` and no events. The value is etcd's.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(10 * 60);

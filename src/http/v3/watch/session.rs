@@ -11,11 +11,11 @@ use std::task::{Context, Poll, Waker};
 
 use super::ready::Ready;
 use super::watcher::{Options, Watcher, response};
-use crate::http::api::context::WatchPermit;
+use crate::http::context::WatchPermit;
 use crate::http::v3::wire::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::http::v3::wire::{Code, Status};
-use crate::replica::{Cursor, HistoryError, Revisions};
-use crate::tree::v3::{KeyRange, Revision};
+use crate::state::replica::{Cursor, HistoryError, Revisions};
+use crate::state::tree::v3::{KeyRange, Revision};
 
 /// Maximum number of watches on a stream. Go's client puts all its watches on one.
 pub(super) const WATCHES_MAX: usize = 10_000;

@@ -7,18 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::session::{Admitted, KEY_BYTES_MAX, Session, WATCHES_MAX};
+use crate::base::model::ids::Timestamp;
+use crate::base::model::key::Key;
 use crate::http::v3::kv::key_value;
 use crate::http::v3::wire::messages::{
     Empty, Event, EventType, FilterType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
-use crate::model::ids::Timestamp;
-use crate::model::key::Key;
-use crate::replica::{BATCH_BYTES_MAX, RevisionLog, Revisions};
+use crate::state::replica::{BATCH_BYTES_MAX, RevisionLog, Revisions};
+use crate::state::tree::v3::{self, Action, KeyRange, Op, Revision, Txn};
+use crate::state::tree::{Command, Delete, Effect, Operation, Put, PutMode, Transaction, Tree, Value};
+use crate::state::watch::HistoryLimits;
 use crate::test_sizes::quick_and_long;
-use crate::tree::v3::{self, Action, KeyRange, Op, Revision, Txn};
-use crate::tree::{Command, Delete, Effect, Operation, Put, PutMode, Transaction, Tree, Value};
-use crate::watch::HistoryLimits;
 
 const KEYS: [&[u8]; 10] =
     [b"/a", b"/a-b", b"/a/", b"/a/b", b"/a/b/c", b"/a/\xff", b"/a0", b"/b", b"a", b"a/b"];

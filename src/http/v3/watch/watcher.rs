@@ -7,8 +7,8 @@ use crate::http::v3::kv::key_value;
 use crate::http::v3::wire::messages::{
     Event, EventType, FilterType, KeyValue, ResponseHeader, WatchCreateRequest, WatchResponse,
 };
-use crate::replica::{BATCH_BYTES_MAX, Cursor, HistoryError, KeyEvent};
-use crate::tree::v3::Revision;
+use crate::state::replica::{BATCH_BYTES_MAX, Cursor, HistoryError, KeyEvent};
+use crate::state::tree::v3::Revision;
 
 pub(super) struct Watcher {
     pub(super) id: i64,

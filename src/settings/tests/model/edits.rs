@@ -2,11 +2,12 @@
 
 use super::programs::{HOST_OF_THE_FILE, Version};
 use super::world::{Process, REPLICAS, SERVERS, World, dir};
-use crate::model::ids::Index;
-use crate::node::Node;
-use crate::settings::fleet::ReplicaGroup;
-use crate::settings::verdict::Verdict;
-use crate::settings::{directory, judge};
+use crate::base::model::ids::Index;
+use crate::base::node::Node;
+use crate::settings::live::directory;
+use crate::settings::reports::fleet::ReplicaGroup;
+use crate::settings::reports::judge;
+use crate::settings::reports::verdict::Verdict;
 use crate::store::Transaction;
 
 /// One transaction: paths below the directory, each with its new value or with `None` to delete it.

@@ -6,14 +6,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::world::dir;
-use crate::model::ids::Index;
-use crate::model::settings_fallback::{FallbackPlan, Standing};
-use crate::node::Node;
-use crate::settings::environment::Environment;
+use crate::base::model::ids::Index;
+use crate::base::model::settings_fallback::{FallbackPlan, Standing};
+use crate::base::node::Node;
 use crate::settings::guard::rules;
-use crate::settings::reader::{Reader, Snapshot};
-use crate::settings::record::Record;
-use crate::settings::start::search::Search;
+use crate::settings::layers::environment::Environment;
+use crate::settings::live::reader::{Reader, Snapshot};
+use crate::settings::live::start::search::Search;
+use crate::settings::reports::record::Record;
 use crate::settings::{Problem, SettingsBuilder};
 use crate::store::{Store, block_on};
 

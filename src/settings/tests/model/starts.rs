@@ -2,12 +2,13 @@
 
 use super::programs::{Active, Version};
 use super::world::{Process, World, dir};
-use crate::model::settings_fallback::{FallbackQuestion, Standing};
-use crate::node::Node;
-use crate::settings::fleet::mark;
-use crate::settings::start::plan::Starter;
-use crate::settings::start::{newer_recorded_index, on_member, on_mirror};
-use crate::settings::{Problem, directory};
+use crate::base::model::settings_fallback::{FallbackQuestion, Standing};
+use crate::base::node::Node;
+use crate::settings::Problem;
+use crate::settings::live::directory;
+use crate::settings::live::start::plan::Starter;
+use crate::settings::live::start::{newer_recorded_index, on_member, on_mirror};
+use crate::settings::reports::fleet::mark;
 
 impl World<'_> {
     /// Replaces a replica by one of any version, as a deploy or a rollback does.

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::programs::{Active, Programs, Version};
-use crate::model::ids::{Index, MemberId};
-use crate::model::key::Key;
-use crate::model::random::Random;
-use crate::model::settings_fallback::Standing;
-use crate::node::Node;
-use crate::settings::fleet::{Fleet, Presence, ReplicaGroup, copies, mark};
-use crate::settings::mirror_writes::{self, MirrorWrites};
-use crate::settings::record::{self, StoredRecord};
-use crate::settings::tally::{State, Tally};
-use crate::settings::{Problem, directory};
+use crate::base::model::ids::{Index, MemberId};
+use crate::base::model::key::Key;
+use crate::base::model::random::Random;
+use crate::base::model::settings_fallback::Standing;
+use crate::base::node::Node;
+use crate::settings::Problem;
+use crate::settings::live::directory;
+use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup, copies, mark};
+use crate::settings::reports::mirror_writes::{self, MirrorWrites};
+use crate::settings::reports::record::{self, StoredRecord};
+use crate::settings::reports::tally::{State, Tally};
 use crate::store::Store;
 
 pub(super) const REPLICAS: usize = 5;

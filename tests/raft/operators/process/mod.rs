@@ -1,4 +1,4 @@
-//! A running member. Takes the place of `src/engine/cluster/driver.rs`.
+//! A running member. Takes the place of `src/engine/cluster/driver/mod.rs`.
 
 mod discovery;
 mod membership;

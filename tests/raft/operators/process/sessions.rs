@@ -1,4 +1,4 @@
-//! Takes the place of the handshake, and of `src/engine/cluster/sessions.rs`.
+//! Takes the place of the handshake, and of `src/engine/cluster/driver/sessions.rs`.
 
 use spinney::MemberId;
 use spinney::internals::BootId;

@@ -1,0 +1,173 @@
+//! Deduplication of proposals, a part of the replicated state. It makes a retry safe: each proposal is
+//! applied once.
+//!
+//! A member that does not learn the outcome of a proposal proposes it again under the same id. So the log may
+//! contain it twice, and all members skip the second entry. The proposals of a member are in order, so the
+//! table needs one row for each member, and no row expires:
+//!
+//! ```text
+//!   member │ boot │ applied        next proposal: applied + 1 of this boot, or 1 of a newer boot
+//! ```
+//! The replica calls [`AppliedProposals::admit`] before it runs a command, and [`AppliedProposals::follow`]
+//! for each membership. Snapshots contain the table.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::entry::{Membership, ProposalId};
+use super::ids::{BootId, MemberId};
+
+/// Number of the last applied proposal of each member.
+///
+/// Equal on all members that have applied the same entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AppliedProposals {
+    rows: BTreeMap<MemberId, Row>,
+}
+
+/// Newest boot id of a member, and its last applied proposal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Row {
+    boot: BootId,
+    applied: u64,
+}
+
+/// Decision about a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DedupResult {
+    /// The proposal is new and is recorded as applied. Run the command.
+    Fresh,
+    /// The proposal was applied before. Skip the command.
+    Duplicate,
+    /// The proposal is from an earlier boot, from no member, or out of order. Skip the command; it is never
+    /// applied.
+    Refused,
+}
+
+impl AppliedProposals {
+    /// Decides whether the command with this proposal id runs, and records it. A command without an id always
+    /// runs.
+    pub fn admit(&mut self, proposal_id: Option<ProposalId>) -> DedupResult {
+        let Some(ProposalId { member, boot, sequence }) = proposal_id else { return DedupResult::Fresh };
+        let Some(row) = self.rows.get_mut(&member) else { return DedupResult::Refused };
+        let applied = if row.boot == boot { row.applied } else { 0 };
+        if boot < row.boot || sequence > applied + 1 {
+            return DedupResult::Refused;
+        }
+        if sequence <= applied {
+            return DedupResult::Duplicate;
+        }
+        *row = Row { boot, applied: sequence };
+        DedupResult::Fresh
+    }
+
+    /// Adds and removes rows to match `membership`. Ids of removed members are never reused.
+    pub fn follow(&mut self, membership: &Membership) {
+        self.rows.retain(|member, _| membership.contains(*member));
+        for member in membership.members() {
+            self.rows.entry(member).or_default();
+        }
+    }
+
+    /// Whether commands of `member` are applied at all.
+    #[must_use]
+    pub fn knows(&self, member: MemberId) -> bool {
+        self.rows.contains_key(&member)
+    }
+
+    /// Whether a proposal of `member` was ever applied.
+    #[must_use]
+    pub fn has_seen(&self, member: MemberId) -> bool {
+        self.rows.get(&member).is_some_and(|row| row.boot != BootId::default())
+    }
+
+    /// Returns the newest boot of `member` from which a proposal was applied, or 0.
+    #[must_use]
+    pub fn newest_boot(&self, member: MemberId) -> BootId {
+        self.rows.get(&member).map(|row| row.boot).unwrap_or_default()
+    }
+
+    /// Whether a proposal of `member` from a later boot was applied.
+    #[must_use]
+    pub fn has_later_boot(&self, member: MemberId, boot: BootId) -> bool {
+        self.rows.get(&member).is_some_and(|row| row.boot > boot)
+    }
+
+    /// Returns the number of the last applied proposal of `member` from this boot, or 0.
+    #[must_use]
+    pub fn applied(&self, member: MemberId, boot: BootId) -> u64 {
+        self.rows.get(&member).filter(|row| row.boot == boot).map_or(0, |row| row.applied)
+    }
+
+    /// Whether this proposal was applied.
+    #[must_use]
+    pub fn is_applied(&self, proposal_id: ProposalId) -> bool {
+        proposal_id.sequence <= self.applied(proposal_id.member, proposal_id.boot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::model::entry::MemberAddresses;
+
+    fn proposal_id(member: u64, boot: u64, sequence: u64) -> Option<ProposalId> {
+        Some(ProposalId { member: MemberId::new(member), boot: BootId::new(boot), sequence })
+    }
+
+    fn proposals_of(members: &[u64]) -> AppliedProposals {
+        let mut applied_proposals = AppliedProposals::default();
+        applied_proposals.follow(&membership(members));
+        applied_proposals
+    }
+
+    fn membership(members: &[u64]) -> Membership {
+        Membership::initial(members.iter().map(|&member| (MemberId::new(member), MemberAddresses::default())))
+    }
+
+    #[test]
+    fn a_repeated_proposal_is_applied_once() {
+        let mut applied_proposals = proposals_of(&[1, 2]);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 1)), DedupResult::Fresh);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 2)), DedupResult::Fresh);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 1)), DedupResult::Duplicate);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 2)), DedupResult::Duplicate);
+        assert_eq!(applied_proposals.admit(proposal_id(2, 7, 1)), DedupResult::Fresh);
+        assert!(applied_proposals.is_applied(proposal_id(1, 7, 2).unwrap()));
+        assert!(!applied_proposals.is_applied(proposal_id(1, 7, 3).unwrap()));
+    }
+
+    #[test]
+    fn proposals_out_of_order_are_refused() {
+        let mut applied_proposals = proposals_of(&[1]);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 2)), DedupResult::Refused);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 1)), DedupResult::Fresh);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 3)), DedupResult::Refused);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 2)), DedupResult::Fresh);
+    }
+
+    #[test]
+    fn a_new_boot_ends_the_one_before() {
+        let mut applied_proposals = proposals_of(&[1]);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 1)), DedupResult::Fresh);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 9, 2)), DedupResult::Refused);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 9, 1)), DedupResult::Fresh);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 7, 2)), DedupResult::Refused);
+        assert_eq!(applied_proposals.admit(proposal_id(1, 9, 1)), DedupResult::Duplicate);
+    }
+
+    #[test]
+    fn proposals_of_removed_and_unknown_members_are_refused() {
+        let mut applied_proposals = proposals_of(&[1, 2]);
+        assert_eq!(applied_proposals.admit(proposal_id(3, 1, 1)), DedupResult::Refused);
+        applied_proposals.follow(&membership(&[1, 3]));
+        assert_eq!(applied_proposals.admit(proposal_id(2, 1, 1)), DedupResult::Refused);
+        assert_eq!(applied_proposals.admit(proposal_id(3, 1, 1)), DedupResult::Fresh);
+    }
+
+    #[test]
+    fn a_command_without_a_proposal_id_is_applied() {
+        assert_eq!(AppliedProposals::default().admit(None), DedupResult::Fresh);
+    }
+}

@@ -1,0 +1,497 @@
+//! [`Key`]: the path of a node. It is validated once, when it is parsed.
+
+use std::borrow::{Borrow, Cow};
+use std::cmp::Ordering;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::SmolStr;
+
+/// Path of a node, such as `/a/b`. The root is `/`. A key is always valid, and cloning it is cheap.
+///
+/// A part of a key is any text without `/` and NUL, except for the empty text, `.` and `..`. Keys are
+/// case-sensitive. Nodes whose name starts with `_` are hidden: listings and recursive watches omit them.
+///
+/// [`Key::parse`] accepts keys without the leading `/`, and keys with a `/` at the end, as etcd does.
+///
+/// ```
+/// use spinney::Key;
+///
+/// let key = Key::parse("message/1/")?;
+/// assert_eq!(key.as_str(), "/message/1");
+/// assert_eq!(key.name(), "1");
+/// assert_eq!(key.parent().unwrap().as_str(), "/message");
+/// assert!(Key::parse("/message//1").is_err());
+/// # Ok::<(), spinney::KeyError>(())
+/// ```
+#[derive(Clone)]
+pub struct Key(Text);
+
+/// Memory of a key.
+#[derive(Clone)]
+enum Text {
+    Own(SmolStr),
+    /// The start of a longer key, at least half of it. With a copy for each, the directories above a deep key
+    /// would take the square of its length. The pointer is thin, so that a key still takes three words.
+    Prefix {
+        of: Arc<SmolStr>,
+        len: usize,
+    },
+}
+
+/// Minimum length of a key that shares the memory of a longer one. A shorter copy is smaller than its node.
+pub(crate) const SHARED_BYTES_MIN: usize = 128;
+
+/// Key of the flag that enables authentication for clients. Its value is `true` or `false`.
+#[cfg(any(feature = "cluster", feature = "http"))]
+pub(crate) const AUTH_ENABLED: &str = "/_spinney/auth/enabled";
+
+/// Reason why a text is not a valid key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyError {
+    /// The text is empty. The root is `/`.
+    Empty,
+    /// A part is empty: the text contains two slashes in a row.
+    EmptyPart,
+    /// A part is `.` or `..`.
+    DotPart,
+    /// The text contains a NUL character.
+    Nul,
+    /// The key has more than [`KEY_PARTS_MAX`] parts.
+    TooDeep,
+}
+
+/// Maximum number of parts in a key, and so the maximum depth of a tree.
+///
+/// Functions that drop or compare trees are recursive. This limit keeps them within the stack of any thread.
+pub const KEY_PARTS_MAX: usize = 1000;
+
+impl fmt::Display for KeyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Empty => "is empty (the root is \"/\")",
+            Self::EmptyPart => "has an empty part",
+            Self::DotPart => "has a part \".\" or \"..\"",
+            Self::Nul => "has a NUL character",
+            Self::TooDeep => "has more than 1000 parts",
+        })
+    }
+}
+
+impl std::error::Error for KeyError {}
+
+impl Key {
+    /// Returns the key of the root directory.
+    #[must_use]
+    pub fn root() -> Self {
+        Self(Text::Own(SmolStr::new_static("/")))
+    }
+
+    /// Parses a key.
+    ///
+    /// # Errors
+    ///
+    /// [`KeyError`] if a part is empty, `.` or `..`, if the text contains a NUL character, or if it has too
+    /// many parts. The store limits the length of keys: see
+    /// [`Builder::key_bytes`](crate::Builder::key_bytes).
+    pub fn parse(text: &str) -> Result<Self, KeyError> {
+        canonical(text).map(|path| Self::copy_of(&path))
+    }
+
+    /// Creates a key from a path in canonical form.
+    pub(crate) fn from_canonical(path: &str) -> Self {
+        debug_assert_eq!(canonical(path).as_deref(), Ok(path));
+        Self::copy_of(path)
+    }
+
+    fn copy_of(path: &str) -> Self {
+        Self(Text::Own(SmolStr::new(path)))
+    }
+
+    /// Returns the key as text. It starts with `/`, and only the root ends with one.
+    #[must_use]
+    #[inline]
+    pub fn as_str(&self) -> &str {
+        match &self.0 {
+            Text::Own(path) => path,
+            Text::Prefix { of, len } => &of[..*len],
+        }
+    }
+
+    /// Whether this is the root.
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        self.len() == 1
+    }
+
+    /// Last part of the key. Empty for the root.
+    #[must_use]
+    #[inline]
+    pub fn name(&self) -> &str {
+        name(self)
+    }
+
+    /// Key of the parent directory. `None` for the root.
+    #[must_use]
+    pub fn parent(&self) -> Option<Self> {
+        let path = parent(self)?;
+        let shares = |whole: &str| path.len() >= SHARED_BYTES_MIN.max(whole.len() / 2);
+        let shared = match &self.0 {
+            Text::Own(whole) => shares(whole).then(|| Arc::new(whole.clone())),
+            Text::Prefix { of, .. } => shares(of).then(|| Arc::clone(of)),
+        };
+        Some(shared.map_or_else(|| Self::copy_of(path), |of| Self(Text::Prefix { of, len: path.len() })))
+    }
+
+    /// Returns the key of a child. A `name` with several parts, such as `b/c`, leads further down.
+    ///
+    /// # Errors
+    ///
+    /// [`KeyError`] if the result is not a valid key.
+    ///
+    /// ```
+    /// # use spinney::Key;
+    /// assert_eq!(Key::root().join("a")?.join("b/c")?.as_str(), "/a/b/c");
+    /// # Ok::<(), spinney::KeyError>(())
+    /// ```
+    pub fn join(&self, name: &str) -> Result<Self, KeyError> {
+        if name.is_empty() {
+            return Err(KeyError::EmptyPart);
+        }
+        let above = if self.is_root() { "" } else { self.as_str() };
+        Self::parse(&format!("{above}/{name}"))
+    }
+
+    /// Iterates over the parts, from the top down. The root has none.
+    pub fn parts(&self) -> impl Iterator<Item = &str> {
+        parts(self)
+    }
+
+    /// Whether this key is below `directory`, at any depth.
+    ///
+    /// ```
+    /// # use spinney::Key;
+    /// let key = Key::parse("/foo/bar")?;
+    /// assert!(key.is_below(&Key::parse("/foo")?));
+    /// assert!(!key.is_below(&Key::parse("/fo")?) && !key.is_below(&key));
+    /// # Ok::<(), spinney::KeyError>(())
+    /// ```
+    #[must_use]
+    pub fn is_below(&self, directory: &Self) -> bool {
+        below(self, directory).is_some()
+    }
+
+    /// Whether this key is `directory` itself or below it.
+    pub(crate) fn is_within(&self, directory: &Self) -> bool {
+        self == directory || self.is_below(directory)
+    }
+
+    /// Whether this key is `other` itself, below it or above it.
+    pub(crate) fn is_nested_with(&self, other: &Self) -> bool {
+        self.is_within(other) || other.is_below(self)
+    }
+}
+
+/// Iterates over the parts of a canonical or relative path, from the top down.
+pub(crate) fn parts(path: &str) -> impl Iterator<Item = &str> {
+    let mut rest = path.strip_prefix('/').unwrap_or(path);
+    std::iter::from_fn(move || {
+        // Parts are short, so a simple loop is faster than the search of the standard library. The same holds
+        // for the functions below.
+        let end = rest.bytes().position(|byte| byte == b'/').unwrap_or(rest.len());
+        let part = &rest[..end];
+        rest = rest.get(end + 1..).unwrap_or_default();
+        (!part.is_empty()).then_some(part)
+    })
+}
+
+/// Iterates over the paths that lead to the canonical `path`, without the root, from the top down. Yields
+/// each with its last part.
+pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = (&str, &str)> {
+    let ends = path.bytes().enumerate().skip(1).filter(|&(_, byte)| byte == b'/').map(|(at, _)| at);
+    let last = (path.len() > 1).then_some(path.len());
+    ends.chain(last).map(|end| (&path[..end], name(&path[..end])))
+}
+
+/// Returns the last part of the canonical `path`.
+#[inline]
+pub(crate) fn name(path: &str) -> &str {
+    last_slash(path).map_or(path, |slash| &path[slash + 1..])
+}
+
+/// Returns the parent of the canonical `path`. `None` for the root.
+pub(crate) fn parent(path: &str) -> Option<&str> {
+    match last_slash(path) {
+        _ if path.len() == 1 => None,
+        Some(0) => Some("/"),
+        Some(slash) => Some(&path[..slash]),
+        None => None,
+    }
+}
+
+#[inline]
+fn last_slash(path: &str) -> Option<usize> {
+    path.bytes().rposition(|byte| byte == b'/')
+}
+
+/// Returns the part of `path` that follows `directory` and a slash, if `path` is below it. Both are
+/// canonical.
+pub(crate) fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
+    if directory.len() == 1 {
+        return (path.len() > 1).then(|| &path[1..]);
+    }
+    path.strip_prefix(directory)?.strip_prefix('/')
+}
+
+/// Returns `text` in canonical form. It is borrowed if it has this form already, so that reads do not
+/// allocate.
+pub(crate) fn canonical(text: &str) -> Result<Cow<'_, str>, KeyError> {
+    if text.is_empty() {
+        return Err(KeyError::Empty);
+    }
+    let path = text.strip_prefix('/').unwrap_or(text);
+    let trimmed = path.strip_suffix('/').unwrap_or(path);
+    if trimmed.is_empty() {
+        return if path.is_empty() { Ok(Cow::Borrowed("/")) } else { Err(KeyError::EmptyPart) };
+    }
+    check_parts(trimmed)?;
+    if path.len() != text.len() {
+        return Ok(Cow::Borrowed(&text[..trimmed.len() + 1]));
+    }
+    Ok(Cow::Owned(format!("/{trimmed}")))
+}
+
+/// Checks all parts in a single pass.
+fn check_parts(path: &str) -> Result<(), KeyError> {
+    let bytes = path.as_bytes();
+    let (mut start, mut slashes) = (0, 0);
+    for (at, &byte) in bytes.iter().enumerate() {
+        match byte {
+            // Letters and digits need only this comparison.
+            b'0'.. => {}
+            b'/' => {
+                check_part(&bytes[start..at])?;
+                start = at + 1;
+                slashes += 1;
+            }
+            0 => return Err(KeyError::Nul),
+            _ => {}
+        }
+    }
+    if slashes >= KEY_PARTS_MAX {
+        return Err(KeyError::TooDeep);
+    }
+    check_part(&bytes[start..])
+}
+
+fn check_part(part: &[u8]) -> Result<(), KeyError> {
+    match part {
+        b"" => Err(KeyError::EmptyPart),
+        b"." | b".." => Err(KeyError::DotPart),
+        _ => Ok(()),
+    }
+}
+
+impl Deref for Key {
+    type Target = str;
+
+    #[inline]
+    fn deref(&self) -> &str {
+        self.as_str()
+    }
+}
+
+impl Borrow<str> for Key {
+    fn borrow(&self) -> &str {
+        self.as_str()
+    }
+}
+
+impl AsRef<str> for Key {
+    fn as_ref(&self) -> &str {
+        self.as_str()
+    }
+}
+
+impl PartialEq for Key {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+impl Eq for Key {}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Key {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_str().cmp(other.as_str())
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
+    }
+}
+
+impl PartialEq<str> for Key {
+    fn eq(&self, other: &str) -> bool {
+        self.as_str() == other
+    }
+}
+
+impl PartialEq<&str> for Key {
+    fn eq(&self, other: &&str) -> bool {
+        self.as_str() == *other
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.as_str().fmt(f)
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.as_str().fmt(f)
+    }
+}
+
+impl std::str::FromStr for Key {
+    type Err = KeyError;
+
+    fn from_str(text: &str) -> Result<Self, KeyError> {
+        Self::parse(text)
+    }
+}
+
+impl Serialize for Key {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+/// Accepts only keys in canonical form, because the bytes come from a disk or a peer.
+impl<'de> Deserialize<'de> for Key {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Path;
+        impl serde::de::Visitor<'_> for Path {
+            type Value = Key;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a key in canonical form")
+            }
+
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Key, E> {
+                match canonical(text) {
+                    Ok(Cow::Borrowed(path)) if path.len() == text.len() => Ok(Key::copy_of(path)),
+                    Ok(_) => Err(E::custom("key not in canonical form")),
+                    Err(error) => Err(E::custom(format_args!("key {text:?} {error}"))),
+                }
+            }
+        }
+        deserializer.deserialize_str(Path).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_parsed_like_in_etcd() {
+        for (text, path) in [
+            ("/", "/"),
+            ("/a", "/a"),
+            ("a", "/a"),
+            ("a/", "/a"),
+            ("/a/b/", "/a/b"),
+            ("/...", "/..."),
+            ("/..a/.b", "/..a/.b"),
+            ("/ä ?#%", "/ä ?#%"),
+        ] {
+            assert_eq!(Key::parse(text).unwrap().as_str(), path, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_keys_are_refused() {
+        for (text, error) in [
+            ("", KeyError::Empty),
+            ("//", KeyError::EmptyPart),
+            ("/a//b", KeyError::EmptyPart),
+            ("a//", KeyError::EmptyPart),
+            ("//a", KeyError::EmptyPart),
+            (".", KeyError::DotPart),
+            ("/a/../b", KeyError::DotPart),
+            ("/a/.", KeyError::DotPart),
+            ("/a\0b", KeyError::Nul),
+        ] {
+            assert_eq!(Key::parse(text), Err(error), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn prefixes_are_ordered_from_the_top_down() {
+        let of = |path| prefixes(path).collect::<Vec<_>>();
+        assert_eq!(of("/"), []);
+        assert_eq!(of("/a"), [("/a", "a")]);
+        assert_eq!(of("/a/bc/d"), [("/a", "a"), ("/a/bc", "bc"), ("/a/bc/d", "d")]);
+    }
+
+    #[test]
+    fn depth_is_bounded() {
+        assert!(Key::parse(&"/a".repeat(KEY_PARTS_MAX)).is_ok());
+        assert_eq!(Key::parse(&"/a".repeat(KEY_PARTS_MAX + 1)), Err(KeyError::TooDeep));
+    }
+
+    #[test]
+    fn a_parent_that_shares_memory_equals_a_parsed_key() {
+        let deep = Key::parse(&"/äb".repeat(KEY_PARTS_MAX)).unwrap();
+        let keys: Vec<_> = std::iter::successors(Some(deep), Key::parent).collect();
+        let all: std::collections::HashSet<_> = keys.iter().cloned().collect();
+        for (depth, key) in keys.iter().rev().enumerate().skip(1).step_by(37) {
+            let parsed = Key::parse(&"/äb".repeat(depth)).unwrap();
+            assert!(*key == parsed && key.cmp(&parsed).is_eq() && all.contains(parsed.as_str()), "{depth}");
+        }
+    }
+
+    /// Each node has a key.
+    #[test]
+    #[cfg(target_pointer_width = "64")]
+    fn a_key_takes_three_words() {
+        assert_eq!(size_of::<Key>(), 24);
+    }
+
+    #[test]
+    fn a_canonical_text_is_borrowed() {
+        assert!(matches!(canonical("/a/b"), Ok(Cow::Borrowed("/a/b"))));
+        assert!(matches!(canonical("/a/b/"), Ok(Cow::Borrowed("/a/b"))));
+        assert!(matches!(canonical("a/b"), Ok(Cow::Owned(_))));
+    }
+
+    #[test]
+    fn only_canonical_bytes_decode() {
+        assert_eq!(
+            crate::base::model::codec::decode::<Key>(&crate::base::model::codec::encode(&"/a/b")).unwrap(),
+            "/a/b"
+        );
+        for text in ["", "a", "/a/", "//", "/a/..", "/a\0"] {
+            assert!(
+                crate::base::model::codec::decode::<Key>(&crate::base::model::codec::encode(&text)).is_err(),
+                "{text:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! [`Lineage`]: which history a store's data belongs to.
+//!
+//! A history begins when a store is created, restored from a backup, or recovered. The lineage lists the histories that
+//! led to the data, oldest first:
+//!
+//! ```text
+//!   created ──┬── restored on Monday ── recovered on Friday       A, B, D
+//!       A     │          B                      D
+//!             └── restored on Tuesday                             A, C
+//!                        C
+//! ```
+//! Most histories are identified by their cluster id alone, because that id is random. The exception is a cluster with
+//! several initial members, whose id is a hash of their settings: it has the same id again after all of its disks were
+//! wiped. So its first leader adds a random *stamp*.
+//!
+//! A store that an earlier version has created has no stamp, and keeps the lineage of its cluster id. Therefore an
+//! upgrade never changes a lineage, and backups from before the upgrade are still recognized.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::ids::{ClusterId, Timestamp};
+
+/// Maximum number of histories in a lineage. Beyond it, the oldest restores are forgotten. The first history always
+/// stays, so that relatives never become strangers.
+pub const HISTORIES_MAX: usize = 16;
+
+/// The histories that led to a store's data, oldest first. The default value is the *unknown* lineage: that of a store
+/// without any change yet, or of a process whose version does not report one.
+///
+/// The text form is a single word of ASCII, which fits into an HTTP header or a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "Vec<HistoryId>", into = "Vec<HistoryId>")]
+pub struct Lineage(Vec<HistoryId>);
+
+/// Identifies one history. The order is that in which histories began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct HistoryId {
+    /// When the history began. Zero if that was not recorded.
+    began: Timestamp,
+    cluster: ClusterId,
+    /// Zero if the history has no stamp.
+    stamp: u64,
+}
+
+impl HistoryId {
+    /// The time does not count here, because it is lost when an earlier version writes a snapshot.
+    fn is_same(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.stamp == other.stamp
+    }
+}
+
+/// What one lineage is to another: see [`Lineage::relation_to`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// Both belong to one history. One of them may still be an old copy.
+    Same,
+    /// The other one was restored or recovered from this one.
+    Ancestor,
+    /// This one was restored or recovered from the other one.
+    Descendant,
+    /// Both were restored or recovered from a common ancestor, and this one first.
+    EarlierSibling,
+    /// Both were restored or recovered from a common ancestor, and this one last.
+    LaterSibling,
+    /// They have no history in common.
+    Stranger,
+    /// At least one of the two is unknown.
+    Unknown,
+}
+
+impl Relation {
+    /// Whether the operator has replaced this lineage by the other one.
+    #[must_use]
+    pub fn is_superseded(self) -> bool {
+        matches!(self, Self::Ancestor | Self::EarlierSibling)
+    }
+}
+
+impl Lineage {
+    /// Returns the lineage of a store that its cluster id alone identifies.
+    #[must_use]
+    pub fn of_cluster(cluster: ClusterId) -> Self {
+        Self(vec![HistoryId { began: Timestamp::default(), cluster, stamp: 0 }])
+    }
+
+    /// Returns the lineage of a new cluster whose id is not unique. `stamp` must be random.
+    #[must_use]
+    pub fn stamped(cluster: ClusterId, stamp: u64, now: Timestamp) -> Self {
+        Self(vec![HistoryId { began: now, cluster, stamp: stamp.max(1) }])
+    }
+
+    /// Returns the lineage after a restore or a recovery, which has drawn the id `cluster`.
+    #[must_use]
+    pub fn descendant(&self, cluster: ClusterId, now: Timestamp) -> Self {
+        // A descendant is later than its ancestor even if the clock is wrong. Otherwise three relatives could each
+        // supersede the next one.
+        let earliest = self.0.last().map_or(0, |parent| parent.began.get().saturating_add(1));
+        let mut histories = self.0.clone();
+        histories.push(HistoryId { began: now.max(Timestamp::new(earliest)), cluster, stamp: 0 });
+        if histories.len() > HISTORIES_MAX {
+            histories.remove(1);
+        }
+        Self(histories)
+    }
+
+    /// Returns what this lineage is to `other`. For example, [`Relation::Ancestor`] means that `other` was restored
+    /// from it.
+    #[must_use]
+    pub fn relation_to(&self, other: &Self) -> Relation {
+        let (Some(own), Some(theirs)) = (self.0.last(), other.0.last()) else {
+            return Relation::Unknown;
+        };
+        if own.is_same(theirs) {
+            Relation::Same
+        } else if other.contains(own) {
+            Relation::Ancestor
+        } else if self.contains(theirs) {
+            Relation::Descendant
+        } else if !self.0.iter().any(|history| other.contains(history)) {
+            Relation::Stranger
+        } else if own < theirs {
+            Relation::EarlierSibling
+        } else {
+            Relation::LaterSibling
+        }
+    }
+
+    fn contains(&self, history: &HistoryId) -> bool {
+        self.0.iter().any(|own| own.is_same(history))
+    }
+
+    /// Whether this is not the unknown lineage.
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Whether the data was restored or recovered at some time.
+    #[must_use]
+    pub fn has_ancestors(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// Whether the current history has a stamp. Versions before 0.4 cannot take part in it, because they would lose it.
+    #[must_use]
+    pub fn is_stamped(&self) -> bool {
+        self.0.last().is_some_and(|current| current.stamp != 0)
+    }
+
+    /// Whether the data belongs to a cluster with this id, or did so before a restore or a recovery.
+    #[must_use]
+    pub fn includes_cluster(&self, cluster: ClusterId) -> bool {
+        self.0.iter().any(|history| history.cluster == cluster)
+    }
+
+    /// The history with which the data began.
+    #[must_use]
+    pub fn origin(&self) -> Option<HistoryId> {
+        self.0.first().copied()
+    }
+
+    /// Describes the data for people, such as `cluster 6f1c… (restored or recovered at 2026-03-01T10:00:00Z)`.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let Some(HistoryId { began, cluster, .. }) = self.0.last() else {
+            return "an unknown cluster".to_owned();
+        };
+        if self.has_ancestors() {
+            format!("cluster {cluster} (restored or recovered at {began})")
+        } else if self.is_stamped() {
+            format!("cluster {cluster} (created at {began})")
+        } else {
+            format!("cluster {cluster}")
+        }
+    }
+}
+
+/// Error for text or bytes that are not a [`Lineage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InvalidLineage;
+
+impl fmt::Display for InvalidLineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the lineage is invalid")
+    }
+}
+
+impl std::error::Error for InvalidLineage {}
+
+impl TryFrom<Vec<HistoryId>> for Lineage {
+    type Error = InvalidLineage;
+
+    fn try_from(histories: Vec<HistoryId>) -> Result<Self, InvalidLineage> {
+        if histories.len() > HISTORIES_MAX {
+            return Err(InvalidLineage);
+        }
+        Ok(Self(histories))
+    }
+}
+
+impl From<Lineage> for Vec<HistoryId> {
+    fn from(lineage: Lineage) -> Self {
+        lineage.0
+    }
+}
+
+/// Writes `CLUSTER-STAMP-TIME` in hexadecimal for each history, with dots between them. The unknown lineage is empty.
+impl fmt::Display for Lineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, HistoryId { began, cluster, stamp }) in self.0.iter().enumerate() {
+            let separator = if position == 0 { "" } else { "." };
+            write!(f, "{separator}{cluster}-{stamp:x}-{:x}", began.get())?;
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Lineage {
+    type Err = InvalidLineage;
+
+    fn from_str(text: &str) -> Result<Self, InvalidLineage> {
+        if text.is_empty() {
+            return Ok(Self::default());
+        }
+        let histories: Option<Vec<_>> = text.split('.').take(HISTORIES_MAX + 1).map(parse_history).collect();
+        histories.ok_or(InvalidLineage)?.try_into()
+    }
+}
+
+fn parse_history(text: &str) -> Option<HistoryId> {
+    let (cluster, rest) = text.split_once('-')?;
+    let (stamp, began) = rest.split_once('-')?;
+    Some(HistoryId {
+        began: Timestamp::new(u64::from_str_radix(began, 16).ok()?),
+        cluster: ClusterId::new(u128::from_str_radix(cluster, 16).ok()?),
+        stamp: u64::from_str_radix(stamp, 16).ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::model::codec;
+
+    fn created(stamp: u64) -> Lineage {
+        Lineage::stamped(ClusterId::new(1), stamp, Timestamp::new(100))
+    }
+
+    fn restored(from: &Lineage, cluster: u128, time: u64) -> Lineage {
+        from.descendant(ClusterId::new(cluster), Timestamp::new(time))
+    }
+
+    #[test]
+    fn each_relation_has_its_opposite() {
+        let first = created(7);
+        let monday = restored(&first, 2, 200);
+        let tuesday = restored(&first, 3, 300);
+        let friday = restored(&monday, 4, 400);
+        for (one, other, relation, opposite) in [
+            (&first, &first, Relation::Same, Relation::Same),
+            (&first, &friday, Relation::Ancestor, Relation::Descendant),
+            (&monday, &tuesday, Relation::EarlierSibling, Relation::LaterSibling),
+            (&tuesday, &friday, Relation::EarlierSibling, Relation::LaterSibling),
+            (&first, &created(8), Relation::Stranger, Relation::Stranger),
+            (&first, &Lineage::of_cluster(ClusterId::new(1)), Relation::Stranger, Relation::Stranger),
+            (&monday, &Lineage::of_cluster(ClusterId::new(2)), Relation::Same, Relation::Same),
+            (&first, &Lineage::default(), Relation::Unknown, Relation::Unknown),
+        ] {
+            assert_eq!(one.relation_to(other), relation, "{one} to {other}");
+            assert_eq!(other.relation_to(one), opposite, "{other} to {one}");
+        }
+    }
+
+    #[test]
+    fn forgotten_ancestors_are_superseded_even_if_the_clock_runs_backwards() {
+        let mut all = vec![created(7)];
+        for step in 0..40 {
+            all.push(restored(&all[all.len() - 1], 2 + u128::from(step), 90 - step));
+        }
+        let newest = all.pop().unwrap();
+        assert_eq!(newest.0.len(), HISTORIES_MAX);
+        assert!(all.iter().all(|ancestor| ancestor.relation_to(&newest).is_superseded()));
+    }
+
+    #[test]
+    fn text_and_bytes_are_stable_and_limited() {
+        let lineage = restored(&created(7), 0xab, 200);
+        assert_eq!(lineage.to_string(), "1-7-64.ab-0-c8");
+        assert_eq!("1-7-64.ab-0-c8".parse(), Ok(lineage.clone()));
+        assert_eq!(codec::encode(&lineage), [2, 100, 1, 7, 200, 0xab, 0]);
+
+        for invalid in ["1", "1-2", "1-2-x", "1-2-3.", &["1-2-3"; HISTORIES_MAX + 1].join(".")] {
+            assert_eq!(invalid.parse::<Lineage>(), Err(InvalidLineage), "{invalid}");
+        }
+        let too_long = codec::encode(&vec![lineage.0[0]; HISTORIES_MAX + 1]);
+        assert!(codec::decode::<Lineage>(&too_long).is_err());
+    }
+}

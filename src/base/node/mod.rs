@@ -1,0 +1,478 @@
+//! Nodes: the immutable, shared elements of the tree.
+//!
+//! ```text
+//!   Node ──► NodeData { key, created, modified, deadline, stamp, content }
+//!                                                                   ├─ File(value)
+//!                                                                   └─ Directory(children) ──► Node, Node, …
+//! ```
+//! The tree is copy-on-write. A write copies the changed node and the directories above it, unless no other
+//! handle shares them. So a clone of the root is a consistent view of the whole tree.
+//!
+//! Invariants: the key of a child is the key of its directory, a slash and the child's name. Children are
+//! sorted by name, bytewise. Only directories have children. The root is a directory that never expires.
+
+mod children;
+pub(crate) mod leased;
+
+use std::fmt;
+use std::hint::black_box;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::ser::{Serialize, SerializeStruct, Serializer};
+
+pub(crate) use children::{Children, Iter as ChildIter, Named};
+
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::key::{self, Key};
+use crate::base::model::stamp::{LeaseId, Stamp};
+
+/// File or directory at one index. It never changes, and cloning it copies no value.
+///
+/// The node of a directory includes everything below it, so it is a consistent view of this part of the tree.
+///
+/// ```
+/// let store = spinney::Store::in_memory();
+/// store.set("/message1", "Book1")?;
+/// let node = store.get("/message1")?;
+/// assert_eq!(node.key(), "/message1");
+/// assert_eq!(node.text(), Some("Book1"));
+/// assert!(!node.is_dir());
+/// # Ok::<(), spinney::Error>(())
+/// ```
+#[derive(Clone, PartialEq, Eq)]
+pub struct Node(Arc<NodeData>);
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct NodeData {
+    pub(crate) key: Key,
+    pub(crate) created: Index,
+    pub(crate) modified: Index,
+    pub(crate) deadline: Deadline,
+    /// Boxed, so that it takes one word in a store without v3. `tree::v3` says what it means for a directory.
+    pub(crate) stamp: Option<Box<Stamp>>,
+    pub(crate) content: Content,
+}
+
+// With the counters of its `Arc`, a node still fits an allocation of 96 bytes.
+const _: () = assert!(size_of::<NodeData>() <= 72);
+
+/// Time at which a node expires. The maximum timestamp stands for "never", which saves eight bytes in each
+/// node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Deadline(Timestamp);
+
+impl Deadline {
+    /// Deadline of a node that never expires.
+    pub(crate) const NEVER: Self = Self(Timestamp::new(u64::MAX));
+
+    pub(crate) fn get(self) -> Option<Timestamp> {
+        (self != Self::NEVER).then_some(self.0)
+    }
+}
+
+impl From<Option<Timestamp>> for Deadline {
+    fn from(moment: Option<Timestamp>) -> Self {
+        moment.map_or(Self::NEVER, Self)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Content {
+    File(Box<[u8]>),
+    Directory(Children<Node>),
+}
+
+/// Approximate memory of a node besides its key and value: its allocations, and its entries in the parent
+/// directory and the path index.
+pub(crate) const NODE_BYTES: usize = 192;
+
+impl Node {
+    pub(crate) fn new(data: NodeData) -> Self {
+        Self(Arc::new(data))
+    }
+
+    pub(crate) fn file(
+        key: Key,
+        created: Index,
+        modified: Index,
+        deadline: Option<Timestamp>,
+        value: Box<[u8]>,
+    ) -> Self {
+        Self::stamped_file(key, created, modified, deadline, value, None)
+    }
+
+    pub(crate) fn stamped_file(
+        key: Key,
+        created: Index,
+        modified: Index,
+        deadline: Option<Timestamp>,
+        value: Box<[u8]>,
+        stamp: Option<Box<Stamp>>,
+    ) -> Self {
+        let content = Content::File(value);
+        Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp, content })
+    }
+
+    /// Creates a directory without children.
+    pub(crate) fn directory(key: Key, created: Index, modified: Index, deadline: Option<Timestamp>) -> Self {
+        let content = Content::Directory(Children::default());
+        Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp: None, content })
+    }
+
+    /// Returns the node with this stamp.
+    pub(crate) fn with_stamp(mut self, stamp: Stamp) -> Self {
+        self.make_mut().stamp = Some(Box::new(stamp));
+        self
+    }
+
+    /// Stamp that the node has stored.
+    pub(crate) fn own_stamp(&self) -> Option<&Stamp> {
+        self.0.stamp.as_deref()
+    }
+
+    /// Stamp of a file, as the v3 API shows it.
+    pub(crate) fn stamp(&self) -> Stamp {
+        *self.own_stamp().unwrap_or(&Stamp::INITIAL)
+    }
+
+    /// Lease of the v3 API that the file is attached to.
+    pub(crate) fn lease(&self) -> Option<LeaseId> {
+        self.own_stamp().map(|stamp| stamp.lease).filter(|&lease| lease != 0)
+    }
+
+    /// Returns the directory with the mark that a put of the v3 API has created it.
+    pub(crate) fn marked(self) -> Self {
+        self.with_stamp(Stamp::MISSING)
+    }
+
+    /// Whether this is a directory that a put of the v3 API has created.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.own_stamp() == Some(&Stamp::MISSING)
+    }
+
+    /// Returns the node for a change. It is copied first if it is shared; the copy shares its children.
+    pub(crate) fn make_mut(&mut self) -> &mut NodeData {
+        Arc::make_mut(&mut self.0)
+    }
+
+    /// Loads what dropping the node reads into the processor's cache: its counter, key, stamp and value.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        black_box((
+            Arc::strong_count(&self.0),
+            self.key().len(),
+            self.lease(),
+            self.value().first().copied(),
+        ));
+    }
+
+    /// Whether both are the same allocation, and so are equal with everything below.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Returns the node as events show it: a directory without its children.
+    pub(crate) fn without_children(&self) -> Self {
+        match &self.0.content {
+            Content::Directory(children) if !children.is_empty() => {
+                let (key, stamp) = (self.0.key.clone(), self.0.stamp.clone());
+                Self::new(NodeData {
+                    key,
+                    stamp,
+                    content: Content::Directory(Children::default()),
+                    ..*self.0
+                })
+            }
+            _ => self.clone(),
+        }
+    }
+
+    /// Approximate memory of this node in bytes, without its children.
+    pub(crate) fn bytes(&self) -> usize {
+        NODE_BYTES + self.key().len() + self.value().len()
+    }
+
+    pub(crate) fn content(&self) -> &Content {
+        &self.0.content
+    }
+
+    /// Returns the children of a directory, including hidden ones. `None` for a file.
+    pub(crate) fn entries(&self) -> Option<&Children<Node>> {
+        match &self.0.content {
+            Content::File(_) => None,
+            Content::Directory(children) => Some(children),
+        }
+    }
+
+    /// Returns the child with this name, hidden or not.
+    pub(crate) fn child(&self, name: &str) -> Option<&Self> {
+        self.entries()?.get(name)
+    }
+
+    /// Returns the node at the relative path `below` this directory. Its parts are separated by `/`.
+    pub(crate) fn descendant(&self, below: &str) -> Option<&Self> {
+        key::parts(below).try_fold(self, |node, part| node.child(part))
+    }
+
+    /// Key of the node.
+    #[must_use]
+    #[inline]
+    pub fn key(&self) -> &Key {
+        &self.0.key
+    }
+
+    /// Last part of the key. Empty for the root.
+    #[must_use]
+    #[inline]
+    pub fn name(&self) -> &str {
+        self.0.key.name()
+    }
+
+    /// Value of a file in bytes. Empty for a directory.
+    #[must_use]
+    pub fn value(&self) -> &[u8] {
+        match &self.0.content {
+            Content::File(value) => value,
+            Content::Directory(_) => &[],
+        }
+    }
+
+    /// Value of a file as text. `None` for a directory, and for a value that is not UTF-8.
+    #[must_use]
+    pub fn text(&self) -> Option<&str> {
+        match &self.0.content {
+            Content::File(value) => std::str::from_utf8(value).ok(),
+            Content::Directory(_) => None,
+        }
+    }
+
+    /// Parses the value as `T`, for example a number or an address. Returns `None` if the value is not UTF-8
+    /// or cannot be parsed.
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/port", 8080)?;
+    /// assert_eq!(store.get("/port")?.parse::<u16>(), Some(8080));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn parse<T: std::str::FromStr>(&self) -> Option<T> {
+        self.text()?.parse().ok()
+    }
+
+    /// Whether this is a directory.
+    #[must_use]
+    pub fn is_dir(&self) -> bool {
+        matches!(self.0.content, Content::Directory(_))
+    }
+
+    /// Whether the name starts with `_`. Listings omit hidden nodes.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        self.name().starts_with('_')
+    }
+
+    /// Index of the change that created this node.
+    ///
+    /// [`Store::set`](crate::Store::set) replaces a file by a new node. An update or a compare-and-swap keeps
+    /// the node and its `created` index.
+    #[must_use]
+    pub fn created(&self) -> Index {
+        self.0.created
+    }
+
+    /// Index of the node's last change. Changes below a directory do not count.
+    #[must_use]
+    pub fn modified(&self) -> Index {
+        self.0.modified
+    }
+
+    /// Time at which the node expires, in log time. `None` if it has no TTL.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Timestamp> {
+        self.0.deadline.get()
+    }
+
+    /// Remaining time to live at the time `now`: zero if the deadline has passed, `None` if the node has no
+    /// TTL.
+    ///
+    /// For `now`, use [`Store::now`](crate::Store::now), or the `time` of a [`Change`](crate::Change).
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let change = store.put("/lock").value("me").ttl(Duration::from_secs(30)).send()?;
+    /// assert_eq!(change.node.ttl_at(change.time), Some(Duration::from_secs(30)));
+    /// assert!(store.get("/lock")?.ttl_at(store.now()) <= Some(Duration::from_secs(30)));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn ttl_at(&self, now: Timestamp) -> Option<Duration> {
+        self.deadline().map(|deadline| deadline.since(now))
+    }
+
+    /// Iterates over the children of a directory, sorted by name and without hidden ones. A file has none.
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/b", "2")?;
+    /// store.set("/app/a", "1")?;
+    /// store.set("/app/_secret", "3")?;
+    /// let directory = store.get("/app")?;
+    /// let names: Vec<&str> = directory.children().map(|node| node.name()).collect();
+    /// assert_eq!(names, ["a", "b"]);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn children(&self) -> impl Iterator<Item = &Self> {
+        self.entries().into_iter().flat_map(Children::iter).filter(|node| !node.is_hidden())
+    }
+
+    /// Iterates over everything below a directory, each directory before its content. Hidden nodes and
+    /// everything below them are omitted.
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/db/host", "h")?;
+    /// store.set("/app/port", "1")?;
+    /// let app = store.get("/app")?;
+    /// let keys: Vec<_> = app.descendants().map(|node| node.key().to_string()).collect();
+    /// assert_eq!(keys, ["/app/db", "/app/db/host", "/app/port"]);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn descendants(&self) -> impl Iterator<Item = &Self> {
+        Descendants { stack: vec![self.boxed_children(false)], hidden: false }
+    }
+
+    /// Iterates over everything below a directory like [`Node::descendants`], but includes hidden nodes.
+    pub fn descendants_with_hidden(&self) -> impl Iterator<Item = &Self> {
+        Descendants { stack: vec![self.boxed_children(true)], hidden: true }
+    }
+
+    fn boxed_children(&self, hidden: bool) -> Box<dyn Iterator<Item = &Self> + Send + '_> {
+        if hidden {
+            Box::new(self.entries().into_iter().flat_map(Children::iter))
+        } else {
+            Box::new(self.children())
+        }
+    }
+}
+
+/// Pre-order iterator. Its stack is on the heap, so the depth of the tree is not limited by the thread's
+/// stack.
+struct Descendants<'a> {
+    stack: Vec<Box<dyn Iterator<Item = &'a Node> + Send + 'a>>,
+    hidden: bool,
+}
+
+impl<'a> Iterator for Descendants<'a> {
+    type Item = &'a Node;
+
+    fn next(&mut self) -> Option<&'a Node> {
+        while let Some(level) = self.stack.last_mut() {
+            match level.next() {
+                Some(node) => {
+                    if node.is_dir() {
+                        self.stack.push(node.boxed_children(self.hidden));
+                    }
+                    return Some(node);
+                }
+                None => {
+                    self.stack.pop();
+                }
+            }
+        }
+        None
+    }
+}
+
+impl Named for Node {
+    #[inline]
+    fn name(&self) -> &str {
+        Self::name(self)
+    }
+}
+
+/// Writes a struct with `key`, `created`, `modified`, `deadline` if there is one, and either `value` or
+/// `children`, without hidden ones. A value that is not UTF-8 is written as bytes.
+///
+/// ```
+/// let store = spinney::Store::in_memory();
+/// store.set("/app/port", 8080)?;
+/// let json = serde_json::to_value(store.get("/app")?).unwrap();
+/// assert_eq!(json["children"][0]["value"], "8080");
+/// # Ok::<(), spinney::Error>(())
+/// ```
+impl Serialize for Node {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Nested { node: self, depth: 0 }.serialize(serializer)
+    }
+}
+
+/// Maximum depth of directories that are serialized, so that no content of the store can overflow the stack.
+const SERIALIZED_DEPTH_MAX: usize = 100;
+
+/// Node to serialize, with the number of directories above it that are serialized, too.
+struct Nested<'a> {
+    node: &'a Node,
+    depth: usize,
+}
+
+impl Serialize for Nested<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { node, depth } = *self;
+        if depth > SERIALIZED_DEPTH_MAX {
+            let limit = format_args!("more than {SERIALIZED_DEPTH_MAX} directories are nested");
+            return Err(serde::ser::Error::custom(limit));
+        }
+        let deadline = node.deadline();
+        let mut fields = serializer.serialize_struct("Node", 4 + usize::from(deadline.is_some()))?;
+        fields.serialize_field("key", node.key())?;
+        match node.content() {
+            Content::Directory(_) => fields.serialize_field("children", &Siblings(self))?,
+            Content::File(value) => match node.text() {
+                Some(text) => fields.serialize_field("value", text)?,
+                None => fields.serialize_field("value", value)?,
+            },
+        }
+        fields.serialize_field("created", &node.created())?;
+        fields.serialize_field("modified", &node.modified())?;
+        if let Some(deadline) = deadline {
+            fields.serialize_field("deadline", &deadline)?;
+        }
+        fields.end()
+    }
+}
+
+/// Children of a directory.
+struct Siblings<'a>(&'a Nested<'a>);
+
+impl Serialize for Siblings<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Nested { node, depth } = *self.0;
+        serializer.collect_seq(node.children().map(|node| Nested { node, depth: depth + 1 }))
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut debug = f.debug_struct("Node");
+        debug.field("key", self.key());
+        match self.content() {
+            Content::File(_) => match self.text() {
+                Some(text) => debug.field("text", &text),
+                None => debug.field("value", &self.value()),
+            },
+            Content::Directory(children) => debug.field("children", &children.len()),
+        };
+        debug.field("created", &self.created().get()).field("modified", &self.modified().get());
+        if let Some(deadline) = self.deadline() {
+            debug.field("deadline", &deadline.get());
+        }
+        if let Some(stamp) = self.own_stamp() {
+            debug.field("stamp", stamp);
+        }
+        debug.finish()
+    }
+}

@@ -1,0 +1,162 @@
+//! Events that an endpoint sends to its owner.
+
+use std::fmt;
+use std::io::ErrorKind;
+use std::net::TcpStream;
+
+use crossbeam_channel::Sender;
+
+use super::credential::Credential;
+use super::frame::Span;
+use super::memory_budget::MemoryPermit;
+use super::queue::Priority;
+use crate::base::model::ids::{BootId, MemberId};
+
+/// Number of a session, which is one connection to a peer after its handshake. Later sessions of an endpoint
+/// have greater numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionId(pub(super) u64);
+
+impl SessionId {
+    /// The plain number.
+    #[must_use]
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+}
+
+/// Event of an endpoint.
+///
+/// The events of a peer have this order: `Connected`, the `Messages` of that session, and `Disconnected`. If
+/// a new session replaces the old one, the next `Connected` comes without a `Disconnected` before it. After
+/// either, there are no more messages of the old session.
+///
+/// Bulk messages have sessions of their own, without `Connected` and `Disconnected`. After the `Connected` of
+/// a restarted peer, there are no more bulk messages from before its restart.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// A session has begun.
+    Connected {
+        /// The peer.
+        member: MemberId,
+        /// The peer's boot id. It is greater after each restart of the peer.
+        boot: BootId,
+        /// The new session.
+        session: SessionId,
+        /// Version of the protocol in this session.
+        version: u16,
+    },
+    /// Messages were received: all that could be read at once.
+    Messages {
+        /// The sender, as authenticated by the handshake.
+        from: MemberId,
+        /// The session in which they came.
+        session: SessionId,
+        /// The messages.
+        frames: Frames,
+    },
+    /// A session has ended. If the peer's process ends, this event comes at once.
+    Disconnected {
+        /// The peer.
+        member: MemberId,
+        /// The session that has ended.
+        session: SessionId,
+    },
+    /// Backpressure is over: a bulk message was refused because the queue was full, and now the queue has
+    /// space again.
+    BulkWritable {
+        /// The peer.
+        member: MemberId,
+    },
+    /// A server that is not a member has sent a request.
+    Join(JoinRequest),
+}
+
+/// Messages that were read together, in order.
+///
+/// They count towards [`NetConfig::incoming_bytes_max`](super::NetConfig::incoming_bytes_max) until this is
+/// dropped.
+pub struct Frames {
+    pub(super) bytes: Vec<u8>,
+    pub(super) spans: Vec<Span>,
+    pub(super) _permit: MemoryPermit,
+}
+
+impl Frames {
+    /// The messages with their priorities.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (Priority, &[u8])> {
+        self.spans.iter().map(|span| {
+            // The decoder of a session allows only frames that have a priority.
+            (Priority::of(span.kind).unwrap_or(Priority::Data), &self.bytes[span.start..span.end])
+        })
+    }
+
+    /// Number of messages.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    /// Whether there are no messages. This is never so in an [`Event`].
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.spans.is_empty()
+    }
+}
+
+impl fmt::Debug for Frames {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} frames in {} bytes", self.spans.len(), self.bytes.len())
+    }
+}
+
+/// Request of a server that is not a member, or not yet. Dropping it closes the connection without a
+/// response.
+pub struct JoinRequest {
+    pub(super) bytes: Vec<u8>,
+    pub(super) version: u16,
+    pub(super) credential: Credential,
+    pub(super) response: Sender<Vec<u8>>,
+    /// The connection, which its thread does not use until there is a response.
+    pub(super) socket: TcpStream,
+}
+
+impl JoinRequest {
+    /// Content of the request.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Newest version of the protocol between members that both sides know.
+    #[must_use]
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// The proof that the server gave in its handshake.
+    pub(crate) fn credential(&self) -> &Credential {
+        &self.credential
+    }
+
+    /// Whether the server has stopped waiting for the response. It sends nothing else after its request.
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
+        let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.socket.set_nonblocking(false).is_err() || !is_silent
+    }
+
+    /// Sends the response. This never blocks, and does not tell whether the response arrives.
+    pub fn respond(self, bytes: Vec<u8>) {
+        // An error means that the connection has ended.
+        let _ = self.response.try_send(bytes);
+    }
+}
+
+impl fmt::Debug for JoinRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a join request of {} bytes", self.bytes.len())
+    }
+}

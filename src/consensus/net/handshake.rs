@@ -1,0 +1,330 @@
+//! Messages of the handshake, before the first frame of a connection.
+//!
+//! ```text
+//!   dialler ──► Hello                  its identity, the member that it dials, the purpose
+//!           ◄── Challenge              the chosen version and the acceptor's identity, or a refusal
+//!           ──► Proof                  proof that the dialler knows the secret
+//!           ◄── Verdict                proof that the acceptor knows it, or a refusal
+//!
+//!   hello      │ magic 8 │ version min u16 │ max u16 │ purpose u8 │ secret u8 │ zeros 2 │ cluster u128 │
+//!              │ from u64 │ to u64 │ boot u64 │ session u64 │ nonce 32 │ zeros 28 │ crc32 u32 │
+//!   challenge  │ magic 8 │ version min u16 │ max u16 │ version u16 │ refusal u8 │ secret u8 │ cluster u128 │
+//!              │ from u64 │ to u64 │ boot u64 │ session u64 │ nonce 32 │ zeros 28 │ crc32 u32 │
+//!   proof      │ magic 8 │ proof 32 │ zeros 4 │ crc32 u32 │
+//!   verdict    │ magic 8 │ proof 32 │ refusal u8 │ zeros 3 │ crc32 u32 │
+//! ```
+//! Hello and challenge have 128 bytes, proof and verdict 48.
+//!
+//! All integers are little-endian, and the checksum covers the bytes before it. These layouts are the same in
+//! all versions of the protocol. The dialler sends its proof first, so a stranger gets nothing that was
+//! computed from the secret. A refusal does not show the identity of the acceptor.
+
+use super::error::Refusal;
+use super::secret::PROOF_BYTES;
+use crate::base::model::ids::{BootId, ClusterId, MemberId};
+
+/// First bytes of each message.
+const MAGIC: [u8; 8] = *b"SPINPEER";
+
+/// Oldest supported version of the protocol: that of the previous release, once there is one.
+pub const VERSION_MIN: u16 = 1;
+
+/// Newest version of the protocol. Since version 2, each message of the Raft core is followed by the sender's
+/// clocks. Since version 3, transactions can require that a directory is unchanged. Since version 4, members
+/// report their number of voters, and writes can have an author and a note. Since version 5, members know the commands of
+/// etcd's v3 API. Since version 6, they know lineages, and each session begins with a greeting that describes their data.
+pub const VERSION_MAX: u16 = 6;
+
+/// Length of a hello and of a challenge.
+pub const GREETING_BYTES: usize = 128;
+
+/// Length of a proof and of a verdict.
+pub const CLOSING_BYTES: usize = 48;
+
+/// Length of the random number that each side adds to a handshake.
+pub const NONCE_BYTES: usize = 32;
+
+/// Purpose of a connection. The numbers are part of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Purpose {
+    /// Messages in both directions.
+    Messages = 1,
+    /// Bulk messages from the dialler.
+    Bulk = 2,
+    /// One request of a server that is not a member yet, and one response.
+    Join = 3,
+}
+
+impl Purpose {
+    const ALL: [Self; 3] = [Self::Messages, Self::Bulk, Self::Join];
+}
+
+/// Reason why received bytes are no valid handshake message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InvalidHandshake(pub &'static str);
+
+/// First message of the dialler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hello {
+    /// Oldest version that the dialler supports.
+    pub version_min: u16,
+    /// Newest version that the dialler supports.
+    pub version_max: u16,
+    /// Purpose of the connection.
+    pub purpose: Purpose,
+    /// Whether the dialler has a secret.
+    pub has_secret: bool,
+    /// Cluster of the dialler; 0 if it is not a member yet.
+    pub cluster: ClusterId,
+    /// Member id of the dialler; 0 if it is not a member yet.
+    pub from: MemberId,
+    /// Member that the dialler wants to reach; 0 for any.
+    pub to: MemberId,
+    /// Boot id of the dialler.
+    pub boot: BootId,
+    /// Number of the session, if the dialler numbers it.
+    pub session: u64,
+    /// Random number of the dialler.
+    pub nonce: [u8; NONCE_BYTES],
+}
+
+impl Hello {
+    /// Encodes the message.
+    #[must_use]
+    pub fn encode(&self) -> [u8; GREETING_BYTES] {
+        let mut bytes = [0; GREETING_BYTES];
+        put(&mut bytes, 0, MAGIC);
+        put(&mut bytes, 8, self.version_min.to_le_bytes());
+        put(&mut bytes, 10, self.version_max.to_le_bytes());
+        put(&mut bytes, 12, [self.purpose as u8, u8::from(self.has_secret)]);
+        put(&mut bytes, 16, self.cluster.get().to_le_bytes());
+        put(&mut bytes, 32, self.from.get().to_le_bytes());
+        put(&mut bytes, 40, self.to.get().to_le_bytes());
+        put(&mut bytes, 48, self.boot.get().to_le_bytes());
+        put(&mut bytes, 56, self.session.to_le_bytes());
+        put(&mut bytes, 64, self.nonce);
+        seal(&mut bytes);
+        bytes
+    }
+
+    /// Decodes the message.
+    pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Self, InvalidHandshake> {
+        open(bytes)?;
+        zeros(&bytes[14..16])?;
+        zeros(&bytes[96..124])?;
+        let purpose = Purpose::ALL.into_iter().find(|&purpose| purpose as u8 == bytes[12]);
+        Ok(Self {
+            version_min: u16::from_le_bytes(take(bytes, 8)),
+            version_max: u16::from_le_bytes(take(bytes, 10)),
+            purpose: purpose.ok_or(InvalidHandshake("a hello for an unknown purpose"))?,
+            has_secret: flag(bytes[13])?,
+            cluster: ClusterId::new(u128::from_le_bytes(take(bytes, 16))),
+            from: MemberId::new(u64::from_le_bytes(take(bytes, 32))),
+            to: MemberId::new(u64::from_le_bytes(take(bytes, 40))),
+            boot: BootId::new(u64::from_le_bytes(take(bytes, 48))),
+            session: u64::from_le_bytes(take(bytes, 56)),
+            nonce: take(bytes, 64),
+        })
+    }
+
+    /// Newest version that both sides support.
+    #[must_use]
+    pub fn version(&self) -> Option<u16> {
+        let newest = self.version_max.min(VERSION_MAX);
+        (newest >= self.version_min.max(VERSION_MIN)).then_some(newest)
+    }
+}
+
+/// Response of the acceptor to a [`Hello`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Challenge {
+    /// Oldest version that the acceptor supports.
+    pub version_min: u16,
+    /// Newest version that the acceptor supports.
+    pub version_max: u16,
+    /// Version of this connection; 0 in a refusal.
+    pub version: u16,
+    /// Reason why the acceptor refuses the connection.
+    pub refusal: Option<Refusal>,
+    /// Whether the acceptor has a secret.
+    pub has_secret: bool,
+    /// Cluster of the acceptor.
+    pub cluster: ClusterId,
+    /// Member id of the acceptor.
+    pub from: MemberId,
+    /// Member id of the dialler.
+    pub to: MemberId,
+    /// Boot id of the acceptor.
+    pub boot: BootId,
+    /// Number of the session.
+    pub session: u64,
+    /// Random number of the acceptor.
+    pub nonce: [u8; NONCE_BYTES],
+}
+
+impl Challenge {
+    /// Creates a refusal.
+    #[must_use]
+    pub fn refusing(refusal: Refusal) -> Self {
+        Self {
+            version_min: VERSION_MIN,
+            version_max: VERSION_MAX,
+            version: 0,
+            refusal: Some(refusal),
+            has_secret: false,
+            cluster: ClusterId::new(0),
+            from: MemberId::new(0),
+            to: MemberId::new(0),
+            boot: BootId::new(0),
+            session: 0,
+            nonce: [0; NONCE_BYTES],
+        }
+    }
+
+    /// Encodes the message.
+    #[must_use]
+    pub fn encode(&self) -> [u8; GREETING_BYTES] {
+        let mut bytes = [0; GREETING_BYTES];
+        put(&mut bytes, 0, MAGIC);
+        put(&mut bytes, 8, self.version_min.to_le_bytes());
+        put(&mut bytes, 10, self.version_max.to_le_bytes());
+        put(&mut bytes, 12, self.version.to_le_bytes());
+        put(&mut bytes, 14, [number_of(self.refusal), u8::from(self.has_secret)]);
+        put(&mut bytes, 16, self.cluster.get().to_le_bytes());
+        put(&mut bytes, 32, self.from.get().to_le_bytes());
+        put(&mut bytes, 40, self.to.get().to_le_bytes());
+        put(&mut bytes, 48, self.boot.get().to_le_bytes());
+        put(&mut bytes, 56, self.session.to_le_bytes());
+        put(&mut bytes, 64, self.nonce);
+        seal(&mut bytes);
+        bytes
+    }
+
+    /// Decodes the message.
+    pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Self, InvalidHandshake> {
+        open(bytes)?;
+        zeros(&bytes[96..124])?;
+        Ok(Self {
+            version_min: u16::from_le_bytes(take(bytes, 8)),
+            version_max: u16::from_le_bytes(take(bytes, 10)),
+            version: u16::from_le_bytes(take(bytes, 12)),
+            refusal: refusal_of(bytes[14])?,
+            has_secret: flag(bytes[15])?,
+            cluster: ClusterId::new(u128::from_le_bytes(take(bytes, 16))),
+            from: MemberId::new(u64::from_le_bytes(take(bytes, 32))),
+            to: MemberId::new(u64::from_le_bytes(take(bytes, 40))),
+            boot: BootId::new(u64::from_le_bytes(take(bytes, 48))),
+            session: u64::from_le_bytes(take(bytes, 56)),
+            nonce: take(bytes, 64),
+        })
+    }
+}
+
+/// Last message of the dialler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Proof {
+    /// Proof that the dialler knows the secret; zeros without a secret.
+    pub proof: [u8; PROOF_BYTES],
+}
+
+impl Proof {
+    /// Encodes the message.
+    #[must_use]
+    pub fn encode(&self) -> [u8; CLOSING_BYTES] {
+        let mut bytes = [0; CLOSING_BYTES];
+        put(&mut bytes, 0, MAGIC);
+        put(&mut bytes, 8, self.proof);
+        seal(&mut bytes);
+        bytes
+    }
+
+    /// Decodes the message.
+    pub fn decode(bytes: &[u8; CLOSING_BYTES]) -> Result<Self, InvalidHandshake> {
+        open(bytes)?;
+        zeros(&bytes[40..44])?;
+        Ok(Self { proof: take(bytes, 8) })
+    }
+}
+
+/// Last message of the acceptor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// Proof that the acceptor knows the secret; zeros without a secret, and in a refusal.
+    pub proof: [u8; PROOF_BYTES],
+    /// Reason why the acceptor refuses the connection.
+    pub refusal: Option<Refusal>,
+}
+
+impl Verdict {
+    /// Encodes the message.
+    #[must_use]
+    pub fn encode(&self) -> [u8; CLOSING_BYTES] {
+        let mut bytes = [0; CLOSING_BYTES];
+        put(&mut bytes, 0, MAGIC);
+        put(&mut bytes, 8, self.proof);
+        bytes[40] = number_of(self.refusal);
+        seal(&mut bytes);
+        bytes
+    }
+
+    /// Decodes the message.
+    pub fn decode(bytes: &[u8; CLOSING_BYTES]) -> Result<Self, InvalidHandshake> {
+        open(bytes)?;
+        zeros(&bytes[41..44])?;
+        Ok(Self { proof: take(bytes, 8), refusal: refusal_of(bytes[40])? })
+    }
+}
+
+fn put<const N: usize>(bytes: &mut [u8], offset: usize, field: [u8; N]) {
+    bytes[offset..offset + N].copy_from_slice(&field);
+}
+
+fn take<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
+    let mut field = [0; N];
+    field.copy_from_slice(&bytes[offset..offset + N]);
+    field
+}
+
+/// Writes the checksum to the last four bytes.
+fn seal(bytes: &mut [u8]) {
+    let (checked, crc) = bytes.split_at_mut(bytes.len() - 4);
+    crc.copy_from_slice(&crc32fast::hash(checked).to_le_bytes());
+}
+
+fn open(bytes: &[u8]) -> Result<(), InvalidHandshake> {
+    let (checked, crc) = bytes.split_at(bytes.len() - 4);
+    if checked[..8] != MAGIC {
+        return Err(InvalidHandshake("not the protocol of cluster members"));
+    }
+    if crc != crc32fast::hash(checked).to_le_bytes() {
+        return Err(InvalidHandshake("a handshake message with a wrong checksum"));
+    }
+    Ok(())
+}
+
+fn zeros(bytes: &[u8]) -> Result<(), InvalidHandshake> {
+    if bytes.iter().any(|&byte| byte != 0) {
+        return Err(InvalidHandshake("a handshake message with unknown fields"));
+    }
+    Ok(())
+}
+
+fn flag(byte: u8) -> Result<bool, InvalidHandshake> {
+    match byte {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(InvalidHandshake("a handshake message with an invalid flag")),
+    }
+}
+
+fn number_of(refusal: Option<Refusal>) -> u8 {
+    refusal.map_or(0, |refusal| refusal as u8)
+}
+
+fn refusal_of(number: u8) -> Result<Option<Refusal>, InvalidHandshake> {
+    match number {
+        0 => Ok(None),
+        number => Refusal::from_number(number).map(Some).ok_or(InvalidHandshake("an unknown refusal")),
+    }
+}

@@ -1,0 +1,430 @@
+//! Runs the handshake on a socket, with a deadline.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::time::{Duration, Instant};
+
+use super::config::LocalIdentity;
+use super::connection::{Connection, TLS_HANDSHAKE, tls_failure};
+use super::error::{NetError, Refusal, RefusedConnection};
+use super::handshake::{
+    CLOSING_BYTES, Challenge, GREETING_BYTES, Hello, InvalidHandshake, NONCE_BYTES, Proof, Purpose,
+    VERSION_MAX, VERSION_MIN, Verdict,
+};
+use super::peer::SessionOrder;
+use super::secret::{FrameMac, Secret, Side, Transcript};
+use crate::base::model::ids::{BootId, ClusterId, MemberId};
+
+/// Size of the buffer for bytes that are not read before a refusal. The first message of TLS fits.
+const UNREAD_BYTES: usize = 4 << 10;
+
+/// Reason why a handshake failed.
+#[derive(Debug)]
+pub(super) enum HandshakeError {
+    /// The connection broke, or the peer closed it.
+    Io(io::Error),
+    /// The deadline has passed.
+    TimedOut,
+    /// The peer speaks another protocol.
+    Invalid(&'static str),
+    /// The TLS handshake has failed, for this reason.
+    Tls(String),
+    /// The peer refused the connection.
+    RefusedByPeer(Refusal),
+    /// This member refused the connection.
+    RefusedLocally(Refusal),
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        if let Some(why) = tls_failure(&error) {
+            return Self::Tls(why);
+        }
+        match error.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::TimedOut,
+            _ => Self::Io(error),
+        }
+    }
+}
+
+impl From<InvalidHandshake> for HandshakeError {
+    fn from(error: InvalidHandshake) -> Self {
+        Self::Invalid(error.0)
+    }
+}
+
+impl HandshakeError {
+    /// Reason of the refusal, if one of the two members refused the connection.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::RefusedByPeer(refusal) | Self::RefusedLocally(refusal) => Some(*refusal),
+            Self::Tls(_) => Some(Refusal::Tls),
+            Self::Io(_) | Self::TimedOut | Self::Invalid(_) => None,
+        }
+    }
+
+    /// The refused connection, if one of the two members refused it.
+    pub(super) fn refused(&self) -> Option<RefusedConnection> {
+        self.refusal().map(|refusal| RefusedConnection { refusal, message: self.to_string() })
+    }
+}
+
+impl From<HandshakeError> for NetError {
+    fn from(failure: HandshakeError) -> Self {
+        match failure {
+            HandshakeError::Io(source) => Self::Io { action: "talk to the member", source },
+            HandshakeError::TimedOut => Self::TimedOut,
+            HandshakeError::Invalid(problem) => Self::Broken { problem },
+            HandshakeError::Tls(why) => Self::Tls { why },
+            HandshakeError::RefusedByPeer(refusal) | HandshakeError::RefusedLocally(refusal) => {
+                Self::Refused(refusal)
+            }
+        }
+    }
+}
+
+impl std::fmt::Display for HandshakeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Io(error) => write!(f, "the connection broke: {error}"),
+            Self::TimedOut => f.write_str("the handshake timed out"),
+            Self::Invalid(problem) => f.write_str(problem),
+            Self::Tls(why) => f.write_str(why),
+            Self::RefusedByPeer(refusal) => write!(f, "refused by the peer: {refusal}"),
+            Self::RefusedLocally(refusal) => write!(f, "refused: {refusal}"),
+        }
+    }
+}
+
+/// Connection with a deadline for reading, however slowly the bytes come.
+pub(super) struct DeadlineStream<'a> {
+    connection: &'a Connection,
+    deadline: Instant,
+    clock: fn() -> Instant,
+}
+
+impl<'a> DeadlineStream<'a> {
+    /// Sets the deadline to `timeout` from now.
+    pub(super) fn new(
+        connection: &'a Connection,
+        timeout: Duration,
+        clock: fn() -> Instant,
+    ) -> Result<Self, HandshakeError> {
+        connection.socket().set_nodelay(true)?;
+        connection.socket().set_write_timeout(Some(timeout))?;
+        Ok(Self { connection, deadline: clock() + timeout, clock })
+    }
+
+    /// Sets a new deadline, `timeout` from now.
+    pub(super) fn extend(&mut self, timeout: Duration) -> Result<(), HandshakeError> {
+        self.connection.socket().set_write_timeout(Some(timeout))?;
+        self.deadline = (self.clock)() + timeout;
+        Ok(())
+    }
+
+    /// Reads the bytes that are there, at least one.
+    pub(super) fn read_some(&mut self, bytes: &mut [u8]) -> Result<usize, HandshakeError> {
+        match self.until_deadline(|connection| connection.read(bytes))? {
+            0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            count => Ok(count),
+        }
+    }
+
+    /// Calls `read` with the rest of the time as its timeout, and again if it was interrupted.
+    fn until_deadline<T>(
+        &self,
+        mut read: impl FnMut(&Connection) -> io::Result<T>,
+    ) -> Result<T, HandshakeError> {
+        loop {
+            let left = self.deadline.saturating_duration_since((self.clock)());
+            if left.is_zero() {
+                return Err(HandshakeError::TimedOut);
+            }
+            self.connection.socket().set_read_timeout(Some(left))?;
+            match read(self.connection) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Runs the TLS handshake, if this member uses TLS. If the other one does not, both get the refusal
+    /// [`Refusal::TlsMissing`], which is sent without TLS.
+    fn start_tls(&mut self, side: Side) -> Result<(), HandshakeError> {
+        if !self.connection.is_handshaking() {
+            return Ok(());
+        }
+        if side == Side::Dialler {
+            self.write(&[])?;
+        }
+        if !self.until_deadline(Connection::receives_tls)? {
+            return Err(self.refuse_without_tls(side)?);
+        }
+        while self.connection.is_handshaking() {
+            let received = self.until_deadline(Connection::continue_handshake);
+            // Sends the next messages of the handshake, or the reason why it has failed.
+            let sent = self.write(&[]);
+            received.and(sent)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the handshake with a member that does not use TLS. Returns the refusal.
+    fn refuse_without_tls(&self, side: Side) -> Result<HandshakeError, HandshakeError> {
+        let mut bytes = [0; GREETING_BYTES];
+        let mut filled = 0;
+        while filled < bytes.len() {
+            filled +=
+                match self.until_deadline(|connection| connection.socket().read(&mut bytes[filled..]))? {
+                    0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+                    count => count,
+                };
+        }
+        if side == Side::Acceptor {
+            Hello::decode(&bytes)?;
+            refuse_now(self.connection.socket(), Refusal::TlsMissing);
+            return Ok(HandshakeError::RefusedLocally(Refusal::TlsMissing));
+        }
+        let refusal = Challenge::decode(&bytes)?.refusal;
+        Ok(refusal.map_or(HandshakeError::RefusedLocally(Refusal::TlsMissing), HandshakeError::RefusedByPeer))
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), HandshakeError> {
+        Ok(self.connection.write_all(bytes)?)
+    }
+
+    fn read<const N: usize>(&mut self) -> Result<[u8; N], HandshakeError> {
+        let mut bytes = [0; N];
+        let mut filled = 0;
+        while filled < N {
+            filled += self.read_some(&mut bytes[filled..])?;
+        }
+        Ok(bytes)
+    }
+}
+
+/// Identity of the peer, and the MACs of the frames.
+#[derive(Debug)]
+pub(super) struct HandshakeResult {
+    pub(super) cluster: ClusterId,
+    pub(super) member: MemberId,
+    pub(super) boot: BootId,
+    pub(super) purpose: Purpose,
+    /// Version of the protocol on this connection.
+    pub(super) version: u16,
+    pub(super) order: SessionOrder,
+    /// MAC of the frames that this member sends.
+    pub(super) outgoing: FrameMac,
+    /// MAC of the frames that it receives.
+    pub(super) incoming: FrameMac,
+}
+
+/// Member that a connection is for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum DialTarget {
+    /// This member, for messages or bulk messages.
+    Member(LocalIdentity, MemberId, Purpose),
+    /// Any member of any cluster, for a join request.
+    Any,
+}
+
+/// Runs the handshake of the dialler, with `secret` and none of its previous ones.
+pub(super) fn dial(
+    socket: &mut DeadlineStream<'_>,
+    secret: Option<&Secret>,
+    target: DialTarget,
+    number: u64,
+) -> Result<HandshakeResult, HandshakeError> {
+    let no_member =
+        LocalIdentity { cluster: ClusterId::new(0), member: MemberId::new(0), boot: BootId::new(0) };
+    let (local, to, purpose) = match target {
+        DialTarget::Member(local, to, purpose) => (local, to, purpose),
+        DialTarget::Any => (no_member, MemberId::new(0), Purpose::Join),
+    };
+    let hello = Hello {
+        version_min: VERSION_MIN,
+        version_max: VERSION_MAX,
+        purpose,
+        has_secret: secret.is_some(),
+        cluster: local.cluster,
+        from: local.member,
+        to,
+        boot: local.boot,
+        session: number,
+        nonce: nonce()?,
+    };
+    let hello_bytes = hello.encode();
+    socket.start_tls(Side::Dialler)?;
+    socket.write(&hello_bytes)?;
+
+    let challenge_bytes = socket.read::<GREETING_BYTES>()?;
+    let challenge = Challenge::decode(&challenge_bytes)?;
+    if let Some(refusal) = challenge.refusal {
+        return Err(HandshakeError::RefusedByPeer(refusal));
+    }
+    check_challenge(&hello, &challenge)?;
+
+    let binding = socket.connection.binding()?;
+    let transcript =
+        Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
+    socket.write(&Proof { proof: transcript.proof(Side::Dialler) }.encode())?;
+    let verdict = Verdict::decode(&socket.read::<CLOSING_BYTES>()?)?;
+    if let Some(refusal) = verdict.refusal {
+        return Err(HandshakeError::RefusedByPeer(refusal));
+    }
+    if !transcript.is_proof(Side::Acceptor, verdict.proof) {
+        return Err(HandshakeError::RefusedLocally(Refusal::SecretDiffers));
+    }
+    Ok(result_of(&transcript, Side::Dialler, &hello, &challenge))
+}
+
+/// Checks that the acceptor is the wanted member, with a version that this one supports.
+fn check_challenge(hello: &Hello, challenge: &Challenge) -> Result<(), HandshakeError> {
+    if !(hello.version_min..=hello.version_max).contains(&challenge.version) {
+        return Err(HandshakeError::RefusedLocally(Refusal::Version));
+    }
+    if challenge.has_secret != hello.has_secret {
+        return Err(HandshakeError::RefusedLocally(Refusal::SecretMissing));
+    }
+    if hello.purpose == Purpose::Join {
+        return Ok(());
+    }
+    if challenge.cluster != hello.cluster {
+        return Err(HandshakeError::RefusedLocally(Refusal::Cluster));
+    }
+    if challenge.from != hello.to || challenge.to != hello.from {
+        return Err(HandshakeError::RefusedLocally(Refusal::Member));
+    }
+    if !numbered_by_acceptor(hello, challenge.from) && challenge.session != hello.session {
+        return Err(HandshakeError::Invalid("a challenge for another session"));
+    }
+    Ok(())
+}
+
+/// Runs the handshake of the acceptor. `admit` is called when the dialler has proved its identity, and may
+/// refuse it.
+pub(super) fn accept(
+    socket: &mut DeadlineStream<'_>,
+    secret: Option<&Secret>,
+    local: LocalIdentity,
+    number: u64,
+    admit: impl FnOnce(&HandshakeResult) -> Result<(), Refusal>,
+) -> Result<HandshakeResult, HandshakeError> {
+    socket.start_tls(Side::Acceptor)?;
+    let hello_bytes = socket.read::<GREETING_BYTES>()?;
+    if hello_bytes[0] == TLS_HANDSHAKE {
+        refuse_now(socket.connection.socket(), Refusal::TlsMissing);
+        return Err(HandshakeError::RefusedLocally(Refusal::TlsMissing));
+    }
+    let hello = Hello::decode(&hello_bytes)?;
+    let version = match check_hello(&hello, secret, local) {
+        Ok(version) => version,
+        Err(refusal) => {
+            socket.write(&Challenge::refusing(refusal).encode())?;
+            return Err(HandshakeError::RefusedLocally(refusal));
+        }
+    };
+    let challenge = Challenge {
+        version_min: VERSION_MIN,
+        version_max: VERSION_MAX,
+        version,
+        refusal: None,
+        has_secret: secret.is_some(),
+        cluster: local.cluster,
+        from: local.member,
+        to: hello.from,
+        boot: local.boot,
+        session: if numbered_by_acceptor(&hello, local.member) { number } else { hello.session },
+        nonce: nonce()?,
+    };
+    let challenge_bytes = challenge.encode();
+    socket.write(&challenge_bytes)?;
+
+    let proof = Proof::decode(&socket.read::<CLOSING_BYTES>()?)?;
+    let binding = socket.connection.binding()?;
+    let transcript =
+        Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
+    let proved = transcript.with_proved_secret(proof.proof).ok_or(Refusal::SecretDiffers);
+    let verdict = proved.and_then(|transcript| {
+        let handshake = result_of(&transcript, Side::Acceptor, &hello, &challenge);
+        admit(&handshake).map(|()| (handshake, transcript))
+    });
+    match verdict {
+        Ok((handshake, transcript)) => {
+            socket.write(&Verdict { proof: transcript.proof(Side::Acceptor), refusal: None }.encode())?;
+            Ok(handshake)
+        }
+        Err(refusal) => {
+            socket.write(&Verdict { proof: [0; 32], refusal: Some(refusal) }.encode())?;
+            Err(HandshakeError::RefusedLocally(refusal))
+        }
+    }
+}
+
+/// Refuses a connection without a handshake and without TLS, as far as that is possible without blocking. So
+/// the dialler learns that a member is running here.
+pub(super) fn refuse_now(mut socket: &TcpStream, refusal: Refusal) {
+    if socket.set_nonblocking(true).is_ok()
+        && socket.write_all(&Challenge::refusing(refusal).encode()).is_ok()
+    {
+        // Closing a socket with unread bytes resets the connection, and the refusal could be lost.
+        let _ = socket.shutdown(Shutdown::Write).and_then(|()| socket.read(&mut [0; UNREAD_BYTES]).map(drop));
+    }
+}
+
+/// Checks a hello. Returns the version of the connection.
+fn check_hello(hello: &Hello, secret: Option<&Secret>, local: LocalIdentity) -> Result<u16, Refusal> {
+    let version = hello.version().ok_or(Refusal::Version)?;
+    if hello.purpose != Purpose::Join {
+        if hello.cluster != local.cluster {
+            return Err(Refusal::Cluster);
+        }
+        let no_member = MemberId::new(0);
+        if hello.to != local.member || hello.from == local.member || hello.from == no_member {
+            return Err(Refusal::Member);
+        }
+    }
+    if hello.has_secret != secret.is_some() {
+        return Err(Refusal::SecretMissing);
+    }
+    Ok(version)
+}
+
+/// Whether the acceptor numbers the session. For messages, the member with the smaller id does so, and for
+/// bulk messages the dialler.
+fn numbered_by_acceptor(hello: &Hello, acceptor: MemberId) -> bool {
+    hello.purpose == Purpose::Messages && acceptor < hello.from
+}
+
+fn result_of(
+    transcript: &Transcript<'_>,
+    side: Side,
+    hello: &Hello,
+    challenge: &Challenge,
+) -> HandshakeResult {
+    let by_acceptor = numbered_by_acceptor(hello, challenge.from);
+    let (cluster, member, boot) = match side {
+        Side::Dialler => (challenge.cluster, challenge.from, challenge.boot),
+        Side::Acceptor => (hello.cluster, hello.from, hello.boot),
+    };
+    HandshakeResult {
+        cluster,
+        member,
+        boot,
+        purpose: hello.purpose,
+        version: challenge.version,
+        order: SessionOrder {
+            boot: if by_acceptor { challenge.boot } else { hello.boot },
+            number: challenge.session,
+        },
+        outgoing: transcript.frame_mac(side),
+        incoming: transcript.frame_mac(side.other()),
+    }
+}
+
+/// Random number that is used for one handshake only.
+fn nonce() -> Result<[u8; NONCE_BYTES], HandshakeError> {
+    let mut nonce = [0; NONCE_BYTES];
+    getrandom::fill(&mut nonce).map_err(|error| HandshakeError::Io(error.into()))?;
+    Ok(nonce)
+}

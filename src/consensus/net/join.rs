@@ -1,0 +1,229 @@
+//! Join requests: one request and one response, between a member and a server that is not a member yet.
+//!
+//! The endpoint does not know their content. The owner of the endpoint decides what it responds.
+
+use std::io;
+use std::net::{SocketAddr, TcpStream};
+
+use crossbeam_channel::select;
+
+use super::config::NetConfig;
+use super::connection::Connection;
+use super::credential::Credential;
+use super::endpoint_state::EndpointState;
+use super::error::{NetError, Refusal};
+use super::event::{Event, JoinRequest};
+use super::frame::{Decoder, Encoder, Kind};
+use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
+use super::secret::Secret;
+use crate::base::model::ids::{ClusterId, MemberId};
+
+/// Maximum size of a request and of a response: 1 MiB.
+pub const JOIN_BYTES_MAX: usize = 1 << 20;
+
+/// Size of the read buffer.
+const READ_BYTES: usize = 4 << 10;
+
+/// The member that answers a request, as the handshake has shown it.
+#[derive(Clone, Copy, Debug)]
+pub struct Responder {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its id.
+    pub member: MemberId,
+    /// Newest version of the protocol that both sides know.
+    pub version: u16,
+}
+
+/// Sends a request to the member at `address` (`127.0.0.1:7001`, `host:7001`), whichever member that is, and
+/// returns its response.
+///
+/// If a host name has several addresses, they are tried one after the other, until a member may have received
+/// the request.
+///
+/// This blocks for the connect and handshake timeouts of each address, and once for
+/// [`NetConfig::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this call
+/// fails, and a later one with the same [`Resolver`](super::Resolver) gets the result.
+///
+/// Returns [`NetError::Refused`] when the member has another secret or version, or too many connections;
+/// [`NetError::TooLarge`] when the request exceeds [`JOIN_BYTES_MAX`]; [`NetError::Io`] and
+/// [`NetError::Broken`] when no member could be reached; [`NetError::TimedOut`] and [`NetError::Unanswered`]
+/// when a member did not respond, but may have received the request.
+pub fn join(
+    address: &str,
+    request: &[u8],
+    secret: Option<&Secret>,
+    config: &NetConfig,
+) -> Result<Vec<u8>, NetError> {
+    if request.len() > JOIN_BYTES_MAX {
+        return Err(NetError::TooLarge { bytes: request.len(), limit: JOIN_BYTES_MAX });
+    }
+    ask(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
+}
+
+/// Does the same as [`join`], with the request that `request_for` chooses for the member that answers. Returns
+/// that member, too.
+pub fn ask(
+    address: &str,
+    request_for: &dyn Fn(Responder) -> Vec<u8>,
+    secret: Option<&Secret>,
+    config: &NetConfig,
+) -> Result<(Responder, Vec<u8>), NetError> {
+    config.check()?;
+    let mut failed = None;
+    for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
+        let error = match ask_at(address, candidate, request_for, secret, config) {
+            // The member may have received the request.
+            Err(error @ (NetError::TimedOut | NetError::Unanswered)) => return Err(error),
+            Err(error) => error,
+            response => return response,
+        };
+        if failed.as_ref().is_none_or(|before| weight(&error) > weight(before)) {
+            failed = Some(error);
+        }
+    }
+    Err(failed.unwrap_or(NetError::Broken { problem: "the host name has no address" }))
+}
+
+/// Does the same as [`ask`] at `candidate`, one of the addresses that `address` resolves to.
+pub(crate) fn ask_at(
+    address: &str,
+    candidate: SocketAddr,
+    request_for: &dyn Fn(Responder) -> Vec<u8>,
+    secret: Option<&Secret>,
+    config: &NetConfig,
+) -> Result<(Responder, Vec<u8>), NetError> {
+    let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
+    Secret::dial_with_each(secret, is_refused, |secret| {
+        let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
+            .and_then(|socket| Connection::dialled(socket, address, config.tls.as_ref()))
+            .map_err(|source| NetError::Io { action: "connect to the member", source })?;
+        ask_on(&socket, request_for, secret, config)
+    })
+}
+
+/// Importance of an error, if several addresses of a host name have failed. The greatest one is returned: a
+/// refusal by a member; then errors that leave unknown whether a member is running; then those that show that
+/// none is; and last a missing route to the address.
+fn weight(error: &NetError) -> u8 {
+    use std::io::ErrorKind::{
+        AddrNotAvailable, ConnectionAborted, ConnectionRefused, ConnectionReset, NetworkUnreachable,
+    };
+    match error {
+        NetError::Refused(_) | NetError::Tls { .. } => 3,
+        NetError::Io { source, .. } => match source.kind() {
+            AddrNotAvailable | NetworkUnreachable => 0,
+            _ if is_family_unsupported(source) => 0,
+            ConnectionRefused | ConnectionReset | ConnectionAborted => 1,
+            _ => 2,
+        },
+        _ => 1,
+    }
+}
+
+/// Whether this machine does not support the address family. Usually that is IPv6, if it is disabled.
+pub fn is_family_unsupported(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EAFNOSUPPORT)
+}
+
+fn ask_on(
+    connection: &Connection,
+    request_for: &dyn Fn(Responder) -> Vec<u8>,
+    secret: Option<&Secret>,
+    config: &NetConfig,
+) -> Result<(Responder, Vec<u8>), NetError> {
+    let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
+    let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
+    let responder =
+        Responder { cluster: handshake.cluster, member: handshake.member, version: handshake.version };
+    let response = exchange(&mut stream, handshake, &request_for(responder), config);
+    response.map(|response| (responder, response)).map_err(|failure| match failure {
+        HandshakeError::Io(_) | HandshakeError::Invalid(_) => NetError::Unanswered,
+        other => other.into(),
+    })
+}
+
+fn exchange(
+    stream: &mut DeadlineStream<'_>,
+    handshake: HandshakeResult,
+    request: &[u8],
+    config: &NetConfig,
+) -> Result<Vec<u8>, HandshakeError> {
+    let mut bytes = Vec::new();
+    Encoder::new(handshake.outgoing).encode(Kind::JoinRequest, request, &mut bytes);
+    stream.write(&bytes)?;
+    stream.extend(config.join_timeout)?;
+    read_one(stream, Decoder::new(handshake.incoming, &[Kind::JoinAnswer], JOIN_BYTES_MAX))
+}
+
+/// Handles a request on an accepted connection after the handshake: sends it to the owner, and the owner's
+/// response back.
+pub(super) fn serve(
+    shared: &EndpointState,
+    connection: &Connection,
+    handshake: HandshakeResult,
+) -> Result<(), HandshakeError> {
+    let config = &shared.config;
+    let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
+    let credential = Credential::of(connection, &handshake);
+    let decoder = Decoder::new(handshake.incoming, &[Kind::JoinRequest], JOIN_BYTES_MAX);
+    let bytes = read_one(&mut stream, decoder)?;
+    let (response, responses) = crossbeam_channel::bounded(1);
+    let (socket, version) = (connection.socket().try_clone()?, handshake.version);
+    if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, socket })) {
+        return Ok(());
+    }
+    shared.notify_owner();
+    let response: Vec<u8> = select! {
+        recv(responses) -> response => match response {
+            Ok(response) => response,
+            Err(_) => return Ok(()), // The owner has dropped the request.
+        },
+        recv(shared.stop.closed()) -> _ => return Ok(()),
+        default(config.join_timeout) => return Err(HandshakeError::TimedOut),
+    };
+    let mut bytes = Vec::new();
+    Encoder::new(handshake.outgoing).encode(Kind::JoinAnswer, &response, &mut bytes);
+    stream.write(&bytes)
+}
+
+/// Reads exactly one frame.
+fn read_one(socket: &mut DeadlineStream<'_>, mut decoder: Decoder) -> Result<Vec<u8>, HandshakeError> {
+    let mut bytes = Vec::new();
+    let mut spans = Vec::new();
+    let mut buffer = [0; READ_BYTES];
+    loop {
+        let count = socket.read_some(&mut buffer)?;
+        bytes.extend_from_slice(&buffer[..count]);
+        let decoded = decoder
+            .decode(&bytes, &mut spans)
+            .map_err(|_| HandshakeError::Invalid("an invalid or unexpected frame"))?;
+        match spans.as_slice() {
+            [] => {}
+            [span] if decoded.taken == bytes.len() => return Ok(bytes[span.start..span.end].to_vec()),
+            _ => return Err(HandshakeError::Invalid("more than one frame")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_important_error_of_several_addresses_is_returned() {
+        let io = |kind: io::ErrorKind| NetError::Io { action: "test", source: kind.into() };
+        let unsupported_family =
+            NetError::Io { action: "test", source: io::Error::from_raw_os_error(libc::EAFNOSUPPORT) };
+        let no_route =
+            [io(io::ErrorKind::AddrNotAvailable), io(io::ErrorKind::NetworkUnreachable), unsupported_family];
+        let not_running = [io(io::ErrorKind::ConnectionRefused), NetError::Broken { problem: "test" }];
+        let unknown = [io(io::ErrorKind::TimedOut), io(io::ErrorKind::Other)];
+        let ordered = [&no_route[..], &not_running, &unknown, &[NetError::Refused(Refusal::Busy)]];
+        for (expected, errors) in ordered.iter().enumerate() {
+            for error in *errors {
+                assert_eq!(usize::from(weight(error)), expected, "{error:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Resolver of host names, with a cache.
+//!
+//! A lookup by the system may take long and cannot be interrupted: if the name server does not respond, it
+//! takes 5 s or more. So each lookup has a thread of its own. A caller waits for the first result up to its
+//! timeout, and may ask again while the same lookup goes on. Later callers get the last result at once. If it
+//! is old, a new lookup starts in the background.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::error::NetError;
+use crate::base::os::threads::spawn;
+
+/// Age of a result from which on a new lookup starts. The member may have moved.
+const FRESH: Duration = Duration::from_secs(1);
+
+/// Resolver of host names. Clones share one cache.
+#[derive(Clone, Default)]
+pub struct Resolver(Arc<Names>);
+
+#[derive(Default)]
+struct Names {
+    lookups: Mutex<BTreeMap<String, Lookup>>,
+    /// Notified when a lookup has ended.
+    ended: Condvar,
+    /// Replacement of the system's resolver in a test.
+    fixed: Option<Box<LookUp>>,
+}
+
+type LookUp = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
+
+#[derive(Default)]
+struct Lookup {
+    /// Addresses of the last successful lookup.
+    addresses: Vec<SocketAddr>,
+    /// Error of the last lookup, if none was successful.
+    failure: Option<Failure>,
+    is_under_way: bool,
+    ended_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+enum Failure {
+    /// The system failed. The name may have an address.
+    System(i32),
+    NoAddress,
+}
+
+impl Resolver {
+    /// Resolver that calls `look_up`, and never asks the system.
+    #[cfg(feature = "testing")]
+    pub(crate) fn fixed(look_up: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Names { fixed: Some(Box::new(look_up)), ..Names::default() }))
+    }
+
+    /// Resolves `address`, such as `127.0.0.1:7001`, `[::1]:7001` or `host:7001`. Waits up to `timeout` for
+    /// the first lookup of a name.
+    ///
+    /// Returns [`NetError::Broken`] when the name has no address, [`NetError::Io`] when that is unknown.
+    pub(crate) fn resolve(
+        &self,
+        address: &str,
+        timeout: Duration,
+        clock: fn() -> Instant,
+    ) -> Result<Vec<SocketAddr>, NetError> {
+        if let Ok(literal) = address.parse() {
+            return Ok(vec![literal]);
+        }
+        if let Some(look_up) = &self.0.fixed {
+            return Ok(look_up(address));
+        }
+        let unknown = |source| NetError::Io { action: "resolve the host name", source };
+        let end = clock() + timeout;
+        let mut lookups = self.0.lookups.lock();
+        let lookup = lookups.entry(address.to_owned()).or_default();
+        let is_fresh = lookup.ended_at.is_some_and(|ended_at| clock().duration_since(ended_at) < FRESH);
+        if !is_fresh && !lookup.is_under_way {
+            self.start(address, clock).map_err(unknown)?;
+            (lookup.is_under_way, lookup.failure) = (true, None);
+        }
+        loop {
+            match lookups.get(address) {
+                Some(lookup) if !lookup.addresses.is_empty() => return Ok(lookup.addresses.clone()),
+                Some(Lookup { failure: Some(Failure::System(code)), .. }) => {
+                    return Err(unknown(io::Error::from_raw_os_error(*code)));
+                }
+                Some(Lookup { failure: Some(Failure::NoAddress), .. }) => {
+                    return Err(NetError::Broken { problem: "the host name has no address" });
+                }
+                _ => {}
+            }
+            if self.0.ended.wait_until(&mut lookups, end).timed_out() {
+                // Not `TimedOut`: that would mean that the member was reached.
+                return Err(unknown(io::Error::other("no name server has responded yet")));
+            }
+        }
+    }
+
+    /// Drops the results for these addresses. Members with ever new host names would fill the cache otherwise.
+    pub(super) fn forget(&self, addresses: &[String]) {
+        let mut lookups = self.0.lookups.lock();
+        lookups.retain(|name, lookup| lookup.is_under_way || !addresses.contains(name));
+    }
+
+    /// Whether the first lookup of `address` is in progress.
+    #[must_use]
+    pub fn is_pending(&self, address: &str) -> bool {
+        let lookups = self.0.lookups.lock();
+        lookups.get(address).is_some_and(|lookup| lookup.is_under_way && lookup.ended_at.is_none())
+    }
+
+    /// Starts a lookup. The caller holds the lock, and the lookup takes it when it has ended.
+    fn start(&self, address: &str, clock: fn() -> Instant) -> io::Result<()> {
+        let (names, address) = (Arc::clone(&self.0), address.to_owned());
+        let look_up = move || {
+            let found = address.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
+            let mut lookups = names.lookups.lock();
+            let lookup = lookups.entry(address).or_default();
+            (lookup.is_under_way, lookup.ended_at) = (false, Some(clock()));
+            match found {
+                Ok(addresses) if !addresses.is_empty() => lookup.addresses = addresses,
+                found => {
+                    let code = found.err().and_then(|error| error.raw_os_error());
+                    lookup.failure = Some(code.map_or(Failure::NoAddress, Failure::System));
+                }
+            }
+            names.ended.notify_all();
+        };
+        spawn("spinney-resolve", look_up).map(drop)
+    }
+}
+
+// A `Builder` has a resolver, and programs rely on its auto traits. A panic leaves the cache valid.
+impl std::panic::UnwindSafe for Resolver {}
+impl std::panic::RefUnwindSafe for Resolver {}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Resolver")
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the resolver needs a clock")]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    fn resolve(resolver: &Resolver, address: &str, timeout: Duration) -> Result<Vec<SocketAddr>, NetError> {
+        resolver.resolve(address, timeout, Instant::now)
+    }
+
+    #[test]
+    fn addresses_are_literal_or_names() {
+        let resolver = Resolver::default();
+        assert_eq!(
+            resolve(&resolver, "127.0.0.1:7001", TIMEOUT).unwrap(),
+            ["127.0.0.1:7001".parse().unwrap()]
+        );
+        let found = resolve(&resolver, "localhost:7001", TIMEOUT).unwrap();
+        assert!(found.iter().all(|found| found.ip().is_loopback()));
+        assert!(matches!(resolve(&resolver, "nowhere", TIMEOUT), Err(NetError::Broken { .. })), "no port");
+    }
+
+    #[test]
+    fn a_slow_lookup_goes_on_and_its_result_is_cached() {
+        let resolver = Resolver::default();
+        let slow = |change: &dyn Fn(&mut Lookup)| {
+            change(resolver.0.lookups.lock().entry("slow:1".to_owned()).or_default());
+            resolver.0.ended.notify_all();
+        };
+        slow(&|lookup| lookup.is_under_way = true);
+        let started = Instant::now();
+        assert!(matches!(resolve(&resolver, "slow:1", Duration::from_millis(20)), Err(NetError::Io { .. })));
+        assert!(started.elapsed() >= Duration::from_millis(20));
+        let found: SocketAddr = "127.0.0.1:1".parse().unwrap();
+        thread::scope(|scope| {
+            let waiting = scope.spawn(|| resolve(&resolver, "slow:1", TIMEOUT));
+            slow(&|lookup| (lookup.addresses, lookup.ended_at) = (vec![found], Some(Instant::now())));
+            assert_eq!(waiting.join().unwrap().unwrap(), [found]);
+        });
+        // A new lookup starts, and the last result is used meanwhile.
+        slow(&|lookup| lookup.ended_at = None);
+        assert_eq!(resolve(&resolver, "slow:1", Duration::ZERO).unwrap(), [found]);
+    }
+}

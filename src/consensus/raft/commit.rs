@@ -1,0 +1,142 @@
+//! Commit index: from durable entries to committed and applied ones.
+//!
+//! The leader advances the commit index in [`Raft::advance_commit_index`]. Followers learn it from the
+//! leader's messages.
+
+use std::sync::Arc;
+
+use super::quorum::quorum_value;
+use super::{Output, Raft, State, StopReason};
+use crate::base::model::entry::{Entry, EntryId, Membership, Payload};
+use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
+
+impl Raft {
+    /// Advances the leader's commit index to the last entry that is durable on a quorum.
+    pub(super) fn advance_commit_index(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let State::Leader(leader) = &self.state else { return };
+        let durable = self.writes.durable();
+        let agreed = quorum_value(self.memberships.current(), |member| match leader.peers.get(&member) {
+            _ if member == self.id => durable,
+            Some(progress) => progress.matched,
+            None => LogIndex::default(),
+        });
+        // Entries of earlier terms are committed only along with one of this term. Until then, another leader
+        // may overwrite them even if a quorum has them (Raft's paper, figure 8).
+        if agreed <= self.committed || agreed < leader.first {
+            return;
+        }
+        self.commit_to(agreed);
+        self.continue_change(now, outputs);
+    }
+
+    /// Appends and commits `command` in one call, for an owner without a log on disk. The owner applies the entry.
+    ///
+    /// This has the effect of [`Input::Propose`](super::Input::Propose) and
+    /// [`Input::Persisted`](super::Input::Persisted). It gives the command back unless this member is alone and idle.
+    pub(crate) fn commit_in_memory(
+        &mut self,
+        now: Timestamp,
+        command: Arc<[u8]>,
+    ) -> Result<Entry, Arc<[u8]>> {
+        let has_no_peers = matches!(&self.state, State::Leader(leader) if leader.peers.is_empty());
+        let is_idle = self.applied == self.log.last() && self.writes.newest().is_none();
+        if !(has_no_peers && is_idle && self.proposes_unnumbered()) {
+            return Err(command);
+        }
+        let id = EntryId { term: self.hard_state.term, index: self.applied.index.next() };
+        let entry =
+            Entry { id, time: self.log_time(now), proposal_id: None, payload: Payload::Command(command) };
+        self.log.pass(&entry);
+        self.writes.pass(id.index);
+        self.commit_to(id.index);
+        self.applied = id;
+        Ok(entry)
+    }
+
+    /// Raises the commit index to `index`, unless it is higher already.
+    pub(super) fn commit_to(&mut self, index: LogIndex) {
+        if index > self.committed {
+            self.committed = index;
+            self.memberships.forget_before(index);
+        }
+    }
+
+    /// Handles the leader's commit index. If this log lacks the entry, an [`Append`](super::Message::Append)
+    /// is late or lost, and the next one brings the index again.
+    pub(super) fn handle_committed(&mut self, upto: EntryId, outputs: &mut Vec<Output>) {
+        if self.log.has(upto) {
+            self.commit_to(upto.index);
+            self.apply_committed(outputs);
+        }
+    }
+
+    /// Passes committed and durable entries to the owner, each once. Stops this member if it was removed.
+    pub(super) fn apply_committed(&mut self, outputs: &mut Vec<Output>) {
+        self.apply(outputs);
+        // The removal may also be in a snapshot, or may have been applied before a restart.
+        if !self.memberships.current().contains(self.id) && self.is_removed(self.id) {
+            self.stop(Some(StopReason::Removed), outputs);
+        }
+    }
+
+    fn apply(&mut self, outputs: &mut Vec<Output>) {
+        let upto = self.committed.min(self.writes.durable());
+        let Some(last) = self.log.id_at(upto).filter(|last| last.index > self.applied.index) else { return };
+        let first = self.applied.index.next();
+        let first_in_memory = self.log.first_in_memory();
+        self.applied = last;
+        if first < first_in_memory {
+            outputs.push(Output::ApplyStored { first, last: upto.min(first_in_memory.previous()) });
+        }
+        if first_in_memory <= upto {
+            let entries = self.take_committed(first.max(first_in_memory), upto);
+            self.proposals.note_applied(self.id, &entries);
+            outputs.push(Output::Apply(entries));
+        }
+        self.reads.applied(upto, outputs);
+    }
+
+    /// Returns the entries from `first` to `upto`, and drops those from memory that no peer needs.
+    fn take_committed(&mut self, first: LogIndex, upto: LogIndex) -> Vec<Entry> {
+        if self.memberships.current().is_alone(self.id) {
+            let mut entries = self.log.take(upto);
+            entries.drain(..entries.iter().take_while(|entry| entry.id.index < first).count());
+            return entries;
+        }
+        let entries = self.log.from(first).take_while(|entry| entry.id.index <= upto).cloned().collect();
+        self.log.evict(upto, self.config.cache_bytes);
+        entries
+    }
+
+    /// Whether the leader has committed an entry of its own term, so that its commit index is certain.
+    pub(super) fn has_committed_in_term(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if self.committed >= leader.first)
+    }
+
+    /// Whether `member` was removed by a committed and applied membership.
+    #[must_use]
+    pub fn is_removed(&self, member: MemberId) -> bool {
+        let (index, membership) = self.memberships.as_of(self.applied.index);
+        joined_at(member) <= index && !membership.contains(member) && *membership != Membership::default()
+    }
+}
+
+/// First id of members that were added after bootstrap. The offset from here is the log index of the entry
+/// that added them.
+const FIRST_ADDED_MEMBER: u64 = 1 << 32;
+
+/// Whether `member` is one of those that formed the cluster.
+#[must_use]
+pub const fn is_initial_member(member: MemberId) -> bool {
+    member.get() < FIRST_ADDED_MEMBER
+}
+
+/// Returns the id of a member that the entry at `index` adds. No other member ever has it.
+pub(super) const fn added_member_id(index: LogIndex) -> MemberId {
+    MemberId::new(FIRST_ADDED_MEMBER + index.get())
+}
+
+/// Returns the log index of the entry that added `member`, or 0 for an initial member.
+pub(super) fn joined_at(member: MemberId) -> LogIndex {
+    LogIndex::new(member.get().saturating_sub(FIRST_ADDED_MEMBER))
+}

@@ -1,0 +1,188 @@
+//! The leader's state: becoming leader, appending entries, ticks, and stepping down.
+
+use std::collections::BTreeMap;
+
+use super::log::weight;
+use super::progress::Progress;
+use super::proposals::Accepted;
+use super::quorum::is_quorum;
+use super::reads::Rounds;
+use super::transfer::Transfer;
+use super::{Output, Raft, State};
+use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload, ProposalId};
+use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
+
+/// State of a leader in one term. It is dropped when the leader steps down, so no count carries over to
+/// another term.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Leader {
+    /// First entry of the term. The commit index is not certain until this entry is committed.
+    pub(super) first: LogIndex,
+    /// Replication progress of the other members.
+    pub(super) peers: BTreeMap<MemberId, Progress>,
+    pub(super) rounds: Rounds,
+    /// Proposals of each member that were accepted in this term.
+    pub(super) accepted: BTreeMap<MemberId, Accepted>,
+    pub(super) transfer: Option<Transfer>,
+    /// Number of ticks until a leader with a full log tries the next transfer.
+    pub(super) transfer_pause: u32,
+    /// Whether a member was told to campaign in this term. It may then win at any time, so leases no longer
+    /// count.
+    pub(super) has_sent_timeout_now: bool,
+    heartbeat_elapsed: u32,
+}
+
+impl Raft {
+    /// Becomes the leader, and appends the first entry of its term. When that is committed, so are all
+    /// entries of earlier terms. The first entry of an empty log is the membership.
+    pub(super) fn become_leader(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        self.become_follower(self.hard_state.term, Some(self.id));
+        self.election.become_leader();
+        let last = self.log.last();
+        let peers = self.memberships.current().members().filter(|&member| member != self.id);
+        self.state = State::Leader(Box::new(Leader {
+            first: last.index.next(),
+            peers: peers.map(|peer| (peer, Progress::new(last.index))).collect(),
+            rounds: Rounds::default(),
+            accepted: BTreeMap::new(),
+            transfer: None,
+            transfer_pause: 0,
+            has_sent_timeout_now: false,
+            heartbeat_elapsed: 0,
+        }));
+        let membership = Box::new(self.memberships.current().clone());
+        let is_new = last == EntryId::default();
+        let first = if is_new { Payload::Membership(membership) } else { Payload::Noop };
+        self.append(now, [(None, first)].into_iter(), outputs);
+    }
+
+    /// Appends entries to the log and replicates them, in batches that fit into a message and into a record
+    /// of the log.
+    pub(super) fn append(
+        &mut self,
+        now: Timestamp,
+        payloads: impl Iterator<Item = (Option<ProposalId>, Payload)>,
+        outputs: &mut Vec<Output>,
+    ) {
+        let mut payloads = payloads.peekable();
+        while payloads.peek().is_some() {
+            let mut space = self.config.message_bytes;
+            let mut is_first = true;
+            let batch = std::iter::from_fn(|| {
+                let next = payloads.next_if(|(_, payload)| is_first || weight(payload) <= space)?;
+                space = space.saturating_sub(weight(&next.1));
+                is_first = false;
+                Some(next)
+            });
+            self.append_batch(now, batch, outputs);
+        }
+    }
+
+    fn append_batch(
+        &mut self,
+        now: Timestamp,
+        payloads: impl Iterator<Item = (Option<ProposalId>, Payload)>,
+        outputs: &mut Vec<Output>,
+    ) {
+        let time = self.log_time(now);
+        let first = self.log.last().index.next();
+        let mut entries = Vec::new();
+        for (proposal_id, payload) in payloads {
+            let id = EntryId { term: self.hard_state.term, index: self.log.last().index.next() };
+            let entry = Entry { id, time, proposal_id, payload };
+            if let Payload::Membership(membership) = &entry.payload {
+                self.memberships.push(id.index, (**membership).clone());
+            }
+            self.log.push(entry.clone());
+            entries.push(entry);
+        }
+        if self.memberships.index() >= first {
+            self.add_new_peers();
+        }
+        // Sent before it is written here, so that the disks of all members work at the same time.
+        self.replicate_to_all(now, outputs);
+        self.persist(LogAppend { entries, ..LogAppend::default() }, outputs);
+    }
+
+    pub(super) fn tick_leader(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let State::Leader(leader) = &mut self.state else { return };
+        let last = self.log.last().index;
+        for progress in leader.peers.values_mut() {
+            progress.tick(last, &self.config);
+        }
+        // A removed member that does not answer learns of its removal when it asks for votes.
+        leader
+            .peers
+            .retain(|_, peer| !peer.is_removed || peer.ticks_since_reply <= self.config.election_ticks_max);
+        leader.heartbeat_elapsed += 1;
+        let is_heartbeat_due = leader.heartbeat_elapsed >= self.config.heartbeat_ticks;
+        if is_heartbeat_due {
+            leader.heartbeat_elapsed = 0;
+        }
+        if !self.has_active_quorum() {
+            return self.step_down_without_quorum(outputs);
+        }
+        self.tick_transfer(outputs);
+        if is_heartbeat_due && let State::Leader(_) = self.state {
+            self.send_heartbeats(now, outputs);
+        }
+    }
+
+    /// Whether a quorum, counting this member, has answered within an election timeout.
+    fn has_active_quorum(&self) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        is_quorum(self.memberships.current(), |member| {
+            member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
+        })
+    }
+
+    /// Whether a majority of `voters` can be reached. A member that has not answered since its connection
+    /// broke cannot, even if it was heard a moment ago.
+    pub(super) fn has_reachable_majority(&self, voters: impl ExactSizeIterator<Item = MemberId>) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        let count = voters.len();
+        let reached = voters.filter(|member| {
+            let is_reached = |peer: &Progress| peer.is_active(&self.config) && !peer.is_probed();
+            *member == self.id || leader.peers.get(member).is_some_and(is_reached)
+        });
+        reached.count() * 2 > count
+    }
+
+    /// Steps down because no quorum answers, and truncates the entries of this term that no other member is
+    /// known to have.
+    ///
+    /// Otherwise these entries would be committed as soon as the quorum is back, long after their callers
+    /// were told that they had failed. Callers that still wait lose nothing, because their proposals go to
+    /// the next leader.
+    ///
+    /// This is safe: only this member could have counted its own copies, and it has not committed them. It
+    /// never leads in this term again. If a follower has the entries after all, the next leader commits or
+    /// overwrites them. Entries of earlier terms stay, because an earlier leader may have committed them with
+    /// the copy here.
+    fn step_down_without_quorum(&mut self, outputs: &mut Vec<Output>) {
+        let State::Leader(leader) = &self.state else { return };
+        let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
+        let from = known.max(self.committed).next().max(leader.first);
+        self.step_down();
+        if from <= self.log.last().index {
+            self.log.truncate(from);
+            self.memberships.truncate(from);
+            self.persist(LogAppend { truncate_from: Some(from), ..LogAppend::default() }, outputs);
+        }
+    }
+
+    /// Becomes a follower in the same term.
+    pub(super) fn step_down(&mut self) {
+        self.become_follower(self.hard_state.term, None);
+    }
+
+    /// Drops the leader's state. Reads in progress are sent to the next leader.
+    pub(super) fn stop_leading(&mut self) {
+        if let State::Leader(leader) = &mut self.state {
+            let rounds = std::mem::take(&mut leader.rounds);
+            self.reads.requeue(rounds);
+            self.leader = None;
+            self.proposals.reset_sent();
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Requests that only the leader can execute, such as membership changes. Any member takes them and forwards
+//! them to the leader.
+//!
+//! Each is answered once. They are never repeated, unlike proposals: a caller that gets no answer checks the
+//! membership.
+
+use std::collections::BTreeMap;
+
+use super::voter_check::WaitingChange;
+use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, State};
+use crate::base::model::ids::{MemberId, Term, Timestamp};
+
+/// Requests that are not answered yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct LeaderRequests {
+    /// Requests that this member has forwarded to the leader, by token.
+    forwarded: BTreeMap<u64, PendingRequest>,
+    /// Changes that this member, as the leader, holds back until the new voters have answered.
+    pub(super) waiting_changes: Vec<WaitingChange>,
+}
+
+/// The member whose caller waits for an answer, and the token that identifies the request there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Requester {
+    member: MemberId,
+    token: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct PendingRequest {
+    leader: MemberId,
+    term: Term,
+    age: u32,
+}
+
+/// Maximum number of requests that wait for the leader's answer.
+const REQUESTS_MAX: usize = 1024;
+
+impl LeaderRequests {
+    pub(super) fn tick(&mut self) {
+        for asked in self.forwarded.values_mut() {
+            asked.age = asked.age.saturating_add(1);
+        }
+        self.waiting_changes.iter_mut().for_each(WaitingChange::tick);
+    }
+}
+
+impl Raft {
+    /// Handles a request of this member's caller.
+    pub(super) fn handle_request(
+        &mut self,
+        now: Timestamp,
+        token: u64,
+        request: Request,
+        outputs: &mut Vec<Output>,
+    ) {
+        let term = self.hard_state.term;
+        match (&self.state, self.leader) {
+            (State::Leader(_), _) => {
+                self.execute_request(now, Requester { member: self.id, token }, request, outputs);
+            }
+            (_, Some(leader)) if !self.is_stopped && self.requests.forwarded.len() < REQUESTS_MAX => {
+                self.requests.forwarded.insert(token, PendingRequest { leader, term, age: 0 });
+                self.message_sender().send(leader, Message::Ask { token, request }, outputs);
+            }
+            _ => outputs.push(Output::Answer { token, result: Err(LeaderError::NoLeader) }),
+        }
+    }
+
+    /// Handles a request that another member has forwarded.
+    pub(super) fn handle_forwarded_request(
+        &mut self,
+        now: Timestamp,
+        from: MemberId,
+        token: u64,
+        request: Request,
+        outputs: &mut Vec<Output>,
+    ) {
+        let is_member = self.memberships.current().contains(from);
+        let is_leader = matches!(self.state, State::Leader(_));
+        let requester = Requester { member: from, token };
+        if is_leader && is_member {
+            self.execute_request(now, requester, request, outputs);
+        } else {
+            self.answer_request(requester, Err(LeaderError::NoLeader), outputs);
+        }
+    }
+
+    /// Handles the leader's answer to a forwarded request.
+    pub(super) fn handle_answer(
+        &mut self,
+        from: MemberId,
+        token: u64,
+        result: Result<LeaderResponse, LeaderError>,
+        outputs: &mut Vec<Output>,
+    ) {
+        if self.requests.forwarded.get(&token).is_some_and(|asked| asked.leader == from) {
+            self.requests.forwarded.remove(&token);
+            outputs.push(Output::Answer { token, result });
+        }
+    }
+
+    /// Answers requests whose leader has changed, or has not answered for an election timeout.
+    pub(super) fn expire_requests(&mut self, outputs: &mut Vec<Output>) {
+        if self.requests.forwarded.is_empty() {
+            return;
+        }
+        let (term, timeout) = (self.hard_state.term, self.config.election_ticks_max);
+        let leader = self.leader;
+        self.requests.forwarded.retain(|&token, asked| {
+            let is_open = asked.term == term && leader == Some(asked.leader) && asked.age <= timeout;
+            if !is_open {
+                outputs.push(Output::Answer { token, result: Err(LeaderError::Unanswered) });
+            }
+            is_open
+        });
+    }
+
+    fn execute_request(
+        &mut self,
+        now: Timestamp,
+        requester: Requester,
+        request: Request,
+        outputs: &mut Vec<Output>,
+    ) {
+        let result = match request {
+            Request::Change { changes, expected } => {
+                self.request_change(now, requester, changes, expected, outputs)
+            }
+            Request::Transfer(to) => {
+                Some(self.start_transfer(to, outputs).map(|to| LeaderResponse::Transfer { to }))
+            }
+        };
+        if let Some(result) = result {
+            self.answer_request(requester, result, outputs);
+        }
+    }
+
+    /// Gives the result to this member's caller, or sends it to the member that forwarded the request.
+    pub(super) fn answer_request(
+        &self,
+        Requester { member, token }: Requester,
+        result: Result<LeaderResponse, LeaderError>,
+        outputs: &mut Vec<Output>,
+    ) {
+        if member == self.id {
+            outputs.push(Output::Answer { token, result });
+        } else if !self.is_stopped {
+            self.message_sender().send(member, Message::Answer { token, result }, outputs);
+        }
+    }
+}

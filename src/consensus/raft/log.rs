@@ -1,0 +1,215 @@
+//! The Raft log as the core knows it: the term of every entry, and the newest entries themselves.
+//!
+//! ```text
+//!   │ covered by a snapshot │ on disk only            │ in memory, too                    │
+//!                     before│                         │first_in_memory               last │
+//!   terms             │ 1@1           │ 3@57    │ 4@80                                    │
+//! ```
+//! The log stores the first entry of each term, so entries that are only on disk take a few bytes for each
+//! term.
+
+use std::collections::VecDeque;
+
+use super::terms::Terms;
+use crate::base::model::entry::{Entry, EntryId, Payload};
+use crate::base::model::ids::{LogIndex, Term, Timestamp};
+
+/// Approximate size of an entry without its command, in memory and in messages.
+const ENTRY_BYTES: u64 = 64;
+
+/// Log of one member.
+///
+/// Invariants: positions are consecutive from `before` to `last`. Terms never decrease. The entries in memory
+/// end at `last`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Log {
+    /// Entry before the first one of the log.
+    before: EntryId,
+    terms: Terms,
+    last: EntryId,
+    memory: VecDeque<Slot>,
+    /// Total size of all entries that were ever in memory.
+    bytes: u64,
+}
+
+/// Entry in memory.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Slot {
+    entry: Entry,
+    /// Value of [`Log::bytes`] after this entry was added. The size of any range is a difference of two such
+    /// values.
+    end: u64,
+}
+
+impl Log {
+    pub(super) fn new(before: EntryId, terms: Terms, last: EntryId) -> Self {
+        Self { before, terms, last, memory: VecDeque::new(), bytes: 0 }
+    }
+
+    /// Returns the entry before the first one. A snapshot covers it and those before it.
+    pub(super) fn before(&self) -> EntryId {
+        self.before
+    }
+
+    pub(super) fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// Returns the log time of the last entry, or a later one of the same leader.
+    pub(super) fn time(&self) -> Timestamp {
+        self.terms.time()
+    }
+
+    pub(super) fn terms(&self) -> &Terms {
+        &self.terms
+    }
+
+    /// Returns the first position in memory, or the one after the last entry if there is none.
+    pub(super) fn first_in_memory(&self) -> LogIndex {
+        self.memory.front().map_or(self.last.index.next(), |slot| slot.entry.id.index)
+    }
+
+    /// Returns the term of the entry at `index`, if the log has it.
+    pub(super) fn term_at(&self, index: LogIndex) -> Option<Term> {
+        if index == self.last.index {
+            return Some(self.last.term);
+        }
+        if index == self.before.index {
+            return Some(self.before.term);
+        }
+        if index < self.before.index || index > self.last.index {
+            return None;
+        }
+        self.terms.at(index)
+    }
+
+    /// Returns the id of the entry at `index`, if the log has it.
+    pub(super) fn id_at(&self, index: LogIndex) -> Option<EntryId> {
+        self.term_at(index).map(|term| EntryId { term, index })
+    }
+
+    /// Whether the log has this entry.
+    pub(super) fn has(&self, id: EntryId) -> bool {
+        self.term_at(id.index) == Some(id.term)
+    }
+
+    /// Returns the newest entry that a log with the entry `other` may share: one that is not after it, and
+    /// not of a newer term. Both logs may always share the beginning of this one, which is committed.
+    pub(super) fn newest_common(&self, other: EntryId) -> EntryId {
+        if other.index <= self.before.index {
+            return other;
+        }
+        let end = self.terms.first_after(other.term).map_or(self.last.index, |first| first.index.previous());
+        self.id_at(end.min(other.index)).unwrap_or(self.before)
+    }
+
+    /// Appends the next entry.
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.count(&entry);
+        self.memory.push_back(Slot { entry, end: self.bytes });
+    }
+
+    /// Appends the next entry, and keeps no entry in memory.
+    pub(super) fn pass(&mut self, entry: &Entry) {
+        self.count(entry);
+        self.memory.clear();
+    }
+
+    fn count(&mut self, entry: &Entry) {
+        debug_assert!(entry.id.index == self.last.index.next() && entry.id.term >= self.last.term);
+        self.terms.push(entry.id, entry.time);
+        self.last = entry.id;
+        self.bytes += weight(&entry.payload);
+    }
+
+    /// Drops the entries from `from` on.
+    pub(super) fn truncate(&mut self, from: LogIndex) {
+        debug_assert!(from > self.before.index && from <= self.last.index);
+        let kept = from.get().saturating_sub(self.first_in_memory().get());
+        self.memory.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+        self.last = self.id_at(from.previous()).unwrap_or(self.before);
+        self.terms.truncate(from);
+    }
+
+    /// Returns the entries from `first` on, in order. `first` must be in memory.
+    pub(super) fn from(&self, first: LogIndex) -> impl Iterator<Item = &Entry> {
+        let skipped = first.get().saturating_sub(self.first_in_memory().get());
+        let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(self.memory.len());
+        self.memory.range(skipped..).map(|slot| &slot.entry)
+    }
+
+    /// Returns entries from `first` on, up to `bytes` bytes but at least one. `first` must be in memory.
+    pub(super) fn batch(&self, first: LogIndex, bytes: u64) -> Vec<Entry> {
+        let mut space = bytes;
+        let fits = |entry: &&Entry| {
+            let weight = weight(&entry.payload);
+            let fits = weight <= space || entry.id.index == first;
+            space = space.saturating_sub(weight);
+            fits
+        };
+        self.from(first).take_while(fits).cloned().collect()
+    }
+
+    /// Returns the size of the entries after `index` that are in memory.
+    pub(super) fn bytes_after(&self, index: LogIndex) -> u64 {
+        let Some(first) = self.memory.front() else { return 0 };
+        let until = index.get().checked_sub(first.entry.id.index.get());
+        let slot = until.and_then(|slot| self.memory.get(usize::try_from(slot).ok()?));
+        match (until, slot) {
+            (Some(_), Some(slot)) => self.bytes - slot.end,
+            (Some(_), None) => 0,
+            (None, _) => self.bytes - (first.end - weight(&first.entry.payload)),
+        }
+    }
+
+    /// Removes the entries up to `upto` from memory, and returns them.
+    pub(super) fn take(&mut self, upto: LogIndex) -> Vec<Entry> {
+        let count = (upto.get() + 1).saturating_sub(self.first_in_memory().get());
+        let count = usize::try_from(count).unwrap_or(usize::MAX).min(self.memory.len());
+        self.memory.drain(..count).map(|slot| slot.entry).collect()
+    }
+
+    /// Removes old entries up to `upto` from memory until those that stay have no more than `bytes` bytes.
+    pub(super) fn evict(&mut self, upto: LogIndex, bytes: u64) {
+        while let Some(first) = self.memory.front()
+            && first.entry.id.index <= upto
+            && self.bytes - first.end + weight(&first.entry.payload) > bytes + self.bytes_after(upto)
+        {
+            self.memory.pop_front();
+        }
+    }
+
+    /// Drops the entries up to `upto`, which a snapshot covers. Does nothing if the log begins later.
+    pub(super) fn release(&mut self, upto: LogIndex) {
+        let Some(before) = self.id_at(upto).filter(|id| id.index > self.before.index) else { return };
+        self.before = before;
+        while self.memory.front().is_some_and(|slot| slot.entry.id.index <= upto) {
+            self.memory.pop_front();
+        }
+        self.terms.release(upto.next(), self.last.index);
+    }
+
+    /// Replaces the log by a snapshot that does not match it.
+    pub(super) fn reset(&mut self, snapshot: EntryId, time: Timestamp) {
+        *self = Self { bytes: self.bytes, ..Self::new(snapshot, Terms::after(time), snapshot) };
+    }
+
+    /// Checks the invariants.
+    pub(super) fn check_invariants(&self) {
+        assert!(self.before.index <= self.last.index, "the log ends before it begins");
+        self.terms.check_invariants(self.before.index, self.last.index);
+        debug_assert!(self.memory.back().is_none_or(|slot| slot.entry.id == self.last));
+        let count = self.last.index.next().get() - self.first_in_memory().get();
+        debug_assert_eq!(self.memory.len() as u64, count, "the entries in memory have a gap");
+    }
+}
+
+/// Returns the approximate size of an entry with this payload, in bytes.
+pub(super) fn weight(payload: &Payload) -> u64 {
+    ENTRY_BYTES
+        + match payload {
+            Payload::Noop => 0,
+            Payload::Membership(membership) => 64 * membership.contacts.len() as u64,
+            Payload::Command(command) => command.len() as u64,
+        }
+}

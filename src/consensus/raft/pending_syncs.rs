@@ -1,0 +1,144 @@
+//! Log appends that are not durable yet, and the last durable entry.
+//!
+//! Appends become durable in order. But a later append may overwrite the entries of an earlier one. So when
+//! an append becomes durable, the log is durable up to its end only where no pending append overwrites it.
+//! This compares positions, not terms.
+
+use std::collections::VecDeque;
+
+use crate::base::model::ids::LogIndex;
+
+/// Log appends that are not durable yet, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct PendingSyncs {
+    pending: VecDeque<PendingSync>,
+    next_sequence: u64,
+    durable: LogIndex,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct PendingSync {
+    sequence: u64,
+    /// First position that the append overwrites.
+    truncate_from: Option<LogIndex>,
+    /// Last entry of the log after the append.
+    last: LogIndex,
+    /// Ticks since the append was handed to the owner.
+    age: u32,
+}
+
+impl PendingSyncs {
+    pub(super) fn new(durable: LogIndex) -> Self {
+        Self { pending: VecDeque::new(), next_sequence: 1, durable }
+    }
+
+    /// Returns the last entry up to which the log is durable on this member.
+    pub(super) fn durable(&self) -> LogIndex {
+        self.durable
+    }
+
+    /// Adds an append after which the log ends at `last`. Returns its number.
+    pub(super) fn push(&mut self, truncate_from: Option<LogIndex>, last: LogIndex) -> u64 {
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+        if let Some(from) = truncate_from {
+            self.durable = self.durable.min(from.previous());
+        }
+        self.pending.push_back(PendingSync { sequence, truncate_from, last, age: 0 });
+        sequence
+    }
+
+    /// Adds an append that is durable at once, and after which the log ends at `last`. No other may be pending.
+    pub(super) fn pass(&mut self, last: LogIndex) {
+        debug_assert!(self.pending.is_empty());
+        self.next_sequence += 1;
+        self.durable = last;
+    }
+
+    /// Marks all appends up to `sequence` as durable. Returns whether there were any.
+    pub(super) fn confirm(&mut self, sequence: u64) -> bool {
+        let mut reached = None;
+        while let Some(write) = self.pending.front().filter(|write| write.sequence <= sequence) {
+            reached = Some(write.last);
+            self.pending.pop_front();
+        }
+        if let Some(last) = reached {
+            let overwritten = self.pending.iter().filter_map(|write| write.truncate_from).min();
+            self.durable = overwritten.map_or(last, |from| last.min(from.previous()));
+        }
+        reached.is_some()
+    }
+
+    /// Returns the number of the next append.
+    pub(super) fn next_sequence(&self) -> u64 {
+        self.next_sequence
+    }
+
+    /// Returns the last entry that is durable as soon as the append with this number is.
+    pub(super) fn durable_after(&self, sequence: Option<u64>) -> LogIndex {
+        let is_reached = |write: &&PendingSync| Some(write.sequence) <= sequence;
+        let Some(reached) = self.pending.iter().take_while(is_reached).last() else { return self.durable };
+        let later = self.pending.iter().skip_while(is_reached);
+        let overwritten = later.filter_map(|write| write.truncate_from).min();
+        overwritten.map_or(reached.last, |from| reached.last.min(from.previous()))
+    }
+
+    /// Returns the number of the newest pending append.
+    pub(super) fn newest(&self) -> Option<u64> {
+        self.pending.back().map(|write| write.sequence)
+    }
+
+    /// Whether the append with this number is durable.
+    pub(super) fn is_durable(&self, sequence: u64) -> bool {
+        let first_pending = self.pending.front().map_or(self.next_sequence, |write| write.sequence);
+        sequence < first_pending
+    }
+
+    pub(super) fn tick(&mut self) {
+        for write in &mut self.pending {
+            write.age = write.age.saturating_add(1);
+        }
+    }
+
+    /// Returns the age of the oldest pending append in ticks.
+    pub(super) fn age(&self) -> u32 {
+        self.pending.front().map_or(0, |write| write.age)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn index(index: u64) -> LogIndex {
+        LogIndex::new(index)
+    }
+
+    #[test]
+    fn confirmed_appends_are_durable() {
+        let mut writes = PendingSyncs::new(index(4));
+        assert_eq!((writes.push(None, index(5)), writes.push(None, index(7))), (1, 2));
+        assert!(!writes.is_durable(1));
+        assert!(writes.confirm(1));
+        assert_eq!((writes.durable(), writes.is_durable(1), writes.newest()), (index(5), true, Some(2)));
+        assert!(!writes.confirm(1));
+        assert!(writes.confirm(2));
+        assert_eq!((writes.durable(), writes.newest()), (index(7), None));
+    }
+
+    #[test]
+    fn a_late_confirmation_does_not_cover_overwritten_entries() {
+        let mut writes = PendingSyncs::new(index(4));
+        writes.push(None, index(9));
+        writes.push(Some(index(6)), index(9));
+        assert_eq!(writes.durable(), index(4));
+        writes.confirm(1);
+        assert_eq!(writes.durable(), index(5));
+        writes.push(Some(index(3)), index(3));
+        assert_eq!(writes.durable(), index(2));
+        writes.confirm(2);
+        assert_eq!(writes.durable(), index(2));
+        writes.confirm(3);
+        assert_eq!(writes.durable(), index(3));
+    }
+}

@@ -1,0 +1,156 @@
+//! Messages from other members: checks, the terms in which they count, and the function that handles each.
+
+use super::message::{Envelope, Message};
+use super::{COUNTER_MAX, Output, Raft, follower};
+use crate::base::model::entry::EntryId;
+use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
+
+impl Raft {
+    /// Handles a message, if it counts in this term.
+    pub(super) fn receive(&mut self, now: Timestamp, envelope: Envelope, outputs: &mut Vec<Output>) {
+        let Envelope { from, to, term, message } = envelope;
+        if self.is_stopped {
+            return;
+        }
+        if let Err(what) = self.check_envelope(from, to, term, &message) {
+            return outputs.push(Output::Fault { member: from, what });
+        }
+        if self.is_bootstrapping() {
+            return self.note_term_while_bootstrapping(from, term, outputs);
+        }
+        // These two answers count in any term: a member that is behind answers a pre-vote in its own term,
+        // and a removal is final.
+        let is_answer_from_behind =
+            matches!(message, Message::PreVoteAnswer { .. } | Message::Removed { .. });
+        if term < self.hard_state.term && !is_answer_from_behind {
+            return self.answer_from_newer_term(from, message, outputs);
+        }
+        if term > self.hard_state.term && !self.follow_newer_term(from, term, &message) {
+            return;
+        }
+        // From here on the terms are equal, or the message does not depend on them.
+        match message {
+            Message::PreVote { term, last } => self.answer_pre_vote(from, term, last, outputs),
+            Message::PreVoteAnswer { term, granted } => self.count_pre_vote(from, term, granted, outputs),
+            Message::Vote { boot, last, is_transfer } => {
+                self.answer_vote(from, boot, last, is_transfer, outputs);
+            }
+            Message::VoteAnswer { boot, granted } => self.count_vote(now, from, boot, granted, outputs),
+            Message::Append { prev, entries, committed, matched, round, clock } => {
+                if self.follow_leader(from, outputs) {
+                    let heartbeat = follower::HeartbeatReply { round, lease_until: self.grant_lease(clock) };
+                    self.handle_append(from, prev, entries, committed, matched, heartbeat, outputs);
+                }
+            }
+            Message::AppendAnswer { outcome, round, lease_until, space } => {
+                let heartbeat = follower::HeartbeatReply { round, lease_until };
+                self.count_append(now, from, outcome, heartbeat, space, outputs);
+            }
+            Message::Forward { boot, first, applied_sequence, commands, deadline } => {
+                self.handle_forward(now, from, boot, first, applied_sequence, commands, deadline, outputs);
+            }
+            Message::ForwardAnswer { boot, next } => self.handle_forward_answer(from, boot, next),
+            Message::ReadIndex { boot, number } => self.handle_read_index(from, boot, number),
+            Message::ReadIndexAnswer { boot, number, index } => {
+                self.handle_read_index_answer(from, boot, number, index, outputs);
+            }
+            Message::SnapshotOffer { snapshot } => {
+                if self.follow_leader(from, outputs) {
+                    self.handle_snapshot_offer(from, snapshot, outputs);
+                }
+            }
+            Message::SnapshotRequest { snapshot, offset } => {
+                self.send_chunk(from, snapshot, offset, outputs);
+            }
+            Message::SnapshotChunk { snapshot, offset, bytes, is_last } => {
+                if self.follow_leader(from, outputs) {
+                    self.handle_chunk(snapshot, offset, bytes, is_last, outputs);
+                }
+            }
+            Message::TimeoutNow { last } => {
+                if self.follow_leader(from, outputs) {
+                    self.campaign_after_transfer(last, outputs);
+                }
+            }
+            Message::Ask { token, request } => {
+                self.handle_forwarded_request(now, from, token, request, outputs)
+            }
+            Message::Answer { token, result } => self.handle_answer(from, token, result, outputs),
+            Message::Removed { committed } => self.handle_removal(committed, outputs),
+            Message::Committed { upto } => {
+                if self.follow_leader(from, outputs) {
+                    self.handle_committed(upto, outputs);
+                }
+            }
+        }
+    }
+
+    /// Checks whether a correct member can have sent this message, as far as the message itself shows.
+    fn check_envelope(
+        &self,
+        from: MemberId,
+        to: MemberId,
+        term: Term,
+        message: &Message,
+    ) -> Result<(), &'static str> {
+        if to != self.id || from == self.id {
+            return Err("the message is for another member");
+        }
+        if term.get() > COUNTER_MAX {
+            return Err("the term is impossibly high");
+        }
+        match message {
+            Message::Append { prev, entries, .. } => follower::check_entries(*prev, entries, term),
+            Message::Committed { upto } => follower::check_entries(*upto, &[], term),
+            Message::PreVote { term, .. } if term.get() > COUNTER_MAX => Err("the term is impossibly high"),
+            Message::Forward { first, .. } if *first == 0 || *first > COUNTER_MAX => {
+                Err("the number of a proposal is impossible")
+            }
+            Message::SnapshotOffer { snapshot } | Message::SnapshotChunk { snapshot, .. }
+                if snapshot.index.get() > COUNTER_MAX || snapshot.term > term =>
+            {
+                Err("the snapshot is of a later term or an impossibly high index")
+            }
+            Message::SnapshotChunk { offset, .. } if *offset > COUNTER_MAX => {
+                Err("the snapshot is impossibly long")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Follows the newer term of a message if it must. Returns whether to handle the message.
+    fn follow_newer_term(&mut self, from: MemberId, term: Term, message: &Message) -> bool {
+        match message {
+            // A pre-vote starts no term.
+            Message::PreVote { .. } => return true,
+            // This member hears from a leader, or may have granted a lease before a restart. A candidate must
+            // not disturb that leader.
+            Message::Vote { is_transfer: false, .. } if self.has_active_leader() => return false,
+            Message::Append { .. }
+            | Message::Committed { .. }
+            | Message::SnapshotOffer { .. }
+            | Message::SnapshotChunk { .. }
+            | Message::TimeoutNow { .. } => self.become_follower(term, Some(from)),
+            _ => self.become_follower(term, None),
+        }
+        true
+    }
+
+    /// Answers a message from an older term, so that an old leader steps down and a candidate catches up.
+    fn answer_from_newer_term(&self, from: MemberId, message: Message, outputs: &mut Vec<Output>) {
+        let answer = match message {
+            Message::PreVote { term, .. } => Message::PreVoteAnswer { term, granted: false },
+            Message::Vote { boot, .. } => Message::VoteAnswer { boot, granted: false },
+            Message::Append { .. } | Message::SnapshotOffer { .. } | Message::SnapshotChunk { .. } => {
+                follower::missing(
+                    LogIndex::default(),
+                    EntryId::default(),
+                    follower::HeartbeatReply::default(),
+                    0,
+                )
+            }
+            _ => return,
+        };
+        self.message_sender().send(from, answer, outputs);
+    }
+}

@@ -1,0 +1,317 @@
+//! Replication: the leader sends entries and heartbeats, and counts the answers.
+//!
+//! Each message names the entry before its first one. A heartbeat has no entries and names the last entry
+//! that was sent. So a follower that has missed a message reports that at the next heartbeat at the latest,
+//! even if answers are lost.
+//!
+//! A heartbeat about an entry in flight waits in line behind that entry. In this case the leader also sends
+//! one that bypasses the queue: it names the last entry that the follower has acknowledged.
+
+use super::follower::HeartbeatReply;
+use super::leader::Leader;
+use super::log::{Log, weight};
+use super::progress::{Mode, Progress};
+use super::{AppendOutcome, Message, MessageSender, Output, Raft, RaftConfig, State};
+use crate::base::model::entry::{Entry, EntryId};
+use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
+
+/// Values that all append messages of one step have in common.
+#[derive(Clone, Copy)]
+struct AppendContext<'a> {
+    sender: MessageSender,
+    log: &'a Log,
+    config: &'a RaftConfig,
+    committed: LogIndex,
+    round: u64,
+    clock: Timestamp,
+    /// Newest snapshot that can be sent.
+    last_snapshot: EntryId,
+}
+
+impl Raft {
+    /// Returns the leader's state and the context to send appends, if this member leads.
+    fn append_context(&mut self, now: Timestamp) -> Option<(&mut Leader, AppendContext<'_>)> {
+        let sender = self.message_sender();
+        let State::Leader(leader) = &mut self.state else { return None };
+        let context = AppendContext {
+            sender,
+            log: &self.log,
+            config: &self.config,
+            committed: self.committed,
+            round: leader.rounds.newest(),
+            clock: now,
+            last_snapshot: self.last_snapshot,
+        };
+        Some((leader, context))
+    }
+
+    /// Sends each member the entries that it lacks, within the limits for messages in flight.
+    pub(super) fn replicate_to_all(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let Some((leader, context)) = self.append_context(now) else { return };
+        for (&peer, progress) in &mut leader.peers {
+            context.replicate(peer, progress, outputs);
+        }
+    }
+
+    /// Sends heartbeats: they prove that the leader is up, and show lost messages.
+    pub(super) fn send_heartbeats(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let Some((leader, context)) = self.append_context(now) else { return };
+        for (&peer, progress) in &mut leader.peers {
+            context.reoffer_snapshot(peer, progress, outputs);
+            context.send_urgent_heartbeat(peer, progress, outputs);
+            context.send_heartbeat(peer, progress, outputs);
+        }
+    }
+
+    /// Sends each member one heartbeat, to confirm that a quorum still follows this leader.
+    pub(super) fn confirm_leadership(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let Some((leader, context)) = self.append_context(now) else { return };
+        for (&peer, progress) in &mut leader.peers {
+            if !context.send_urgent_heartbeat(peer, progress, outputs) {
+                context.reoffer_snapshot(peer, progress, outputs);
+                context.send_heartbeat(peer, progress, outputs);
+            }
+        }
+    }
+
+    /// Sends the commit index to members that have not received it with entries.
+    pub(super) fn send_commit_index(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        let Some((leader, context)) = self.append_context(now) else { return };
+        for (&peer, progress) in &mut leader.peers {
+            context.send_commit(peer, progress, outputs);
+        }
+    }
+
+    /// Handles an answer to an append or a heartbeat.
+    pub(super) fn count_append(
+        &mut self,
+        now: Timestamp,
+        from: MemberId,
+        outcome: AppendOutcome,
+        heartbeat: HeartbeatReply,
+        space: u64,
+        outputs: &mut Vec<Output>,
+    ) {
+        let last = self.log.last().index;
+        let Some((leader, context)) = self.append_context(now) else { return };
+        let Some(progress) = leader.peers.get_mut(&from) else { return };
+        if heartbeat.round > context.round {
+            return outputs
+                .push(Output::Fault { member: from, what: "it answers a heartbeat that was not sent" });
+        }
+        progress.ticks_since_reply = 0;
+        progress.round = progress.round.max(heartbeat.round);
+        progress.lease_until = progress.lease_until.max(heartbeat.lease_until);
+        progress.space = space;
+        let has_advanced = match outcome {
+            AppendOutcome::Matched(index) if index > last => {
+                return outputs.push(Output::Fault {
+                    member: from,
+                    what: "it acknowledges entries that were not sent",
+                });
+            }
+            AppendOutcome::Matched(index) => progress.acknowledge(index, context.log),
+            AppendOutcome::Missing { prev, hint } => {
+                progress.reject(prev, hint, context.log);
+                false
+            }
+        };
+        if has_advanced {
+            self.advance_commit_index(now, outputs);
+            self.apply_committed(outputs);
+            self.continue_transfer(from, outputs);
+        }
+        if let Some((leader, context)) = self.append_context(now)
+            && let Some(progress) = leader.peers.get_mut(&from)
+        {
+            context.replicate(from, progress, outputs);
+        }
+        self.count_round(now, outputs);
+        self.drop_peer(from);
+    }
+
+    /// Sends entries that the owner has read from the log for a member that is behind.
+    pub(super) fn loaded(
+        &mut self,
+        now: Timestamp,
+        member: MemberId,
+        entries: Vec<Entry>,
+        outputs: &mut Vec<Output>,
+    ) {
+        let Some((leader, context)) = self.append_context(now) else { return };
+        let Some(progress) = leader.peers.get_mut(&member) else { return };
+        let Some(first) = progress.loading.take() else { return };
+        let follows =
+            |(entry, index): (&Entry, u64)| entry.id.index.get() == index && context.log.has(entry.id);
+        if first != progress.next || progress.mode != Mode::Replicate {
+            return;
+        }
+        if entries.is_empty() || !entries.iter().zip(first.get()..).all(follows) {
+            // The log was truncated meanwhile, or cannot be read. The next heartbeat probes again.
+            return progress.probe(first);
+        }
+        context.send_entries(member, progress, entries, outputs);
+        context.replicate(member, progress, outputs);
+    }
+
+    /// Handles a new connection to a peer. Requests that may have been lost on the old one are sent again.
+    pub(super) fn connected(&mut self, member: MemberId, outputs: &mut Vec<Output>) {
+        // A removed member may know no other member to ask.
+        if !self.is_stopped && self.notify_removed(member, outputs) {
+            return;
+        }
+        if self.leader == Some(member) {
+            self.proposals.reset_sent();
+            self.reads.reset_sent();
+        }
+        if let State::Leader(leader) = &mut self.state
+            && let Some(progress) = leader.peers.get_mut(&member)
+            && let Mode::Snapshot { idle, .. } = &mut progress.mode
+        {
+            // The next heartbeat offers the snapshot again, and the transfer continues from its offset.
+            *idle = u32::MAX;
+        }
+    }
+
+    pub(super) fn disconnected(&mut self, member: MemberId) {
+        if self.is_stopped {
+            return;
+        }
+        if let State::Leader(leader) = &mut self.state
+            && let Some(progress) = leader.peers.get_mut(&member)
+            && progress.mode == Mode::Replicate
+        {
+            progress.probe(progress.matched.next());
+        }
+        if self.leader == Some(member) {
+            self.handle_leader_disconnect();
+        }
+    }
+}
+
+impl AppendContext<'_> {
+    /// Sends the member the entries that it lacks, within the limits for messages in flight.
+    fn replicate(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+        while progress.next <= self.log.last().index && progress.may_send(self.config) {
+            if self.log.term_at(progress.next.previous()).is_none() {
+                return self.offer_snapshot(peer, progress, outputs);
+            }
+            // A probe to a silent member has no entries: it is repeated at each heartbeat, and most are lost.
+            let is_silent = progress.is_probed() && !progress.is_active(self.config);
+            if progress.next >= self.log.first_in_memory() && !is_silent {
+                let entries = self.log.batch(progress.next, self.config.message_bytes);
+                self.send_entries(peer, progress, entries, outputs);
+            } else if progress.mode == Mode::Replicate {
+                return self.load(peer, progress, outputs);
+            } else {
+                // A probe needs no entries, so none are read.
+                progress.sent(progress.next.previous(), 0);
+                return self.send_heartbeat(peer, progress, outputs);
+            }
+        }
+    }
+
+    /// Asks the owner for entries that are no longer in memory.
+    fn load(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+        progress.loading = Some(progress.next);
+        outputs.push(Output::Load {
+            member: peer,
+            first: progress.next,
+            last: self.log.first_in_memory().previous(),
+            bytes: self.config.message_bytes,
+        });
+    }
+
+    fn send_entries(
+        self,
+        peer: MemberId,
+        progress: &mut Progress,
+        entries: Vec<Entry>,
+        outputs: &mut Vec<Output>,
+    ) {
+        let (Some(prev), Some(last)) = (self.log.id_at(progress.next.previous()), entries.last()) else {
+            return;
+        };
+        let (last, bytes) = (last.id.index, entries.iter().map(|entry| weight(&entry.payload)).sum());
+        let matched = progress.matched;
+        progress.sent(last, bytes);
+        progress.commit_sent = progress.commit_sent.max(self.committed.min(last));
+        self.send(peer, prev, entries, matched, outputs);
+    }
+
+    /// Sends a heartbeat that names the last entry that was sent.
+    fn send_heartbeat(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+        let is_snapshot = matches!(progress.mode, Mode::Snapshot { .. });
+        let prev = self.log.id_at(progress.next.previous()).filter(|_| !is_snapshot);
+        // If the log no longer has that entry, only its beginning is certainly the same in both logs.
+        let prev = prev.unwrap_or_default();
+        progress.commit_sent = progress.commit_sent.max(self.committed.min(prev.index));
+        self.send(peer, prev, Vec::new(), progress.matched, outputs);
+    }
+
+    /// Sends a heartbeat that need not wait for the entries in flight, if there are any: see
+    /// [`Message::bypasses_queue`].
+    fn send_urgent_heartbeat(
+        self,
+        peer: MemberId,
+        progress: &mut Progress,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
+        let prev = self.log.id_at(progress.matched).filter(|_| progress.has_unacknowledged());
+        if let Some(prev) = prev {
+            progress.commit_sent = progress.commit_sent.max(self.committed.min(prev.index));
+            self.send(peer, prev, Vec::new(), progress.matched, outputs);
+        }
+        prev.is_some()
+    }
+
+    /// Sends the commit index to a member that has these entries. Other members get it with the next append.
+    fn send_commit(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+        let upto = self.committed.min(progress.matched);
+        if progress.mode != Mode::Replicate || progress.commit_sent >= upto {
+            return;
+        }
+        if progress.is_removed {
+            // The leader drops a removed member as soon as it has answered.
+            return self.send_heartbeat(peer, progress, outputs);
+        }
+        if let Some(upto) = self.log.id_at(upto) {
+            progress.commit_sent = upto.index;
+            self.sender.send(peer, Message::Committed { upto }, outputs);
+        }
+    }
+
+    fn send(
+        self,
+        peer: MemberId,
+        prev: EntryId,
+        entries: Vec<Entry>,
+        matched: LogIndex,
+        outputs: &mut Vec<Output>,
+    ) {
+        let (round, clock) = (self.round, self.clock);
+        let message = Message::Append { prev, entries, committed: self.committed, matched, round, clock };
+        self.sender.send(peer, message, outputs);
+    }
+
+    /// Offers a snapshot to a member whose log ends before this one begins.
+    fn offer_snapshot(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+        progress.begin_snapshot(self.last_snapshot);
+        self.sender.send(peer, Message::SnapshotOffer { snapshot: self.last_snapshot }, outputs);
+    }
+
+    /// Offers the newest snapshot again if the last transfer has stalled. Allows the next probe.
+    fn reoffer_snapshot(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+        match &mut progress.mode {
+            Mode::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {
+                self.offer_snapshot(peer, progress, outputs);
+            }
+            Mode::Probe { is_waiting } => *is_waiting = false,
+            _ => {}
+        }
+        let is_disconnected = self.log.term_at(progress.next.previous()).is_none();
+        if is_disconnected && !matches!(progress.mode, Mode::Snapshot { .. }) {
+            self.offer_snapshot(peer, progress, outputs);
+        }
+    }
+}

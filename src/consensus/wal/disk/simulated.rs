@@ -1,0 +1,499 @@
+//! Disk in memory that can lose data, tear writes and fail. For tests and cluster simulations.
+//!
+//! ```text
+//!   file        durable content ── unsynced sectors, each with all that it held since ──► current content
+//!   directory   durable names   ── unsynced links, renames and removals, in order ──────► current names
+//! ```
+//! A sync of a file makes its current content durable; a sync of the directory does the same for names. A
+//! process sees the current state. [`SimulatedDisk::power_loss`] returns a random state that a loss of power
+//! could leave.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, Cursor, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::simulated_file::{FileState, Random};
+use super::{Disk, Region, Sink, Source, SyncRegion};
+use crate::consensus::wal::UNFINISHED_SUFFIX;
+
+/// Size of the page that a copy-on-write disk moves when it is changed.
+const PAGE_BYTES: usize = 4096;
+
+/// Disk in memory. Clones share their content.
+#[derive(Clone, Default)]
+pub struct SimulatedDisk(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    files: BTreeMap<FileId, FileState>,
+    names: BTreeMap<String, FileId>,
+    durable_names: BTreeMap<String, FileId>,
+    unsynced_names: Vec<NameChange>,
+    next_id: u64,
+    faults: Faults,
+    /// Number of successful syncs of files and the directory. Simulations charge time for them.
+    syncs: u64,
+    /// Number of writes so far.
+    writes: u64,
+    /// Value of `writes` when the current sync started. Set only while [`SimulatedDisk::end_sync`] runs.
+    sync_began: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FileId(u64);
+
+#[derive(Clone, Debug)]
+enum NameChange {
+    Link(String, FileId),
+    Rename(String, String, FileId),
+    Remove(String),
+}
+
+/// Faults to simulate, with the operation at which they occur.
+#[derive(Clone, Copy, Debug, Default)]
+struct Faults {
+    /// Number of syncs that succeed before one fails.
+    failing_sync: Option<u64>,
+    /// Number of operations that succeed before all fail.
+    stop_after: Option<u64>,
+    stopped: bool,
+    /// Maximum size of all files together in bytes.
+    capacity: Option<u64>,
+    /// Each overwritten page needs new space until it is synced.
+    copies_on_write: bool,
+    /// Number of writes that succeed before one has space for its first half only.
+    failing_write: Option<u64>,
+}
+
+impl fmt::Debug for SimulatedDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = self.0.lock();
+        let lengths = state.names.iter().map(|(name, id)| (name, state.files[id].current.len()));
+        f.debug_map().entries(lengths).finish()
+    }
+}
+
+impl SimulatedDisk {
+    /// Creates an empty disk.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Returns a copy of the disk as a loss of power could leave it now. `seed` selects the result.
+    ///
+    /// Each sector that was written since the last sync of its file has any of its versions since then. In
+    /// one sector of each file, old and new bytes may be mixed. Of the names that changed since the last sync
+    /// of the directory, the first changes survive, or any of them.
+    pub fn power_loss(&self, seed: u64) -> Self {
+        let mut random = Random(seed);
+        let state = self.0.lock();
+        let names = state.names_after_power_loss(&mut random);
+        let survivors = names.values().map(|id| {
+            let content = state.files[id].after_power_loss(&mut random);
+            (*id, FileState::holding(content))
+        });
+        let files = survivors.collect();
+        let next_id = state.next_id;
+        let durable_names = names.clone();
+        Self(Arc::new(Mutex::new(State { files, names, durable_names, next_id, ..State::default() })))
+    }
+
+    /// Returns a copy of the disk after a loss of power in which all unsynced data is lost.
+    pub fn durable(&self) -> Self {
+        let state = self.0.lock();
+        let names = state.durable_names.clone();
+        let survivors =
+            names.values().map(|id| (*id, FileState::holding(state.files[id].durable.clone()))).collect();
+        let (durable_names, next_id) = (names.clone(), state.next_id);
+        Self(Arc::new(Mutex::new(State {
+            files: survivors,
+            names,
+            durable_names,
+            next_id,
+            ..State::default()
+        })))
+    }
+
+    /// Number of writes so far. [`SimulatedDisk::end_sync`] needs this value from the start of a sync.
+    pub fn writes(&self) -> u64 {
+        self.0.lock().writes
+    }
+
+    /// Runs `sync` as if it had started when the disk had seen `began` writes. Later writes are not synced.
+    pub fn end_sync<T>(&self, began: u64, sync: impl FnOnce() -> T) -> T {
+        self.0.lock().sync_began = Some(began);
+        let ended = sync();
+        self.0.lock().sync_began = None;
+        ended
+    }
+
+    /// Makes a sync fail: the next one for 0, the one after it for 1. The data can still be read, but later
+    /// syncs do not make it durable, unless it is written again.
+    pub fn fail_sync(&self, after: u64) {
+        self.0.lock().faults.failing_sync = Some(after);
+    }
+
+    /// Makes all changes fail after this number of operations, as if the process were killed then.
+    pub fn stop_after(&self, operations: u64) {
+        self.0.lock().faults.stop_after = Some(operations);
+    }
+
+    /// Whether the limit of [`SimulatedDisk::stop_after`] was reached.
+    pub fn has_stopped(&self) -> bool {
+        self.0.lock().faults.stopped
+    }
+
+    /// Size of all files in bytes.
+    pub fn bytes(&self) -> u64 {
+        let state = self.0.lock();
+        state.names.values().map(|id| state.files[id].current.len() as u64).sum()
+    }
+
+    /// Simulates the start of a new process that opens the log: ends all faults and removes unfinished files.
+    pub fn restart(&self) {
+        let mut state = self.0.lock();
+        state.faults = Faults::default();
+        let unfinished = state.names.keys().filter(|name| name.ends_with(UNFINISHED_SUFFIX));
+        for name in unfinished.cloned().collect::<Vec<_>>() {
+            state.change_names(NameChange::Remove(name));
+        }
+    }
+
+    /// Limits the size of all files together. Beyond the limit, the disk is full.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.0.lock().faults.capacity = bytes;
+    }
+
+    /// Sets whether an overwritten page needs new space until it is synced, as on btrfs and after a reflink.
+    pub fn set_copies_on_write(&self, copies: bool) {
+        self.0.lock().faults.copies_on_write = copies;
+    }
+
+    /// Makes an overwrite fail after its first half for lack of space: the next one for 0, the one after it
+    /// for 1.
+    pub fn fail_write(&self, after: u64) {
+        self.0.lock().faults.failing_write = Some(after);
+    }
+
+    /// Number of successful syncs so far.
+    pub fn syncs(&self) -> u64 {
+        self.0.lock().syncs
+    }
+
+    /// Flips one bit of a file, to simulate damage.
+    ///
+    /// # Panics
+    ///
+    /// If the file or the bit does not exist.
+    pub fn flip_bit(&self, name: &str, bit: usize) {
+        self.corrupt(name, |content| content[bit / 8] ^= 1 << (bit % 8));
+    }
+
+    /// Replaces bytes of a file, to simulate damage.
+    ///
+    /// # Panics
+    ///
+    /// If the file or the range does not exist.
+    pub fn overwrite(&self, name: &str, offset: usize, bytes: &[u8]) {
+        self.corrupt(name, |content| content[offset..offset + bytes.len()].copy_from_slice(bytes));
+    }
+
+    /// Truncates a file.
+    ///
+    /// # Panics
+    ///
+    /// If the file does not exist.
+    pub fn truncate(&self, name: &str, bytes: usize) {
+        self.corrupt(name, |content| content.truncate(bytes));
+    }
+
+    /// Returns the current content of a file.
+    ///
+    /// # Panics
+    ///
+    /// If the file does not exist.
+    pub fn content(&self, name: &str) -> Vec<u8> {
+        let state = self.0.lock();
+        state.files[&state.names[name]].current.clone()
+    }
+
+    /// Returns an independent disk with the same current content, all of it durable.
+    pub fn copy(&self) -> Self {
+        let state = self.0.lock();
+        let copies =
+            state.names.values().map(|id| (*id, FileState::holding(state.files[id].current.clone())));
+        let files = copies.collect();
+        let (names, next_id) = (state.names.clone(), state.next_id);
+        let durable_names = names.clone();
+        Self(Arc::new(Mutex::new(State { files, names, durable_names, next_id, ..State::default() })))
+    }
+
+    fn corrupt(&self, name: &str, change: impl Fn(&mut Vec<u8>)) {
+        let mut state = self.0.lock();
+        let id = state.names[name];
+        if let Some(file) = state.files.get_mut(&id) {
+            file.sync(u64::MAX);
+            change(&mut file.current);
+            change(&mut file.durable);
+        }
+    }
+}
+
+impl State {
+    fn names_after_power_loss(&self, random: &mut Random) -> BTreeMap<String, FileId> {
+        let mut names = self.durable_names.clone();
+        let journaled = random.below(self.unsynced_names.len() + 1);
+        let in_order = random.below(2) == 0;
+        for (number, change) in self.unsynced_names.iter().enumerate() {
+            let survives = if in_order { number < journaled } else { random.below(2) == 0 };
+            if survives {
+                change.apply(&mut names);
+            }
+        }
+        names
+    }
+
+    fn find(&self, name: &str) -> io::Result<FileId> {
+        self.names.get(name).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn change_names(&mut self, change: NameChange) {
+        change.apply(&mut self.names);
+        self.unsynced_names.push(change);
+    }
+
+    /// Counts an operation that changes the disk. Returns an error after the last one that is allowed.
+    fn operate(&mut self) -> io::Result<()> {
+        match &mut self.faults.stop_after {
+            Some(0) => self.faults.stopped = true,
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        if self.faults.stopped { Err(io::Error::other("the simulated machine stopped")) } else { Ok(()) }
+    }
+
+    fn begin_sync(&mut self) -> io::Result<()> {
+        self.operate()?;
+        match &mut self.faults.failing_sync {
+            Some(0) => {
+                self.faults.failing_sync = None;
+                return Err(io::Error::other("a simulated sync failed"));
+            }
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        self.syncs += 1;
+        Ok(())
+    }
+
+    fn sync_file(&mut self, id: FileId) -> io::Result<()> {
+        let begun = self.begin_sync();
+        let upto = self.sync_began.unwrap_or(self.writes);
+        if let Some(file) = self.files.get_mut(&id) {
+            match begun {
+                Ok(()) => file.sync(upto),
+                // The operating system treats the failed data as written: the next sync does not write it.
+                Err(_) => file.unsynced.clear(),
+            }
+        }
+        begun
+    }
+
+    /// Appends `bytes` to a file.
+    fn extend(&mut self, id: FileId, bytes: &[u8]) -> io::Result<()> {
+        self.operate()?;
+        if self.faults.capacity.is_some_and(|capacity| self.used() + bytes.len() as u64 > capacity) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.writes += 1;
+        if let Some(file) = self.files.get_mut(&id) {
+            file.write(self.writes, file.current.len(), bytes);
+        }
+        Ok(())
+    }
+
+    /// Writes `bytes` at `offset`. On a full disk, only the first of them are written.
+    fn overwrite(&mut self, id: FileId, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        self.operate()?;
+        let written = match &mut self.faults.failing_write {
+            Some(0) => {
+                self.faults.failing_write = None;
+                bytes.len() / 2
+            }
+            Some(left) => {
+                *left -= 1;
+                self.copy_pages(id, offset, bytes.len())
+            }
+            None => self.copy_pages(id, offset, bytes.len()),
+        };
+        self.writes += 1;
+        if let Some(file) = self.files.get_mut(&id) {
+            file.write(self.writes, offset, &bytes[..written]);
+        }
+        if written < bytes.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    /// Moves the pages of a write on a copy-on-write disk. Returns the number of bytes that there is space
+    /// for.
+    fn copy_pages(&mut self, id: FileId, offset: usize, bytes: usize) -> usize {
+        let Some(capacity) = self.faults.capacity.filter(|_| self.faults.copies_on_write) else {
+            return bytes;
+        };
+        let mut free = capacity.saturating_sub(self.used());
+        let Some(file) = self.files.get_mut(&id) else { return bytes };
+        for page in offset / PAGE_BYTES..(offset + bytes).div_ceil(PAGE_BYTES) {
+            if !file.copied.contains(&page) {
+                if free < PAGE_BYTES as u64 {
+                    return (page * PAGE_BYTES).saturating_sub(offset);
+                }
+                free -= PAGE_BYTES as u64;
+                file.copied.insert(page);
+            }
+        }
+        bytes
+    }
+
+    /// Used space in bytes: all files, and the old versions of moved pages until the next sync.
+    fn used(&self) -> u64 {
+        let files = self.names.values().map(|id| &self.files[id]);
+        files.map(|file| (file.current.len() + file.copied.len() * PAGE_BYTES) as u64).sum()
+    }
+}
+
+impl NameChange {
+    /// Applies this change to a directory. A rename that survives always refers to the renamed file, even if
+    /// earlier changes are lost.
+    fn apply(&self, names: &mut BTreeMap<String, FileId>) {
+        match self {
+            Self::Link(name, id) => {
+                names.insert(name.clone(), *id);
+            }
+            Self::Rename(from, to, id) => {
+                if names.get(from) == Some(id) {
+                    names.remove(from);
+                }
+                names.insert(to.clone(), *id);
+            }
+            Self::Remove(name) => {
+                names.remove(name);
+            }
+        }
+    }
+}
+
+impl Disk for SimulatedDisk {
+    fn path(&self, name: &str) -> PathBuf {
+        PathBuf::from("simulated").join(name)
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        Ok(self.0.lock().names.keys().cloned().collect())
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn Source>> {
+        let state = self.0.lock();
+        let id = state.find(name)?;
+        Ok(Box::new(Cursor::new(state.files[&id].current.clone())))
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn Sink>> {
+        let mut state = self.0.lock();
+        state.operate()?;
+        let id = FileId(state.next_id);
+        state.next_id += 1;
+        state.files.insert(id, FileState::default());
+        state.change_names(NameChange::Link(name.to_owned(), id));
+        Ok(Box::new(OpenFile { disk: self.clone(), id, len: 0 }))
+    }
+
+    fn map(&self, name: &str) -> io::Result<Box<dyn Region>> {
+        let state = self.0.lock();
+        let id = state.find(name)?;
+        Ok(Box::new(OpenFile { disk: self.clone(), id, len: state.files[&id].current.len() }))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.operate()?;
+        let id = state.find(from)?;
+        state.change_names(NameChange::Rename(from.to_owned(), to.to_owned(), id));
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.operate()?;
+        state.find(name)?;
+        state.change_names(NameChange::Remove(name.to_owned()));
+        Ok(())
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.begin_sync()?;
+        state.durable_names = state.names.clone();
+        state.unsynced_names.clear();
+        Ok(())
+    }
+}
+
+/// Open or mapped file of the simulated disk.
+#[derive(Clone)]
+struct OpenFile {
+    disk: SimulatedDisk,
+    id: FileId,
+    /// Length of the mapped region.
+    len: usize,
+}
+
+impl Write for OpenFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.disk.0.lock().extend(self.id, bytes)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Sink for OpenFile {
+    fn sync(&mut self) -> io::Result<()> {
+        self.disk.0.lock().sync_file(self.id)
+    }
+}
+
+impl Region for OpenFile {
+    fn len(&self) -> usize {
+        self.len
+    }
+
+    fn read(&self, bytes: usize) -> io::Result<Cow<'_, [u8]>> {
+        assert!(bytes <= self.len, "a read within the region");
+        Ok(Cow::Owned(self.disk.0.lock().files[&self.id].current[..bytes].to_vec()))
+    }
+
+    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        assert!(offset + bytes.len() <= self.len, "a write within the region");
+        self.disk.0.lock().overwrite(self.id, offset, bytes)
+    }
+
+    fn moves_pages(&self) -> bool {
+        self.disk.0.lock().faults.copies_on_write
+    }
+
+    fn syncer(&self) -> Arc<dyn SyncRegion> {
+        Arc::new(self.clone())
+    }
+}
+
+impl SyncRegion for OpenFile {
+    fn sync(&self) -> io::Result<()> {
+        self.disk.0.lock().sync_file(self.id)
+    }
+}

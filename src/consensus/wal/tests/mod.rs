@@ -1,0 +1,145 @@
+//! Tests of the log through its public functions: acknowledged data is recovered, whatever fails in between.
+
+mod corruption;
+mod files;
+mod full_disk;
+mod golden;
+mod lifecycle;
+mod power_loss;
+mod read;
+mod replace_log;
+mod snapshots;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::*;
+use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, LogPosition, Payload};
+use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term, Timestamp};
+
+const IDENTITY: Identity = Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(0xa) };
+
+/// Settings with the minimum segment size.
+const SETTINGS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
+
+fn id(term: u64, index: u64) -> EntryId {
+    EntryId { term: Term::new(term), index: LogIndex::new(index) }
+}
+
+fn entry(term: u64, index: u64, payload: &[u8]) -> Entry {
+    Entry {
+        id: id(term, index),
+        time: Timestamp::new(index),
+        proposal_id: None,
+        payload: Payload::Command(payload.into()),
+    }
+}
+
+/// Returns an append with one entry of term 1 and a payload of `bytes` bytes.
+fn append_of(index: u64, bytes: usize) -> LogAppend {
+    LogAppend { entries: vec![entry(1, index, &vec![index as u8; bytes])], ..LogAppend::default() }
+}
+
+fn mark(snapshot: EntryId) -> LogAppend {
+    LogAppend { snapshot: Some(snapshot), ..LogAppend::default() }
+}
+
+fn arc(disk: &SimulatedDisk) -> Arc<dyn Disk> {
+    Arc::new(disk.clone())
+}
+
+fn create(disk: &SimulatedDisk) -> Wal {
+    Wal::create(arc(disk), SETTINGS, IDENTITY, None).unwrap()
+}
+
+fn scan(disk: &SimulatedDisk) -> Result<Recovery, WalError> {
+    Recovery::scan(arc(disk))
+}
+
+fn reopen(disk: &SimulatedDisk) -> Wal {
+    scan(disk).unwrap().into_wal(SETTINGS).unwrap()
+}
+
+/// Runs all jobs that the log has for other threads.
+fn run_jobs(wal: &mut Wal) {
+    while let Some(job) = wal.spare_wanted() {
+        if job.run().is_err() {
+            return;
+        }
+    }
+}
+
+/// Expected state of a log, computed with simple maps.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Model {
+    hard_state: Option<HardState>,
+    snapshot: Option<EntryId>,
+    last: EntryId,
+    entries: BTreeMap<LogIndex, Entry>,
+}
+
+impl Model {
+    fn apply(&mut self, set: &LogAppend) {
+        self.hard_state = set.hard_state.or(self.hard_state);
+        if let Some(from) = set.truncate_from {
+            self.entries.split_off(&from);
+            self.last = self.entries.last_key_value().map_or(EntryId::default(), |(_, entry)| entry.id);
+        }
+        for entry in &set.entries {
+            self.entries.insert(entry.id.index, entry.clone());
+            self.last = entry.id;
+        }
+        self.snapshot = set.snapshot.or(self.snapshot);
+        if let Some(snapshot) = set.snapshot
+            && snapshot.index > self.last.index
+        {
+            self.entries.clear();
+            self.last = snapshot;
+        }
+    }
+
+    /// Reads the state of the log on a disk. Its entries start at `recovery.first_index()`.
+    fn of(recovery: &Recovery) -> Self {
+        let mut entries = BTreeMap::new();
+        let collected = recovery.replay(LogIndex::default(), |entry| {
+            let index = entry.id.index;
+            assert!(entries.last_key_value().is_none_or(|(last, _): (&LogIndex, _)| last.next() == index));
+            entries.insert(index, entry);
+            Ok::<(), ()>(())
+        });
+        collected.unwrap();
+        Self {
+            hard_state: recovery.hard_state(),
+            snapshot: recovery.snapshot_mark(),
+            last: recovery.last(),
+            entries,
+        }
+    }
+
+    /// Whether `found` is a correct state of this log after entries up to `released` were released.
+    fn allows(&self, found: &Self, first: LogIndex, released: LogIndex) -> bool {
+        let kept: Vec<_> = self.entries.range(first..).collect();
+        (found.hard_state, found.snapshot, found.last) == (self.hard_state, self.snapshot, self.last)
+            && (first <= released.next() || kept.len() == self.entries.len())
+            && kept == found.entries.iter().collect::<Vec<_>>()
+    }
+}
+
+/// Random number generator. A seed always gives the same numbers.
+struct Random(u64);
+
+impl Random {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let mixed = (self.0 ^ (self.0 >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
+        mixed ^ (mixed >> 33)
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.next() % bound
+    }
+
+    fn one_in(&mut self, chances: u64) -> bool {
+        self.below(chances) == 0
+    }
+}

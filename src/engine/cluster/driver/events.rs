@@ -1,0 +1,49 @@
+//! Events and channels between the driver and the other threads of its member.
+
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use super::pending_requests::PendingRequest;
+use crate::consensus::voters::Intent;
+use crate::consensus::wal::WalError;
+use crate::engine::result::responder::Responder;
+use crate::state::replica::{BackgroundJob, Captured, JobResult, SyncJob};
+
+/// Event from a thread of this process. Events of peers have a channel of their own.
+pub(crate) enum DriverEvent {
+    Request(HandleRequest),
+    Synced(Result<u64, WalError>),
+    JobDone(JobResult),
+}
+
+/// Request of the store to the driver.
+pub(crate) enum HandleRequest {
+    Submit { request: PendingRequest, deadline: Instant },
+    Capture { responder: Responder<Option<Captured>> },
+    TakeSnapshot { responder: Responder<Result<(), String>> },
+    SetIntent(Intent),
+    Close,
+}
+
+/// Channels to the threads that wait for the disk. The threads end when these are dropped.
+pub(crate) struct Workers {
+    pub(crate) syncs: Sender<SyncJob>,
+    pub(crate) jobs: Sender<BackgroundJob>,
+}
+
+/// Wakes the tick thread before its next tick.
+#[derive(Clone)]
+pub(crate) struct WakeSignal(Sender<()>);
+
+impl WakeSignal {
+    pub(crate) fn new() -> (Self, Receiver<()>) {
+        let (sender, receiver) = bounded(1);
+        (Self(sender), receiver)
+    }
+
+    pub(crate) fn wake(&self) {
+        // The channel holds one signal. If it is full, the thread is about to wake.
+        let _ = self.0.try_send(());
+    }
+}

@@ -1,0 +1,81 @@
+//! Encodes the messages of the Raft core, and gives each its priority.
+//!
+//! A [`Report`] about voters is a message of its own. It begins with a zero byte, where the others have their sender.
+//! A [`Greeting`] also begins with zero, followed by a byte with which no report begins.
+
+use crate::base::model::codec;
+use crate::base::model::ids::MemberId;
+use crate::consensus::net::{Endpoint, Priority};
+use crate::consensus::raft::{Envelope, Message};
+use crate::consensus::voters::Report;
+use crate::lineage::Greeting;
+use crate::state::replica::wire::{self, Extras};
+
+/// First version of the protocol with a [`Report`].
+pub(crate) const VERSION_WITH_VOTERS_REPORT: u16 = 4;
+
+const GREETING_PREFIX: [u8; 2] = [0, 2];
+
+/// Sends a message, with `extras` if the peer understands them. Returns its size in bytes. The network may
+/// lose a message, so an error is ignored.
+pub(crate) fn send(endpoint: &Endpoint, envelope: &Envelope, extras: Option<Extras>) -> usize {
+    let priority = match &envelope.message {
+        Message::SnapshotChunk { .. } => Priority::Bulk,
+        message if message.bypasses_queue() => Priority::Urgent,
+        Message::Append { .. } | Message::Committed { .. } | Message::Forward { .. } => Priority::Data,
+        _ => Priority::Urgent,
+    };
+    let encoded = wire::encode(envelope, extras);
+    let bytes = encoded.len();
+    let _ = endpoint.send(envelope.to, priority, encoded);
+    bytes
+}
+
+/// Decodes a message that `from` has sent to `to`. Returns `None` if this version does not understand it.
+pub(crate) fn decode(bytes: &[u8], from: MemberId, to: MemberId) -> Option<(Envelope, Option<Extras>)> {
+    wire::decode(bytes).ok().filter(|(envelope, _)| envelope.from == from && envelope.to == to)
+}
+
+/// Sends a report. If the connection breaks, the next one gets a new report.
+pub(crate) fn send_report(endpoint: &Endpoint, to: MemberId, report: &Report) {
+    let _ = endpoint.send(to, Priority::Urgent, encode_report(report));
+}
+
+fn encode_report(report: &Report) -> Vec<u8> {
+    let mut bytes = vec![0];
+    codec::encode_into(report, &mut bytes);
+    bytes
+}
+
+/// Decodes a report. Returns `None` for any other message.
+pub(crate) fn decode_report(bytes: &[u8]) -> Option<Report> {
+    codec::decode(bytes.strip_prefix(&[0])?).ok()
+}
+
+/// Sends a greeting. No later message overtakes it, because it has the highest priority. Returns whether it was queued.
+pub(crate) fn send_greeting(endpoint: &Endpoint, to: MemberId, greeting: &Greeting) -> bool {
+    let mut bytes = GREETING_PREFIX.to_vec();
+    codec::encode_into(greeting, &mut bytes);
+    endpoint.send(to, Priority::Urgent, bytes).is_ok()
+}
+
+/// Decodes a greeting. Returns `None` for any other message.
+pub(crate) fn decode_greeting(bytes: &[u8]) -> Option<Greeting> {
+    codec::decode(bytes.strip_prefix(&GREETING_PREFIX)?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::model::ids::LogIndex;
+    use crate::consensus::voters::Intent;
+
+    #[test]
+    fn golden_bytes_of_a_report() {
+        let (absent, removed) =
+            ([(MemberId::new(7), 200)].into(), [(MemberId::new(5), LogIndex::new(9))].into());
+        let report = Report { count: Some(3), intent: Intent::Leave, absent, removed };
+        let bytes = [0, 1, 3, 2, 1, 7, 200, 1, 5, 9];
+        assert_eq!((encode_report(&report), decode_report(&bytes)), (bytes.to_vec(), Some(report)));
+    }
+}

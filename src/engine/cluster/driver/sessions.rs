@@ -1,0 +1,94 @@
+//! Connections with other members. The rest of the engine counts a member as connected only once its greeting has shown
+//! that their data does not conflict: see [`Gate`](crate::lineage::Gate).
+
+use super::local::Local;
+use super::message_codec;
+use crate::base::model::ids::MemberId;
+use crate::consensus::net::SessionId;
+use crate::consensus::raft::{Envelope, Message};
+use crate::lineage::{Greeting, Profile};
+use crate::state::replica::Input;
+use crate::state::tree::VERSION_WITH_LINEAGE;
+
+impl Local {
+    pub(crate) fn connection_opened(&mut self, member: MemberId, session: SessionId, version: u16) {
+        // The new session ends the old one, whose last messages may be lost.
+        if self.sessions.remove(&member).is_some() {
+            self.votes.disconnected(member);
+            self.step(Input::Disconnected(member));
+        }
+        self.connections.insert(member, (session, version));
+        self.gate.connected(member, version < VERSION_WITH_LINEAGE);
+        self.greet_if_due(member);
+        self.update_admission(member);
+    }
+
+    pub(crate) fn connection_closed(&mut self, member: MemberId, session: SessionId) {
+        if self.connections.get(&member).is_some_and(|(current, _)| *current == session) {
+            self.connections.remove(&member);
+            self.gate.disconnected(member);
+            self.update_admission(member);
+        }
+    }
+
+    /// Handles a greeting, and returns the profile in it.
+    pub(crate) fn receive_greeting(&mut self, member: MemberId, greeting: Greeting) -> Option<Profile> {
+        let profile = self.gate.receive(&self.replica, member, greeting);
+        self.update_admission(member);
+        profile
+    }
+
+    /// Returns whether the replica may receive this message.
+    pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
+        // A contested leader holds back the requests of its followers like its own. They send them again.
+        if self.standing.phases.is_contested()
+            && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. })
+        {
+            return false;
+        }
+        let passes = self.gate.lets_pass(&self.replica, envelope);
+        if !passes {
+            self.update_admission(envelope.from);
+        }
+        passes
+    }
+
+    /// Sends all greetings that are due.
+    pub(crate) fn greet_peers(&mut self) {
+        let is_due = |member: &MemberId| self.gate.is_greeting_due(*member, self.replica.raft());
+        let due: Vec<_> = self.connections.keys().copied().filter(is_due).collect();
+        for member in due {
+            self.greet_if_due(member);
+        }
+    }
+
+    pub(crate) fn greet_if_due(&mut self, member: MemberId) {
+        if self.gate.is_greeting_due(member, self.replica.raft()) {
+            let profile = self.profile();
+            self.gate.greet(member, profile, |greeting| {
+                message_codec::send_greeting(&self.endpoint, member, &greeting)
+            });
+        }
+    }
+
+    /// Tells the rest of the engine if the gate has admitted `member`, or no longer does.
+    fn update_admission(&mut self, member: MemberId) {
+        let is_admitted = self.gate.is_admitted(member);
+        if is_admitted == self.sessions.contains_key(&member) {
+            return;
+        }
+        if is_admitted {
+            let (session, version) = self.connections[&member];
+            self.sessions.insert(member, session);
+            self.versions.insert(member, version);
+            self.space_reporters.remove(&member);
+            self.votes.connected(&self.endpoint, member, version);
+            self.step(Input::Connected(member));
+        } else {
+            self.sessions.remove(&member);
+            self.votes.disconnected(member);
+            self.stats.disconnected(member);
+            self.step(Input::Disconnected(member));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Threads of a cluster's member, besides those of callers and connections: one for ticks, three that wait
+//! for the disk.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+
+use super::Driver;
+use super::combiner::{Combiner, TurnResult};
+use super::events::{DriverEvent, WakeSignal, Workers};
+use super::message_codec;
+use crate::base::os::threads::spawn;
+use crate::consensus::net::Endpoint;
+use crate::engine::clock::Clock;
+use crate::engine::cluster::config::TICK;
+use crate::state::replica::{BackgroundJob, StateMachine, SyncJob};
+
+/// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
+const JOB_THREADS: usize = 2;
+
+/// Queue of events for the driver. The thread that pushes an event also runs the driver: see [`Combiner`].
+pub(crate) struct EventQueue {
+    events: Sender<DriverEvent>,
+    combiner: Combiner<Driver>,
+    tick_thread: WakeSignal,
+}
+
+impl EventQueue {
+    pub(crate) fn new(events: Sender<DriverEvent>, tick_thread: WakeSignal) -> Arc<Self> {
+        Arc::new(Self { events, combiner: Combiner::new(), tick_thread })
+    }
+
+    /// Pushes an event and runs the driver. Returns false if the driver was closed.
+    pub(crate) fn push(&self, event: DriverEvent) -> bool {
+        let is_open = self.events.send(event).is_ok();
+        self.run_pending();
+        is_open
+    }
+
+    /// Pushes an event for the tick thread to handle. Returns false if the driver was closed.
+    pub(crate) fn post(&self, event: DriverEvent) -> bool {
+        let is_open = self.events.send(event).is_ok();
+        self.tick_thread.wake();
+        is_open
+    }
+
+    /// Runs the driver on the events of this queue and of the network, unless another thread runs it.
+    pub(crate) fn run_pending(&self) {
+        if self.combiner.run(Driver::turn) == TurnResult::MoreEvents {
+            self.tick_thread.wake();
+        }
+    }
+}
+
+/// Starts the thread for syncs and those for background jobs. Each pushes its results to `event_queue`.
+pub(crate) fn start_workers(
+    event_queue: &Arc<EventQueue>,
+    endpoint: &Arc<Endpoint>,
+    threads: &mut Vec<JoinHandle<()>>,
+) -> io::Result<Workers> {
+    let (syncs, receiver) = unbounded();
+    let (results, endpoint) = (Arc::clone(event_queue), Arc::clone(endpoint));
+    threads.push(spawn("spinney-disk", move || run_syncs(&receiver, &endpoint, &results))?);
+    let (jobs, receiver) = unbounded();
+    for _ in 0..JOB_THREADS {
+        let (receiver, results) = (receiver.clone(), Arc::clone(event_queue));
+        threads.push(spawn("spinney-jobs", move || run_jobs(&receiver, &results))?);
+    }
+    Ok(Workers { syncs, jobs })
+}
+
+fn run_syncs(syncs: &Receiver<SyncJob>, endpoint: &Endpoint, results: &EventQueue) {
+    for job in syncs {
+        let result = job.run(|envelope| {
+            message_codec::send(endpoint, &envelope, None);
+        });
+        // If the driver was closed, the result is not needed.
+        results.push(DriverEvent::Synced(result));
+    }
+}
+
+fn run_jobs(jobs: &Receiver<BackgroundJob>, results: &EventQueue) {
+    for job in jobs {
+        results.push(DriverEvent::JobDone(job.run()));
+    }
+}
+
+/// Runs the tick thread. It runs the driver at each tick, and when another thread leaves events after its
+/// maximum number of turns. Once the driver has ended, the thread closes it.
+pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Receiver<()>) {
+    event_queue.combiner.start(driver);
+    // Events may have come before there was a driver.
+    event_queue.run_pending();
+    let (next_tick, has_ended) = (Cell::new(Clock::deadline(TICK)), Cell::new(false));
+    while !has_ended.get() {
+        let is_tick = match wake.recv_timeout(Clock::until(next_tick.get())) {
+            Ok(()) => Clock::until(next_tick.get()).is_zero(),
+            Err(RecvTimeoutError::Timeout) => true,
+            Err(RecvTimeoutError::Disconnected) => break,
+        };
+        let ran = event_queue.combiner.wait_and_run(|driver| {
+            if is_tick {
+                // Counted from the start of the turn, so that ticks are never closer than TICK. Leases rely
+                // on that.
+                next_tick.set(Clock::deadline(TICK));
+            }
+            let has_more = if is_tick { driver.turn_and_tick() } else { driver.turn() };
+            has_ended.set(driver.has_ended());
+            has_more
+        });
+        if ran.is_none() {
+            break;
+        }
+        event_queue.run_pending();
+    }
+    if let Some(driver) = event_queue.combiner.stop() {
+        driver.close();
+    }
+}
+
+/// Starts the thread that serves slow watchers, until the state machine is closed.
+pub(crate) fn serve_slow_watchers(state: &Arc<StateMachine>) -> io::Result<JoinHandle<()>> {
+    let state = Arc::clone(state);
+    spawn("spinney-watch", move || state.run_catch_up())
+}

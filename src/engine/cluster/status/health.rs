@@ -1,0 +1,158 @@
+//! Health checks of this member: slow syncs of its disk, and a clock that differs from the leader's.
+
+use std::time::Duration;
+
+use crate::base::model::ids::Timestamp;
+use crate::base::problem::{Problem, ProblemKind};
+use crate::engine::SyncTimes;
+use crate::state::replica::ClockReading;
+
+/// Minimum duration of a sync that is reported while it runs. Elections take less time.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
+/// Minimum mean duration of syncs that is reported. A write takes at least two syncs.
+const SLOW_SYNC_MIN: Duration = Duration::from_millis(100);
+
+/// Time after the last sync for which a slow disk is reported. Later, the disk may be quick again.
+const SLOW_SYNC_REPORT_TIME: Duration = Duration::from_secs(60);
+
+/// Minimum difference from the leader's clock that is reported. The leader decides about expiry, so the
+/// difference matters only when this member becomes the leader.
+const CLOCK_DIFFERENCE_MIN: Duration = Duration::from_secs(1);
+
+/// Minimum time for which the clocks differ until this is reported. After an interruption of the network, the first
+/// messages are old, and so are their clocks.
+const CLOCK_REPORT_DELAY: Duration = Duration::from_secs(1);
+
+/// Maximum number of entries that a follower may lack before it is reported. More than a burst of writes, and
+/// less than a log.
+pub(crate) const LAG_ENTRIES_MAX: u64 = 10_000;
+
+/// State of this member's disk and clock.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    /// Start of the running sync, by the monotonic clock.
+    sync_start: Option<Duration>,
+    /// Moving average of sync durations. Each sync counts for an eighth.
+    mean_sync: Duration,
+    /// End of the last sync, by the monotonic clock.
+    last_sync: Duration,
+    pub(crate) syncs: SyncTimes,
+    /// Durations from the arrival of writes at this member until they are applied.
+    pub(crate) commits: SyncTimes,
+    /// The leader's clock at its last message, and this member's clock at the same time.
+    clocks: Option<(Timestamp, Timestamp)>,
+    /// Time since which all messages from the leader have shown a different clock, by the monotonic clock.
+    clocks_differ_since: Option<Duration>,
+}
+
+impl Health {
+    pub(crate) fn sync_started(&mut self, now: Duration) {
+        self.sync_start = Some(now);
+    }
+
+    pub(crate) fn sync_ended(&mut self, now: Duration) {
+        if let Some(began) = self.sync_start.take() {
+            let duration = now.saturating_sub(began);
+            self.syncs.add(duration);
+            self.mean_sync = (self.mean_sync * 7 + duration) / 8;
+            self.last_sync = now;
+        }
+    }
+
+    /// Notes both clocks, when a message from the leader has come.
+    pub(crate) fn note_clocks(&mut self, leader: Timestamp, own: ClockReading) {
+        self.clocks = Some((leader, own.wall));
+        let difference = own.wall.since(leader).max(leader.since(own.wall));
+        self.clocks_differ_since = if difference >= CLOCK_DIFFERENCE_MIN {
+            self.clocks_differ_since.or(Some(own.running))
+        } else {
+            None
+        };
+    }
+
+    /// Forgets the clocks, when the leader has changed.
+    pub(crate) fn forget_clocks(&mut self) {
+        (self.clocks, self.clocks_differ_since) = (None, None);
+    }
+
+    /// Reports slow syncs and clock differences.
+    pub(crate) fn problems(&self, now: Duration) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let running = self.sync_start.map(|began| now.saturating_sub(began));
+        if let Some(long) = running.filter(|long| *long >= STALL_MIN) {
+            let text = format!("the disk stalls: a sync has not finished for {}", seconds(long));
+            problems.push(Problem::new(ProblemKind::StalledSync, text));
+        } else if self.mean_sync >= SLOW_SYNC_MIN
+            && now.saturating_sub(self.last_sync) < SLOW_SYNC_REPORT_TIME
+        {
+            let text = format!("the disk is slow: a sync takes {} ms", self.mean_sync.as_millis());
+            problems.push(Problem::new(ProblemKind::SlowDisk, text));
+        }
+        let is_lasting = |since: Duration| now.saturating_sub(since) >= CLOCK_REPORT_DELAY;
+        if let Some((leader, own)) = self.clocks
+            && self.clocks_differ_since.is_some_and(is_lasting)
+        {
+            let (ahead, behind) = (own.since(leader), leader.since(own));
+            let text = if ahead > behind {
+                format!("this member's clock is {} ahead of the leader's", seconds(ahead))
+            } else {
+                format!("this member's clock is {} behind the leader's", seconds(behind))
+            };
+            problems.push(Problem::new(ProblemKind::ClockDiffers, text));
+        }
+        problems
+    }
+}
+
+fn seconds(duration: Duration) -> String {
+    format!("{:.1} s", duration.as_secs_f64())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(problems: Vec<Problem>) -> Vec<String> {
+        problems.into_iter().map(|problem| problem.text).collect()
+    }
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_slow_or_stalled_disk_is_reported_until_it_is_quick_again() {
+        let mut health = Health::default();
+        health.sync_started(ms(10));
+        assert!(health.problems(ms(900)).is_empty());
+        assert_eq!(texts(health.problems(ms(3_510))), ["the disk stalls: a sync has not finished for 3.5 s"]);
+        health.sync_ended(ms(3_530));
+        assert_eq!(texts(health.problems(ms(3_540))), ["the disk is slow: a sync takes 440 ms"]);
+        assert_eq!(health.problems(ms(63_529)).len(), 1);
+        assert!(health.problems(ms(63_530)).is_empty(), "no sync since then");
+        for n in 0..20 {
+            health.sync_started(ms(4_000 + n));
+            health.sync_ended(ms(4_001 + n));
+        }
+        assert!(health.problems(ms(5_000)).is_empty());
+    }
+
+    #[test]
+    fn the_clock_is_compared_with_that_of_the_current_leader() {
+        let mut health = Health::default();
+        // The leader's clock is at 10 s.
+        let mut note = |own, running| {
+            health.note_clocks(Timestamp::new(10_000), ClockReading { wall: Timestamp::new(own), running });
+            texts(health.problems(running))
+        };
+        assert!(note(10_900, ms(0)).is_empty(), "a heartbeat may be late");
+        assert!(note(12_300, ms(100)).is_empty(), "a message may be old");
+        assert!(note(10_100, ms(1_000)).is_empty());
+        assert!(note(12_300, ms(1_100)).is_empty());
+        assert_eq!(note(12_300, ms(2_100)), ["this member's clock is 2.3 s ahead of the leader's"]);
+        assert_eq!(note(5_000, ms(2_200)), ["this member's clock is 5.0 s behind the leader's"]);
+        health.forget_clocks();
+        assert!(health.problems(ms(9_000)).is_empty());
+    }
+}

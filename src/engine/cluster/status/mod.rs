@@ -1,0 +1,493 @@
+//! Status of a member, which the driver publishes and all threads may read.
+
+pub(super) mod health;
+pub(super) mod publish;
+pub(super) mod replication_stats;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::super::SyncTimes;
+use super::super::clock::Clock;
+use super::driver::votes::VoteStatus;
+use super::join::place::{Refused, is_full};
+use crate::base::model::entry::{EntryId, Membership};
+use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
+use crate::base::problem::{Problem, ProblemKind};
+use crate::consensus::net::{Refusal, RefusedConnection};
+use crate::consensus::raft::Role;
+use crate::lineage::{StopKind, StopReason, WaitReason};
+use crate::state::replica::Replica;
+use replication_stats::Traffic;
+
+/// Minimum time without a new status that is reported. On a busy machine, ticks may be late.
+const STALL_MIN: Duration = Duration::from_secs(2);
+
+/// Status of a member and of its cluster, as far as the member knows. Published at each tick, and when it
+/// changes.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterStatus {
+    pub(crate) role: Role,
+    pub(crate) term: Term,
+    pub(crate) leader: Option<MemberId>,
+    /// Time of the last change of leader or term.
+    pub(crate) leader_since: Instant,
+    /// Time at which this status was published.
+    pub(super) published: Instant,
+    pub(crate) membership: Arc<Membership>,
+    /// Log index of the membership.
+    pub(crate) membership_index: LogIndex,
+    /// Whether the membership is committed. Until then, another leader may undo the change.
+    pub(crate) is_membership_committed: bool,
+    /// Whether this member has applied all that the cluster had committed when it was opened.
+    pub(crate) is_caught_up: bool,
+    /// Whether this member has yet to learn if its peers run in another cluster. It must not serve until then.
+    pub(crate) is_checking_peers: bool,
+    /// What this member waits for, apart from the initial members in `bootstrap_waiting_for`.
+    pub(super) waiting: Option<WaitReason>,
+    /// URLs of a server for clients, which are published if the config has none.
+    pub(super) offered_client_urls: Vec<String>,
+    /// Whether this member stays a learner, because its config says so.
+    pub(crate) stays_learner: bool,
+    /// Whether the cluster has committed this member's current addresses.
+    pub(crate) has_published_addresses: bool,
+    pub(crate) votes: VoteStatus,
+    /// Progress of this member, while it has been removed and joins anew.
+    pub(crate) rejoining: Option<String>,
+    /// Reason why this member does not take part any more.
+    pub(crate) stopped: Option<StopReason>,
+    /// Reason why this member's log cannot be written any more.
+    pub(crate) failure: Option<String>,
+    /// Initial members whose replies this one needs before it takes part.
+    pub(crate) bootstrap_waiting_for: Vec<MemberId>,
+    pub(crate) traffic: Arc<Traffic>,
+    /// Number of leaders that this member has seen, itself included.
+    pub(crate) leader_changes: u64,
+    pub(crate) syncs: SyncTimes,
+    /// Durations from the arrival of writes at this member until they are applied.
+    pub(crate) commits: SyncTimes,
+    pub(crate) peers: Vec<PeerStatus>,
+    /// Problems of this member's disk and clock.
+    pub(crate) problems: Vec<Problem>,
+    /// Reason why the log of this member has no space for data.
+    pub(crate) why_full: Option<String>,
+    /// Reason why data that is written through this member is refused.
+    pub(crate) refusal: Option<String>,
+    pub(crate) snapshot_error: Option<String>,
+}
+
+impl ClusterStatus {
+    /// Reason why this member has stopped.
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
+        if let (None, Some(failure)) = (&self.stopped, &self.failure) {
+            let finding = format!("nothing can be written here: {failure}");
+            return Some(StopReason::new(StopKind::DiskFailed, finding, Path::new("")));
+        }
+        self.stopped.clone()
+    }
+
+    /// The text of [`stop_reason`](Self::stop_reason).
+    pub(crate) fn why_stopped(&self) -> Option<String> {
+        self.stop_reason().map(|reason| reason.to_string())
+    }
+
+    /// Whether this member has stopped for a reason of this kind.
+    pub(crate) fn has_stopped_as(&self, kind: StopKind) -> bool {
+        self.stopped.as_ref().is_some_and(|reason| reason.kind() == kind)
+    }
+
+    /// What this member waits for, if anything.
+    #[cfg(feature = "http")]
+    pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
+        self.awaited_founders().or_else(|| self.waiting.clone())
+    }
+
+    /// The initial members whose replies this one waits for, if there are any.
+    pub(super) fn awaited_founders(&self) -> Option<WaitReason> {
+        if self.bootstrap_waiting_for.is_empty() {
+            return None;
+        }
+        let describe = |&member: &MemberId| {
+            let peer = self.peers.iter().find(|peer| peer.member == member);
+            match peer.and_then(|peer| peer.refused.as_ref()) {
+                Some(refused) => format!("{} ({})", self.name_of(member), refused.message),
+                None => self.name_of(member),
+            }
+        };
+        Some(WaitReason::Founders(self.bootstrap_waiting_for.iter().map(describe).collect()))
+    }
+
+    /// Returns a problem if the driver has published no status for long: it does so at each tick.
+    pub(super) fn stall(&self) -> Option<Problem> {
+        let silence = Clock::since(self.published);
+        (silence >= STALL_MIN).then(|| {
+            let seconds = silence.as_secs_f64();
+            let text = format!(
+                "this member has not worked for {seconds:.1} s: its disk stalls, or the machine is overloaded"
+            );
+            Problem::new(ProblemKind::Stalled, text)
+        })
+    }
+
+    /// Reason why data that is written through this member would be refused, as far as it knows.
+    #[cfg(feature = "http")]
+    pub(crate) fn why_read_only(&self) -> Option<String> {
+        self.why_stopped().or_else(|| self.refusal.clone())
+    }
+
+    /// Reason why no further member can be added.
+    pub(crate) fn why_no_more_members(&self) -> Option<String> {
+        is_full(&self.membership).then(|| Refused::Full.to_string())
+    }
+
+    /// Whether the member `local` is a learner, and becomes a voter when it has caught up.
+    pub(crate) fn awaits_vote(&self, local: MemberId) -> bool {
+        let is_due = if self.votes.count.is_some() { self.votes.awaits_vote } else { !self.stays_learner };
+        is_due && self.membership.learners.contains(&local)
+    }
+
+    /// Returns all problems of the member `local` and its cluster.
+    pub(crate) fn problems(&self, local: MemberId) -> Vec<Problem> {
+        let mut problems = self.problems.clone();
+        let mut add = |kind, text| problems.push(Problem::new(kind, text));
+        if let Some(why) = self.why_stopped() {
+            add(if self.failure.is_some() { ProblemKind::LogFailed } else { ProblemKind::Stopped }, why);
+        }
+        if let Some(why) = &self.why_full {
+            add(ProblemKind::LogFull, format!("the log is full: {why}"));
+        }
+        if let Some(why) = &self.refusal {
+            add(ProblemKind::OnlyDeletes, format!("only deletes are accepted: {why}"));
+        }
+        if let Some(why) = &self.snapshot_error {
+            add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
+        }
+        if let Some(reason) = self.awaited_founders() {
+            add(ProblemKind::Bootstrapping, reason.to_string());
+        } else if !self.is_caught_up && self.stopped.is_none() {
+            let text = "the data may be old: this member has not caught up with its cluster yet";
+            add(ProblemKind::NotCaughtUp, text.to_owned());
+        }
+        if self.leader.is_none() && self.stopped.is_none() && self.failure.is_none() {
+            let reachable = self.peers.iter().filter(|peer| peer.is_connected).count() + 1;
+            let members = self.membership.contacts.len() - self.absent_standbys().count();
+            add(
+                ProblemKind::NoLeader,
+                format!("no leader is known; {reachable} of {members} members are reachable"),
+            );
+        }
+        if let Some(reason) = &self.waiting {
+            add(ProblemKind::Waiting, reason.to_string());
+        }
+        if let Some(why) = &self.rejoining {
+            add(
+                ProblemKind::Rejoining,
+                format!("this member was removed from the cluster, and joins it anew: {why}"),
+            );
+        }
+        self.add_peer_problems(&mut problems);
+        problems.extend(self.voter_problems());
+        if self.membership.is_joint() {
+            problems.push(Problem::new(ProblemKind::MembershipChange, "a membership change is in progress"));
+        }
+        if self.awaits_vote(local) {
+            problems.push(Problem::new(ProblemKind::Learner, "this member is a learner: it has no vote yet"));
+        }
+        problems
+    }
+
+    fn add_peer_problems(&self, problems: &mut Vec<Problem>) {
+        let mut add = |kind, peer: &PeerStatus, text| {
+            let refusal = peer.refused.as_ref().filter(|_| kind == ProblemKind::PeerRefused);
+            let subject = format!("{} {:?}", peer.member, refusal.map(|refused| &refused.refusal));
+            problems.push(Problem::new(kind, text).about(subject));
+        };
+        let is_missed = |peer: &&PeerStatus| self.absent_standbys().all(|standby| standby != peer.member);
+        for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
+            let name = self.name_of(peer.member);
+            let Some(RefusedConnection { refusal, message }) = &peer.refused else {
+                add(ProblemKind::PeerUnreachable, peer, format!("member {name} is unreachable"));
+                continue;
+            };
+            let way_out = if *refusal == Refusal::Cluster && self.leader.is_none() {
+                "; all initial members need the same setting `peers` and setting `cluster_token`; if the cluster was \
+                 recovered or restored, empty this member's directory and let it join as a new member"
+            } else if *refusal == Refusal::Version {
+                "; upgrade the older of the two: with etcd's v3 API enabled, all members need 0.3 or later, and in a \
+                 cluster that 0.4 has created, 0.4 or later"
+            } else {
+                ""
+            };
+            let text = format!("member {name} is running, but not connected: {message}{way_out}");
+            add(ProblemKind::PeerRefused, peer, text);
+        }
+        for peer in self.peers.iter().filter(|peer| peer.is_connected && peer.is_lagging) {
+            let name = self.name_of(peer.member);
+            add(ProblemKind::PeerLags, peer, format!("member {name} lags behind, and is catching up"));
+        }
+        for peer in self.peers.iter().filter(|peer| peer.is_connected) {
+            if let Some(why) = &peer.why_full {
+                let name = self.name_of(peer.member);
+                add(ProblemKind::LogFull, peer, format!("the log of member {name} is full: {why}"));
+            }
+        }
+    }
+
+    /// Whether this member knows a leader, and has neither stopped nor stalled.
+    #[cfg(feature = "http")]
+    pub(crate) fn works_with_leader(&self) -> bool {
+        self.leader.is_some() && self.stopped.is_none() && self.failure.is_none() && self.stall().is_none()
+    }
+
+    /// Newest version of the protocol that all members are known to have.
+    #[cfg(feature = "http")]
+    pub(crate) fn common_version(&self) -> u16 {
+        use crate::consensus::net::wire::{VERSION_MAX, VERSION_MIN};
+        self.peers_with_versions().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
+    }
+
+    /// The peers whose versions limit the commands. With the setting `voters`, that leaves out standbys that have ended
+    /// before this member began. Most of them never return, and the cluster does not depend on them.
+    pub(super) fn peers_with_versions(&self) -> impl Iterator<Item = &PeerStatus> {
+        let is_needed =
+            |peer: &PeerStatus| self.votes.count.is_none() || self.membership.is_voter(peer.member);
+        self.peers.iter().filter(move |peer| peer.version > 0 || is_needed(peer))
+    }
+
+    /// Problems with the number of voters.
+    pub(crate) fn voter_problems(&self) -> impl Iterator<Item = Problem> {
+        let shown = |count: Option<usize>| count.map_or("none".to_owned(), |count| count.to_string());
+        let differing = self.votes.disagreeing.iter().map(move |(&member, &count)| {
+            let (name, theirs, own) = (self.name_of(member), shown(count), shown(self.votes.count));
+            let text = format!(
+                "members differ in setting `voters`: {name} has {theirs}, and this member {own}; restart them with the \
+                 same number"
+            );
+            Problem::new(ProblemKind::VotersDiffer, text).about(member)
+        });
+        self.no_spare_voter().into_iter().chain(differing)
+    }
+
+    /// Warning if voters are absent, and the others are just a majority.
+    fn no_spare_voter(&self) -> Option<Problem> {
+        let voters = &self.membership.voters;
+        let absent = || self.peers.iter().filter(|peer| !peer.is_connected && voters.contains(&peer.member));
+        let (first, reachable) = (absent().next()?.member, voters.len() - absent().count());
+        let name = self.name_of(first);
+        let way_out = match self.votes.count {
+            Some(_) => "another member, which takes its vote".to_owned(),
+            None => format!(
+                "another member after `spinney member remove {first}`; if members come and go, use setting `voters`"
+            ),
+        };
+        let text = format!(
+            "only {reachable} of {} voters are reachable, so one more failure stops the cluster: start {name} again, or \
+             {way_out}",
+            voters.len()
+        );
+        (reachable == voters.len() / 2 + 1 && self.stopped.is_none())
+            .then(|| Problem::new(ProblemKind::NoSpareVoter, text))
+    }
+
+    /// Standbys that have run, and are not connected. With the setting `voters`, most of them have been replaced for good.
+    pub(crate) fn absent_standbys(&self) -> impl Iterator<Item = MemberId> {
+        let has_run =
+            |member| self.membership.contacts.get(member).is_some_and(|known| !known.name.is_empty());
+        let absent = self.peers.iter().filter(|peer| self.votes.count.is_some() && !peer.is_connected);
+        absent
+            .filter(move |peer| !self.membership.is_voter(peer.member) && has_run(&peer.member))
+            .map(|peer| peer.member)
+    }
+
+    /// Name of a member; its id if it has no name.
+    pub(crate) fn name_of(&self, member: MemberId) -> String {
+        match self.membership.contacts.get(&member).map(|addresses| addresses.name.as_str()) {
+            None | Some("") => member.to_string(),
+            Some(name) => name.to_owned(),
+        }
+    }
+}
+
+/// Status of another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PeerStatus {
+    pub(crate) member: MemberId,
+    pub(crate) is_connected: bool,
+    /// Version of the protocol on the last connection to the member; 0 if there has been none.
+    pub(crate) version: u16,
+    /// Its last connection, if it runs, but a connection was refused.
+    pub(crate) refused: Option<RefusedConnection>,
+    /// Log index up to which the member has acknowledged entries. Only the leader knows it.
+    pub(crate) matched: Option<LogIndex>,
+    /// Whether the member lacks many entries.
+    pub(crate) is_lagging: bool,
+    /// Reason why its log has no space for data, if it has reported one.
+    pub(crate) why_full: Option<String>,
+}
+
+impl PeerStatus {
+    /// Status of a member before the driver has published one.
+    pub(super) fn unconnected(member: MemberId) -> Self {
+        Self {
+            member,
+            is_connected: false,
+            version: 0,
+            refused: None,
+            matched: None,
+            is_lagging: false,
+            why_full: None,
+        }
+    }
+}
+
+/// The newest status, shared by the driver and its readers. Values that change with each request are atomics,
+/// so that publishing them wakes no reader.
+#[derive(Debug)]
+pub(crate) struct SharedStatus {
+    cluster: Mutex<ClusterStatus>,
+    changed: Condvar,
+    /// Number of ticks in which this member has received entries or a snapshot.
+    progress: AtomicUsize,
+    pending_requests: AtomicUsize,
+    log_bytes: AtomicU64,
+    applied: AtomicU64,
+    applied_term: AtomicU64,
+    committed: AtomicU64,
+    snapshot: AtomicU64,
+    snapshot_term: AtomicU64,
+    is_taking_snapshot: AtomicBool,
+    /// Log time minus this member's clock, in milliseconds. Negative values wrap around.
+    log_time_offset: AtomicU64,
+}
+
+impl SharedStatus {
+    pub(super) fn new(cluster: ClusterStatus) -> Self {
+        Self {
+            cluster: Mutex::new(cluster),
+            changed: Condvar::new(),
+            progress: AtomicUsize::new(0),
+            pending_requests: AtomicUsize::new(0),
+            log_bytes: AtomicU64::new(0),
+            applied: AtomicU64::new(0),
+            applied_term: AtomicU64::new(0),
+            committed: AtomicU64::new(0),
+            snapshot: AtomicU64::new(0),
+            snapshot_term: AtomicU64::new(0),
+            is_taking_snapshot: AtomicBool::new(false),
+            log_time_offset: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn get(&self) -> ClusterStatus {
+        self.cluster.lock().clone()
+    }
+
+    /// Reads the status without a copy. The driver may wait meanwhile.
+    pub(super) fn lock(&self) -> parking_lot::MutexGuard<'_, ClusterStatus> {
+        self.cluster.lock()
+    }
+
+    /// Changes the status, and wakes the threads that wait for a change.
+    pub(super) fn update(&self, update: impl FnOnce(&mut ClusterStatus)) {
+        let mut cluster = self.cluster.lock();
+        let before = (cluster.leader, cluster.term);
+        update(&mut cluster);
+        cluster.published = Clock::instant();
+        if before != (cluster.leader, cluster.term) {
+            cluster.leader_since = Clock::instant();
+        }
+        drop(cluster);
+        self.changed.notify_all();
+    }
+
+    /// Waits until `condition` holds. Returns false if it does not hold at `deadline`.
+    pub(crate) fn wait_for(&self, deadline: Instant, condition: impl Fn(&ClusterStatus) -> bool) -> bool {
+        let mut cluster = self.cluster.lock();
+        while !condition(&cluster) {
+            if self.changed.wait_until(&mut cluster, deadline).timed_out() {
+                return condition(&cluster);
+            }
+        }
+        true
+    }
+
+    pub(super) fn set_counters(&self, pending_requests: usize, replica: &Replica) {
+        self.pending_requests.store(pending_requests, Ordering::Relaxed);
+        self.log_bytes.store(replica.log_bytes(), Ordering::Relaxed);
+        self.committed.store(replica.raft().committed().get(), Ordering::Relaxed);
+        self.is_taking_snapshot.store(replica.is_taking_snapshot(), Ordering::Relaxed);
+        let EntryId { term, index } = replica.last_snapshot();
+        self.snapshot.store(index.get(), Ordering::Relaxed);
+        self.snapshot_term.store(term.get(), Ordering::Relaxed);
+    }
+
+    /// Offers URLs that the member publishes, unless its config has any.
+    #[cfg(feature = "http")]
+    pub(crate) fn offer_client_urls(&self, urls: Vec<String>) {
+        self.cluster.lock().offered_client_urls = urls;
+    }
+
+    /// Returns the URLs that were offered since the last call.
+    pub(super) fn take_offered_client_urls(&self) -> Vec<String> {
+        std::mem::take(&mut self.cluster.lock().offered_client_urls)
+    }
+
+    pub(super) fn note_progress(&self) {
+        self.progress.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Number of calls of [`SharedStatus::note_progress`].
+    pub(super) fn progress(&self) -> usize {
+        self.progress.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_applied(&self, applied: EntryId) {
+        self.applied.store(applied.index.get(), Ordering::Relaxed);
+        self.applied_term.store(applied.term.get(), Ordering::Relaxed);
+    }
+
+    /// Stores the current log time, as an offset from `clock`.
+    pub(super) fn set_log_time(&self, clock: &Clock, log_time: Timestamp) {
+        let offset = log_time.get().wrapping_sub(clock.now().get());
+        self.log_time_offset.store(offset, Ordering::Relaxed);
+    }
+
+    pub(super) fn log_time(&self, clock: &Clock) -> Timestamp {
+        Timestamp::new(clock.now().get().wrapping_add(self.log_time_offset.load(Ordering::Relaxed)))
+    }
+
+    pub(crate) fn pending_requests(&self) -> usize {
+        self.pending_requests.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.log_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn applied(&self) -> EntryId {
+        EntryId {
+            index: LogIndex::new(self.applied.load(Ordering::Relaxed)),
+            term: Term::new(self.applied_term.load(Ordering::Relaxed)),
+        }
+    }
+
+    pub(crate) fn committed(&self) -> LogIndex {
+        LogIndex::new(self.committed.load(Ordering::Relaxed))
+    }
+
+    /// Last entry that the newest snapshot covers.
+    pub(crate) fn snapshot(&self) -> EntryId {
+        EntryId {
+            index: LogIndex::new(self.snapshot.load(Ordering::Relaxed)),
+            term: Term::new(self.snapshot_term.load(Ordering::Relaxed)),
+        }
+    }
+
+    pub(crate) fn is_taking_snapshot(&self) -> bool {
+        self.is_taking_snapshot.load(Ordering::Relaxed)
+    }
+}

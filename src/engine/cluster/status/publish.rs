@@ -1,0 +1,156 @@
+//! The driver publishes the status of its member and of the peers after each turn.
+
+use std::sync::Arc;
+
+use super::PeerStatus;
+use super::health::LAG_ENTRIES_MAX;
+use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::{LogIndex, MemberId, Term};
+use crate::base::problem::{Problem, ProblemKind};
+use crate::consensus::raft::Role;
+use crate::engine::cluster::driver::local::Local;
+
+/// Problem of a member that other members refuse, because they have seen a newer process of it.
+const LATER_BOOT: &str = "other members refuse this process, because they have seen a newer one of this member: a \
+                          server runs with a copy of the data directory; stop this process, and do not start it again";
+
+/// Part of the status whose change is published at once. The rest is published at each tick.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct PublishedState {
+    role: Role,
+    term: Term,
+    leader: Option<MemberId>,
+    membership: LogIndex,
+    is_membership_committed: bool,
+    is_membership_applied: bool,
+    has_failed: bool,
+}
+
+/// Memory of what was published last.
+#[derive(Default)]
+pub(crate) struct Publisher {
+    published: Option<PublishedState>,
+    #[cfg(feature = "tracing")]
+    reported: crate::base::problem::ReportedProblems,
+}
+
+impl Publisher {
+    /// Lets the next call publish everything, as for a new member.
+    pub(crate) fn publish_all_again(&mut self) {
+        self.published = None;
+    }
+
+    /// Publishes the status: counters always, the rest at each tick and when [`PublishedState`] has changed.
+    pub(crate) fn publish(&mut self, local: &mut Local, is_tick: bool) {
+        let raft = local.replica.raft();
+        let new = PublishedState {
+            role: raft.role(),
+            term: raft.hard_state().term,
+            leader: raft.leader(),
+            membership: raft.membership_index(),
+            is_membership_committed: raft.committed() >= raft.membership_index(),
+            is_membership_applied: raft.applied().index >= raft.membership_index(),
+            has_failed: local.replica.failure().is_some(),
+        };
+        let now = local.clock.read();
+        local.status.set_log_time(&local.clock, local.replica.log_time(now));
+        local.status.set_counters(local.requests.len(), &local.replica);
+        if self.published == Some(new) && !is_tick {
+            return;
+        }
+        let before = self.published.replace(new);
+        let has_new_membership = before.is_none_or(|before| before.membership != new.membership);
+        if has_new_membership || before.is_some_and(|before| !before.is_membership_applied) {
+            local.set_peers();
+        }
+        let has_leader_changed = before.is_none_or(|before| before.leader != new.leader);
+        if has_leader_changed {
+            local.health.forget_clocks();
+        }
+        let raft = local.replica.raft();
+        local.standing.forked_members.retain(|member| raft.membership().contains(*member));
+        let has_new_leader = new.leader.is_some() && has_leader_changed;
+        let (peers, mut problems) = (peer_statuses(local), local.health.problems(now.running));
+        if local.endpoint.has_later_boot() {
+            problems.push(Problem::new(ProblemKind::LaterBoot, LATER_BOOT));
+        }
+        problems.extend(snapshot_problems(local));
+        problems.extend(fork_problems(local));
+        let (why_full, refusal) = (local.replica.space_report().full.clone(), local.replica.why_read_only());
+        let traffic = local.stats.traffic(now.running);
+        local.status.update(|status| {
+            (status.role, status.term, status.leader) = (new.role, new.term, new.leader);
+            status.membership_index = new.membership;
+            status.is_membership_committed = new.is_membership_committed;
+            if has_new_membership {
+                status.membership = Arc::new(raft.membership().clone());
+            }
+            (status.peers, status.problems) = (peers, problems);
+            status.bootstrap_waiting_for = raft.bootstrap_waiting_for();
+            status.waiting.clone_from(&local.standing.waiting);
+            status.votes = local.votes.status(raft);
+            status.traffic = Arc::new(traffic);
+            (status.syncs, status.commits) = (local.health.syncs, local.health.commits);
+            (status.why_full, status.refusal) = (why_full, refusal);
+            status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
+            status.leader_changes += u64::from(has_new_leader);
+        });
+        #[cfg(feature = "tracing")]
+        self.reported.update(local.status.get().problems(local.replica.identity().member));
+        if has_new_leader {
+            local.requests.resume();
+        }
+    }
+}
+
+/// Reports the loss of writes that only a forked member has, until that member is replaced or removed.
+fn fork_problems(local: &Local) -> Vec<Problem> {
+    if local.has_stopped() {
+        return Vec::new();
+    }
+    let members = &local.replica.raft().membership().contacts;
+    let problem_of = |member: &MemberId| {
+        let name = &members.get(member)?.name;
+        let text = format!(
+            "acknowledged writes may be lost: member {name} has writes that this member lacks, because a member went back \
+             to an old copy of its disk; read them there with `spinney export --all --data-dir DIR /`, then replace {name}"
+        );
+        Some(Problem::new(ProblemKind::PeerForked, text).about(member))
+    };
+    local.standing.forked_members.iter().filter_map(problem_of).collect()
+}
+
+/// Problems of members that need a snapshot, and have published an address where they cannot be reached.
+fn snapshot_problems(local: &Local) -> Vec<Problem> {
+    let (raft, snapshot) = (local.replica.raft(), local.replica.last_snapshot().index);
+    let problem_of = |(&member, addresses): (&MemberId, &MemberAddresses)| {
+        let needs_snapshot = raft.matched(member).is_some_and(|matched| matched < snapshot);
+        let error = local.endpoint.bulk_error(member).filter(|_| needs_snapshot)?;
+        let name = &addresses.name;
+        let text = format!(
+            "member {name} needs a snapshot, but cannot be reached at its address, {error}: restart it with one \
+             where it listens (setting `advertise`)"
+        );
+        Some(Problem::new(ProblemKind::SnapshotUndeliverable, text).about(member))
+    };
+    let members = raft.membership().contacts.iter();
+    members.filter(|(member, _)| local.sessions.contains_key(member)).filter_map(problem_of).collect()
+}
+
+fn peer_statuses(local: &Local) -> Vec<PeerStatus> {
+    let raft = local.replica.raft();
+    let status_of = |member| {
+        let (is_connected, matched) = (local.sessions.contains_key(&member), raft.matched(member));
+        PeerStatus {
+            member,
+            is_connected,
+            version: local.versions.get(&member).copied().unwrap_or_default(),
+            refused: if is_connected { None } else { local.endpoint.refused_connection(member) },
+            matched,
+            is_lagging: matched
+                .is_some_and(|matched| raft.last().index.get() > matched.get() + LAG_ENTRIES_MAX),
+            why_full: local.replica.why_full(member).map(str::to_owned),
+        }
+    };
+    raft.membership().members().filter(|member| *member != raft.id()).map(status_of).collect()
+}

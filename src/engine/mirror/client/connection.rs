@@ -1,0 +1,359 @@
+//! Connections to members: the socket, the upgrade from HTTP, and frames.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+#[cfg(unix)]
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{Address, Attempt, Greeting, Setback};
+use crate::base::model::redact::Redacted;
+use crate::engine::Clock;
+use crate::engine::mirror::protocol::{
+    self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE, UPGRADE_1,
+};
+use crate::error::excerpt;
+#[cfg(feature = "connect-tls")]
+use crate::tls::mirror::{ClientTls, TlsStream};
+
+/// Maximum size of the head of an HTTP response.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// Size of one read.
+const READ_BYTES: usize = 16 << 10;
+
+/// Route that each version of Spinney has, and that etcd lacks.
+const PATH_OF_ALL_VERSIONS: &str = "/spinney/v1/txn";
+
+/// Credentials for members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Credentials {
+    /// Name and password.
+    pub(crate) user: Option<(String, Redacted<String>)>,
+    #[cfg(feature = "connect-tls")]
+    pub(crate) tls: Option<ClientTls>,
+}
+
+impl Credentials {
+    /// Returns the end of a message about a missing right. It tells a mirror without a password which user it has.
+    fn hint(&self) -> &'static str {
+        if self.user.is_some() {
+            return "";
+        }
+        #[cfg(feature = "connect-tls")]
+        if self.tls.as_ref().is_some_and(ClientTls::has_certificate) {
+            return "; with `--client-cert-auth`, the user of this mirror is the common name of its certificate";
+        }
+        "; this mirror is a guest: set a user with `Connector::user`"
+    }
+
+    pub(crate) fn has_tls(&self) -> bool {
+        #[cfg(feature = "connect-tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "connect-tls"))]
+        false
+    }
+}
+
+/// Socket. One thread reads from it, and another writes to a clone.
+#[derive(Clone)]
+pub(super) enum Socket {
+    Tcp(Arc<TcpStream>),
+    #[cfg(unix)]
+    Unix(Arc<UnixStream>),
+    #[cfg(feature = "connect-tls")]
+    Tls(TlsStream),
+}
+
+/// Makes a call on the socket of the operating system. With TLS, the stream can get another call.
+macro_rules! with_raw {
+    ($self:expr, $raw:ident => $call:expr) => {
+        with_raw!($self, $raw => $call, tls => {
+            let $raw = tls.socket();
+            $call
+        })
+    };
+    ($self:expr, $raw:ident => $call:expr, $tls:ident => $encrypted:expr) => {
+        match $self {
+            Socket::Tcp($raw) => $call,
+            #[cfg(unix)]
+            Socket::Unix($raw) => $call,
+            #[cfg(feature = "connect-tls")]
+            Socket::Tls($tls) => $encrypted,
+        }
+    };
+}
+
+/// Reading side of a connection.
+pub(super) struct Connection {
+    pub(super) socket: Socket,
+    /// Received bytes, of which the first `decoded` are used up.
+    buffer: Vec<u8>,
+    decoded: usize,
+}
+
+impl Connection {
+    /// Connects, upgrades, and exchanges the first frames. `on_socket` gets the socket before the wait for the member.
+    pub(super) fn open(
+        attempt: &Attempt,
+        credentials: &Credentials,
+        on_socket: impl FnOnce(&Socket),
+    ) -> Result<(Self, Greeting), Setback> {
+        let Attempt { timeout, hello, .. } = attempt;
+        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}, {UPGRADE_1}\r\n");
+        if let Some((user, password)) = &credentials.user {
+            headers +=
+                &format!("Authorization: Basic {}\r\n", base64(format!("{user}:{}", password.0).as_bytes()));
+        }
+        let (mut connection, status) = Self::get(attempt, credentials, PATH, &headers, on_socket)?;
+        if status != 101 {
+            return Err(refusal(status, attempt, credentials));
+        }
+        let is_old_member = !has_chosen(&connection.buffer[..connection.decoded], UPGRADE);
+        let mut bytes = Vec::new();
+        protocol::encode(&ToMember::Hello(hello.clone()), &mut bytes)
+            .map_err(|error| Setback::Unfit(error.to_string()))?;
+        connection.socket.write_all(&bytes)?;
+        let deadline = Clock::deadline(*timeout + Duration::from_millis(hello.timeout_ms));
+        let mut lineage = None;
+        loop {
+            match connection.next_frame(HELLO_BYTES_MAX)? {
+                None => connection.receive_until(deadline)?,
+                Some(ToMirror::Lineage(named)) => lineage = Some(named),
+                Some(ToMirror::Welcome(welcome)) => {
+                    with_raw!(&connection.socket, raw => raw.set_read_timeout(None))?;
+                    with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(PROGRESS_TIMEOUT)))?;
+                    return Ok((connection, Greeting { welcome, lineage, is_old_member }));
+                }
+                Some(ToMirror::Goodbye(reason)) => {
+                    return Err(match reason.into() {
+                        Setback::Unauthorized(why) => Setback::Unauthorized(why + credentials.hint()),
+                        setback => setback,
+                    });
+                }
+                Some(_) => return Err(Setback::Unfit("it has not begun with a welcome".to_owned())),
+            }
+        }
+    }
+
+    /// Sends a request on a new connection. Returns the status, after the head of the response.
+    fn get(
+        attempt: &Attempt,
+        credentials: &Credentials,
+        path: &str,
+        headers: &str,
+        on_socket: impl FnOnce(&Socket),
+    ) -> Result<(Self, u16), Setback> {
+        let mut socket = Socket::connect(&attempt.address, credentials, attempt.timeout)?;
+        on_socket(&socket);
+        let host = attempt.address.authority();
+        socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes())?;
+        let mut connection = Self { socket, buffer: Vec::new(), decoded: 0 };
+        let deadline = Clock::deadline(attempt.timeout);
+        loop {
+            connection.receive_until(deadline).map_err(|setback| match setback {
+                // The port for peers closes the connection without a word, but so does a member that stops.
+                Setback::Passing(why) => Setback::Passing(format!(
+                    "{why}, without a response: is it running, and is this the port for clients?"
+                )),
+                setback => setback,
+            })?;
+            let received = &connection.buffer;
+            let is_http = received.iter().zip(b"HTTP/1.").all(|(one, other)| one == other);
+            let end = received.windows(4).position(|window| window == b"\r\n\r\n");
+            if is_http && end.is_none() && received.len() < HEAD_BYTES_MAX {
+                continue;
+            }
+            let status = received.get(9..12).and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+            let (true, Some(end), Some(status)) = (is_http, end, status) else {
+                let why = "it does not answer in HTTP: check the scheme, and use the port for clients, not for peers";
+                return Err(Setback::Unfit(why.to_owned()));
+            };
+            connection.decoded = end + 4;
+            return Ok((connection, status));
+        }
+    }
+
+    /// Returns the next frame of those that were received.
+    pub(super) fn next_frame(&mut self, limit: usize) -> Result<Option<ToMirror>, Setback> {
+        let decoded = protocol::decode(&self.buffer[self.decoded..], limit);
+        let decoded = decoded.map_err(|error| Setback::Invalid(error.to_string()))?;
+        Ok(decoded.map(|(frame, bytes)| {
+            self.decoded += bytes;
+            frame
+        }))
+    }
+
+    /// Whether bytes are left after [`Connection::next_frame`] has returned all complete frames.
+    pub(super) fn has_partial_frame(&self) -> bool {
+        self.buffer.len() > self.decoded
+    }
+
+    /// Waits for more bytes.
+    pub(super) fn receive(&mut self) -> Result<(), Setback> {
+        if self.decoded > 0 {
+            self.buffer.drain(..std::mem::take(&mut self.decoded));
+            self.buffer.shrink_to(8 * READ_BYTES);
+        }
+        let mut bytes = [0; READ_BYTES];
+        loop {
+            match self.socket.read(&mut bytes) {
+                Ok(0) => return Err(Setback::Passing("it has closed the connection".to_owned())),
+                Ok(count) => {
+                    self.buffer.extend_from_slice(&bytes[..count]);
+                    return Ok(());
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    fn receive_until(&mut self, deadline: Instant) -> Result<(), Setback> {
+        let left = Some(Clock::until(deadline)).filter(|left| !left.is_zero());
+        let left = left.ok_or_else(|| io::Error::from(ErrorKind::TimedOut))?;
+        with_raw!(&self.socket, raw => raw.set_read_timeout(Some(left)))?;
+        self.receive()
+    }
+}
+
+/// Whether the `head` of a response names `protocol` in its header `Upgrade`.
+fn has_chosen(head: &[u8], protocol: &str) -> bool {
+    let head = String::from_utf8_lossy(head);
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    headers.any(|(name, value)| name.eq_ignore_ascii_case("upgrade") && value.trim() == protocol)
+}
+
+/// Explains an HTTP status other than 101.
+fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Setback {
+    let (address, unfit) = (&attempt.address, |why: &str| Setback::Unfit(why.to_owned()));
+    match (status, &credentials.user) {
+        (401, Some((user, _))) => Setback::Unauthorized(format!(
+            "{address} does not accept user {:?} with this password: check `Connector::user`",
+            excerpt(user)
+        )),
+        (401, None) => {
+            Setback::Unauthorized(format!("{address} needs a user: set one with `Connector::user`"))
+        }
+        (404, _) => match Connection::get(attempt, credentials, PATH_OF_ALL_VERSIONS, "", |_| {}) {
+            Ok((_, 404)) => {
+                unfit("it is etcd or another server, and only Spinney serves mirrors: use `spinney serve`")
+            }
+            _ => Setback::TooOld,
+        },
+        (426, _) => {
+            unfit("it does not know this mirror's version of the protocol: upgrade the older of the two")
+        }
+        (400, _) if !address.has_tls() => {
+            unfit("it answers with status 400: if it expects TLS, use `https://`")
+        }
+        (501, _) => unfit(
+            "it cannot upgrade the connection: connect to a member, or to a proxy that passes upgrades and has no `--readonly`",
+        ),
+        (502 | 503, _) => Setback::Passing(format!(
+            "it answers with status {status}: it is overloaded, or a proxy that reaches no member"
+        )),
+        (408 | 429 | 500.., _) => Setback::Passing(format!("it answers with status {status}")),
+        _ => Setback::Unfit(format!("it answers with status {status}: check that the URL is a member's")),
+    }
+}
+
+impl Socket {
+    /// Connects. Each write has `timeout`, too.
+    #[cfg_attr(
+        not(feature = "connect-tls"),
+        allow(unused_variables, reason = "only TLS needs credentials here")
+    )]
+    fn connect(address: &Address, credentials: &Credentials, timeout: Duration) -> io::Result<Self> {
+        let (host, port) = match address {
+            Address::Tcp { host, port, .. } => (host, *port),
+            #[cfg(not(unix))]
+            Address::Unix(_) => return Err(ErrorKind::Unsupported.into()),
+            #[cfg(unix)]
+            Address::Unix(path) => {
+                let stream = crate::base::os::calls::connect_unix(path, timeout)?;
+                return Ok(Self::Unix(Arc::new(stream)));
+            }
+        };
+        let stream = connect_tcp(host, port, timeout)?;
+        #[cfg(feature = "connect-tls")]
+        if let Some(tls) = credentials.tls.as_ref().filter(|_| address.has_tls()) {
+            return tls.connect(host, stream).map(Self::Tls);
+        }
+        Ok(Self::Tcp(Arc::new(stream)))
+    }
+
+    /// Ends the connection for all clones. A thread that reads or writes returns.
+    pub(super) fn shut_down(&self, how: Shutdown) {
+        let _ = with_raw!(self, raw => raw.shutdown(how));
+    }
+}
+
+/// Resolves `host` anew, and tries its addresses.
+fn connect_tcp(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
+    let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
+    // One name can stand for all members, and their mirrors must spread.
+    let random = RandomState::new();
+    addresses.sort_by_key(|address| random.hash_one(address));
+    let mut result = Err(io::Error::other("the name has no address"));
+    for address in addresses {
+        result = result.or_else(|_| TcpStream::connect_timeout(&address, timeout));
+    }
+    let stream = result?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    Ok(stream)
+}
+
+impl Read for Socket {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        with_raw!(self, raw => (&**raw).read(bytes), tls => tls.read(bytes))
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        with_raw!(self, raw => (&**raw).write(bytes), tls => tls.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl From<io::Error> for Setback {
+    fn from(error: io::Error) -> Self {
+        Self::Passing(match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".to_owned(),
+            // TLS has refused a certificate.
+            ErrorKind::InvalidData => return Self::Unfit(error.to_string()),
+            _ => error.to_string(),
+        })
+    }
+}
+
+/// Encodes `bytes` as in RFC 4648, with padding.
+fn base64(bytes: &[u8]) -> String {
+    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let mut text = String::new();
+    for group in bytes.chunks(3) {
+        let bits =
+            group.iter().zip([16, 8, 0]).fold(0, |bits, (&byte, shift)| bits | usize::from(byte) << shift);
+        let digit =
+            |at: usize| if at <= group.len() { DIGITS[bits >> (18 - 6 * at) & 63].into() } else { '=' };
+        text.extend((0..4).map(digit));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn base64_is_that_of_the_standard() {
+        let encoded = [&b""[..], b"f", b"fo", b"foo", b"foob", b"\xfb\xff\xfe"].map(super::base64);
+        assert_eq!(encoded, ["", "Zg==", "Zm8=", "Zm9v", "Zm9vYg==", "+//+"]);
+    }
+}

@@ -1,0 +1,110 @@
+//! Runs the session's attempts to connect. Each has a short-lived thread, because resolving and connecting block.
+
+use std::net::Shutdown;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use super::connection::{Connection, Socket};
+use super::search::URGENT_PARALLEL_MAX;
+use super::{Attempt, Inner, MirrorEngine, Setback};
+use crate::base::model::ids::millis;
+use crate::base::os::threads::spawn;
+use crate::engine::mirror::protocol::ConnectionId;
+
+/// Maximum number of these threads. It exceeds the number of attempts, because the thread of a cancelled attempt cannot
+/// be interrupted before it has a socket.
+const THREADS_MAX: usize = 4 * URGENT_PARALLEL_MAX;
+
+/// The thread of one attempt.
+pub(super) struct Dialer {
+    id: ConnectionId,
+    /// The socket while the thread waits for the member. Shutting it down ends the wait.
+    socket: Option<Socket>,
+    /// Whether the session has the result, so that the thread blocks no more.
+    pub(super) is_done: bool,
+    pub(super) thread: JoinHandle<()>,
+}
+
+impl Inner {
+    /// Closes the connection and the attempts that the session has given up, so that their threads and members stop
+    /// working on them.
+    pub(super) fn close_unwanted_sockets(&mut self) {
+        if self.session.connection().is_none() {
+            self.accepted = None;
+            if let Some(socket) = self.socket.take() {
+                socket.shut_down(Shutdown::Both);
+            }
+        }
+        self.dialers.retain(|dialer| !dialer.thread.is_finished());
+        for dialer in &mut self.dialers {
+            if !self.session.awaits_attempt(dialer.id)
+                && let Some(socket) = dialer.socket.take()
+            {
+                socket.shut_down(Shutdown::Both);
+            }
+        }
+    }
+
+    fn dialer_mut(&mut self, id: ConnectionId) -> Option<&mut Dialer> {
+        self.dialers.iter_mut().find(|dialer| dialer.id == id)
+    }
+}
+
+impl MirrorEngine {
+    /// Starts the attempts that are due.
+    pub(super) fn start_attempts(self: &Arc<Self>, inner: &mut Inner, now: Duration) {
+        while let Some(attempt) = inner.session.attempt(now) {
+            let started = if inner.dialers.len() < THREADS_MAX {
+                let engine = Arc::clone(self);
+                let attempt = attempt.clone();
+                spawn("spinney-dial", move || engine.dial(attempt))
+                    .map_err(|error| format!("cannot start a thread to connect: {error}"))
+            } else {
+                Err("earlier attempts to connect still hang: check the name server".to_owned())
+            };
+            match started {
+                Ok(thread) => {
+                    let id = attempt.hello.connection;
+                    inner.dialers.push(Dialer { id, socket: None, is_done: false, thread });
+                }
+                Err(why) => _ = inner.session.attempted(now, attempt, Err(Setback::Passing(why))),
+            }
+        }
+    }
+
+    /// Runs one attempt. If the session accepts the member, passes the connection to the reader.
+    fn dial(&self, mut attempt: Attempt) {
+        // A member without a leader must answer before `connect` gives up.
+        attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
+
+        let id = attempt.hello.connection;
+        let result = Connection::open(&attempt, &self.config.credentials, |socket| {
+            self.step(|inner, _| {
+                if let Some(dialer) = inner.dialer_mut(id) {
+                    dialer.socket = Some(socket.clone());
+                }
+            });
+        });
+
+        let has_failed = self.step(|inner, now| {
+            if let Some(dialer) = inner.dialer_mut(id) {
+                dialer.socket = None;
+                dialer.is_done = true;
+            }
+            match result {
+                Ok((connection, greeting)) => {
+                    if inner.session.attempted(now, attempt, Ok(greeting)) {
+                        inner.socket = Some(connection.socket.clone());
+                        inner.accepted = Some((id, connection));
+                    }
+                }
+                Err(setback) => _ = inner.session.attempted(now, attempt, Err(setback)),
+            }
+            inner.session.connection().is_none() && !inner.session.has_ended()
+        });
+        if has_failed {
+            self.trace_problems();
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! `/v2/auth`: users and roles, as in etcd's v2 API. Authorization is disabled by default.
+//!
+//! ```text
+//!   request ─► access: enabled? ─► user and password ─► roles: patterns of keys
+//!   /v2/auth/… ─► users, roles, enable ─► registry ─► the store, in a directory that no client can access
+//! ```
+//! Users and roles are JSON values in the store, so they are replicated and part of backups. Passwords are
+//! stored as Argon2 hashes; [`passwords`](crate::http::auth::passwords) verifies them.
+
+mod access;
+mod enable;
+mod failure;
+pub(crate) mod passwords;
+mod record;
+mod registry;
+mod roles;
+#[cfg(feature = "v3")]
+pub(in crate::http) mod token;
+mod turns;
+mod users;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+
+use super::context::ApiContext;
+use crate::compat::json_reader::{FromJson, JsonValue};
+use crate::http::transport::request_body::BodyError;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+#[cfg(feature = "ui")]
+pub(super) use access::whoami;
+pub(in crate::http) use access::{KeyRights, WriteRights, authorize, describe_sender, is_root};
+use failure::Failure;
+
+/// Resource below `/v2/auth`.
+enum AuthResource<'a> {
+    Enable,
+    Users,
+    User(&'a [u8]),
+    Roles,
+    Role(&'a [u8]),
+}
+
+impl<'a> AuthResource<'a> {
+    /// Parses the path after `/v2/auth`. Returns `None` for a path without a resource.
+    fn parse(path: &'a [u8]) -> Option<Result<Self, ApiResponse>> {
+        if path == b"/enable" {
+            return Some(Ok(Self::Enable));
+        }
+        let (one, all): (fn(&'a [u8]) -> Self, Self) =
+            if path.starts_with(b"/users") { (Self::User, Self::Users) } else { (Self::Role, Self::Roles) };
+        let rest = path.strip_prefix(b"/users").or_else(|| path.strip_prefix(b"/roles"))?;
+        let Some(name) = rest.strip_prefix(b"/") else {
+            return rest.is_empty().then_some(Ok(all));
+        };
+        let name = name.strip_suffix(b"/").unwrap_or(name);
+        Some(match name {
+            b"" => Ok(all),
+            name if name.contains(&b'/') => Err(response::message(StatusCode::BAD_REQUEST, "Invalid path")),
+            name => Ok(one(name)),
+        })
+    }
+
+    fn methods(&self) -> &'static str {
+        match self {
+            Self::Users | Self::Roles => "GET",
+            Self::Enable | Self::User(_) | Self::Role(_) => "GET,PUT,DELETE",
+        }
+    }
+}
+
+/// Handles a request to `/v2/auth`. `path` is the rest of its path.
+pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], body: &mut Body) -> ApiResponse {
+    let resource = match AuthResource::parse(path) {
+        None => return response::not_found(),
+        Some(Err(response)) => return response,
+        Some(Ok(resource)) => resource,
+    };
+    if let Some(response) = response::unless_allowed(&parts.method, resource.methods()) {
+        return response;
+    }
+    let is_public = matches!(resource, AuthResource::Enable) && parts.method == Method::GET;
+    if !is_public && !is_root(context, parts).await {
+        return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
+    }
+    let result = match resource {
+        AuthResource::Enable => enable::handle(context, &parts.method).await,
+        AuthResource::Users => users::list(context),
+        AuthResource::Roles => roles::list(context),
+        AuthResource::User(name) => users::handle(context, &parts.method, name, body).await,
+        AuthResource::Role(name) => roles::handle(context, &parts.method, name, body).await,
+    };
+    let mut response = result.unwrap_or_else(Failure::into_response);
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+/// Reads a user or a role from the body of a request.
+async fn read_json<T: FromJson + Default>(context: &ApiContext, body: &mut Body) -> Result<T, Failure> {
+    let invalid = || Failure::new(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
+    let body = context.read_body(body).await.map_err(|error| match error {
+        BodyError::TooLarge { .. } | BodyError::BuffersFull => {
+            Failure::new(error.status(), context.name_settings(&error.to_string()))
+        }
+        _ => invalid(),
+    })?;
+    // etcd ignores everything after the first value.
+    let json = JsonValue::parse_first(&body).map_err(|_| invalid())?;
+    let mut value = T::default();
+    value.unmarshal(&json).map_err(|_| invalid())?;
+    Ok(value)
+}
+
+/// Creates a response with JSON and a line feed, as Go's JSON encoder writes it.
+fn json_line(status: StatusCode, mut body: Vec<u8>) -> ApiResponse {
+    body.push(b'\n');
+    response::json(status, body)
+}

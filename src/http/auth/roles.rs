@@ -1,0 +1,79 @@
+//! `/v2/auth/roles`: lists, creates, changes and removes roles.
+
+use axum::body::Body;
+use axum::http::{Method, StatusCode};
+
+use super::failure::Failure;
+use super::record::{ROOT, Role};
+use super::registry::{RecordKind, Registry};
+use super::{json_line, read_json};
+use crate::http::context::ApiContext;
+use crate::http::transport::response::{self, ApiResponse};
+
+/// Lists all roles, sorted by name. The role `root` always exists.
+pub(super) fn list(context: &ApiContext) -> Result<ApiResponse, Failure> {
+    let registry = Registry(context.store());
+    let mut names = registry.names(RecordKind::Roles);
+    names.push(ROOT.as_bytes().to_vec());
+    names.sort_unstable();
+    let roles = names.iter().filter_map(|name| registry.role(name)).map(|role| role.record.to_json());
+    let roles: Vec<Vec<u8>> = roles.collect();
+    let list = [b"{\"roles\":[", &*roles.join(&b','), b"]}"].concat();
+    Ok(json_line(StatusCode::OK, list))
+}
+
+/// Handles a request to the role called `name`.
+pub(super) async fn handle(
+    context: &ApiContext,
+    method: &Method,
+    name: &[u8],
+    body: &mut Body,
+) -> Result<ApiResponse, Failure> {
+    match *method {
+        Method::GET => {
+            let role = Registry(context.store()).role(name).ok_or_else(|| RecordKind::Roles.missing(name))?;
+            Ok(json_line(StatusCode::OK, role.record.to_json()))
+        }
+        Method::PUT => {
+            let role: Role = read_json(context, body).await?;
+            put(context, name, role).await
+        }
+        _ => {
+            check_not_root(name)?;
+            Registry(context.store()).remove(RecordKind::Roles, name).await?;
+            Ok(response::json(StatusCode::OK, ""))
+        }
+    }
+}
+
+/// Creates or updates a role. `requested` is the role in the body of the request.
+async fn put(context: &ApiContext, name: &[u8], requested: Role) -> Result<ApiResponse, Failure> {
+    if requested.role.as_bytes() != name {
+        let message = "Role JSON name does not match the name in the URL";
+        return Err(Failure::new(StatusCode::BAD_REQUEST, message));
+    }
+    let registry = Registry(context.store());
+    if !requested.is_update() {
+        check_not_root(name)?;
+        registry.add(RecordKind::Roles, name, &requested).await?;
+        return Ok(json_line(StatusCode::CREATED, requested.to_json()));
+    }
+    if requested.permissions.is_some() {
+        let message = "Role JSON contains both permissions and grant/revoke";
+        return Err(Failure::new(StatusCode::BAD_REQUEST, message));
+    }
+    check_not_root(name)?;
+    let role = registry
+        .update(RecordKind::Roles, name, || registry.role(name), |role| role.merge(&requested))
+        .await?;
+    Ok(json_line(StatusCode::OK, role.to_json()))
+}
+
+/// Refuses changes of the role `root`.
+fn check_not_root(name: &[u8]) -> Result<(), Failure> {
+    if name == ROOT.as_bytes() {
+        let message = "Cannot modify role root: is root role.";
+        return Err(Failure::auth(StatusCode::FORBIDDEN, message));
+    }
+    Ok(())
+}

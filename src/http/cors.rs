@@ -1,0 +1,182 @@
+//! CORS: web pages that may use the API.
+//!
+//! A browser lets a page send simple requests to any server, but hides the response unless the server allows
+//! the page's origin. So the response headers only protect reads. The server refuses writes by their `Origin`
+//! header, which the CORS layers of other crates do not do.
+
+use std::borrow::Cow;
+
+use axum::http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
+};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method};
+
+#[cfg(feature = "cli")]
+use crate::base::model::redact::without_password;
+
+const ANY: HeaderValue = HeaderValue::from_static("*");
+const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
+const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
+
+/// Web pages that may use the API from a browser. Other programs are not affected.
+///
+/// `Cors::default()` is [`Cors::Any`], as in etcd. That is wider than the default of
+/// [`Server::new`](crate::http::Server::new), which allows only the server's own origin.
+///
+/// ```
+/// use spinney::http::Cors;
+///
+/// let cors = Cors::Origins(vec!["https://example.com".to_owned(), "http://localhost:8080".to_owned()]);
+/// # let _ = cors;
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cors {
+    /// Pages of all origins. This is the default of etcd 3.4 and of `spinney serve`. It does not include
+    /// `/spinney/v1/snapshot`, which has the hashes of all passwords, or routes of later versions.
+    #[default]
+    Any,
+    /// Pages of these origins, and of the server's own. An origin is `scheme://host:port`, or `scheme://host`
+    /// for the default port.
+    Origins(Vec<String>),
+}
+
+impl Cors {
+    /// Parses a list of origins, separated by commas. `*` allows all origins.
+    #[cfg(feature = "cli")]
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let origins: Vec<_> = text.split(',').map(str::trim).filter(|origin| !origin.is_empty()).collect();
+        if origins.contains(&"*") {
+            return Ok(Self::Any);
+        }
+        let parse = |origin: &&str| {
+            let origin = origin.trim_end_matches('/');
+            match split(origin) {
+                Some((_, address)) if is_address(address) => Ok(origin.to_owned()),
+                _ => Err(format!(
+                    "{:?} should be scheme://host or scheme://host:port, such as https://app.example.com",
+                    without_password(origin)
+                )),
+            }
+        };
+        origins.iter().map(parse).collect::<Result<_, _>>().map(Self::Origins)
+    }
+
+    /// Whether a request is allowed. Pages of other origins may only read, unless their origin is listed.
+    pub(crate) fn allows(&self, request: &Parts) -> bool {
+        let (Self::Origins(_), Some(page)) = (self, request.headers.get(ORIGIN)) else { return true };
+        let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
+        is_read || self.is_listed(page) || is_own_origin(page, &request.headers)
+    }
+
+    /// Whether a request comes from a page of another origin that is not listed. Browsers add the certificates of
+    /// their users to such requests, too.
+    pub(crate) fn is_from_unlisted_page(&self, request: &HeaderMap) -> bool {
+        let is_listed = |page| *self != Self::Any && self.is_listed(page);
+        request.get(ORIGIN).is_some_and(|page| !is_listed(page) && !is_own_origin(page, request))
+    }
+
+    /// Adds the CORS headers to a response, if the page may use the API.
+    pub(crate) fn apply(&self, request: &HeaderMap, response: &mut HeaderMap) {
+        let origin = match self {
+            Self::Any => ANY,
+            Self::Origins(_) => {
+                let Some(page) = request.get(ORIGIN).filter(|page| self.is_listed(page)) else {
+                    return;
+                };
+                page.clone()
+            }
+        };
+        response.insert(ACCESS_CONTROL_ALLOW_METHODS, METHODS);
+        response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        response.insert(ACCESS_CONTROL_ALLOW_HEADERS, HEADERS);
+    }
+
+    fn is_listed(&self, page: &HeaderValue) -> bool {
+        let Self::Origins(origins) = self else { return true };
+        let Ok(page) = page.to_str() else { return false };
+        origins.iter().any(|origin| normalize(origin) == normalize(page))
+    }
+}
+
+/// Whether `origin` is the origin of this server, by the `Host` header.
+fn is_own_origin(origin: &HeaderValue, headers: &HeaderMap) -> bool {
+    let (Ok(origin), Some(Ok(host))) = (origin.to_str(), headers.get(HOST).map(HeaderValue::to_str)) else {
+        return false;
+    };
+    split(origin).is_some_and(|(scheme, _)| normalize(origin) == normalize(&format!("{scheme}://{host}")))
+}
+
+/// Splits an origin into scheme and address.
+fn split(origin: &str) -> Option<(&str, &str)> {
+    origin.split_once("://").filter(|(scheme, _)| !scheme.is_empty())
+}
+
+#[cfg(feature = "cli")]
+fn is_address(text: &str) -> bool {
+    let parsed = text.parse::<axum::http::uri::Authority>();
+    parsed.is_ok_and(|address| {
+        let host = address.host();
+        !host.is_empty() && !text.contains('@') && (host == text || address.port_u16().is_some())
+    })
+}
+
+/// Converts an origin to the form that browsers send: in lower case, without the default port.
+fn normalize(origin: &str) -> Cow<'_, str> {
+    let default_port = match split(origin) {
+        Some((scheme, _)) if scheme.eq_ignore_ascii_case("http") => ":80",
+        Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => ":443",
+        _ => "",
+    };
+    let origin = origin.trim_end_matches('/');
+    let origin = origin.strip_suffix(default_port).unwrap_or(origin);
+    if origin.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        return Cow::Owned(origin.to_ascii_lowercase());
+    }
+    Cow::Borrowed(origin)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::Request;
+
+    use super::*;
+
+    fn allows(cors: &Cors, method: &str, origin: &str) -> bool {
+        let request = Request::builder().method(method).header("Host", "here:2379").header("Origin", origin);
+        cors.allows(&request.body(()).unwrap().into_parts().0)
+    }
+
+    #[test]
+    fn pages_of_unlisted_origins_may_only_read() {
+        let cors = Cors::Origins(vec!["https://app.example:443".to_owned()]);
+        for (origin, may_write) in [
+            ("https://app.example", true),
+            ("https://APP.example", true),
+            ("http://here:2379", true),
+            ("http://here", false),
+            ("http://app.example", false),
+            ("https://app.example:8443", false),
+            ("null", false),
+        ] {
+            assert_eq!(allows(&cors, "PUT", origin), may_write, "{origin}");
+            assert!(allows(&cors, "GET", origin) && allows(&Cors::Any, "PUT", origin));
+        }
+    }
+
+    #[cfg(feature = "cli")]
+    #[test]
+    fn parses_lists_of_origins() {
+        let origins = |list: &[&str]| Ok(Cors::Origins(list.iter().map(|&one| one.to_owned()).collect()));
+        assert_eq!(
+            Cors::parse("https://a.example, http://b:1/"),
+            origins(&["https://a.example", "http://b:1"])
+        );
+        assert_eq!(Cors::parse("http://[::1]:80"), origins(&["http://[::1]:80"]));
+        assert_eq!((Cors::parse("http://a,*"), Cors::parse("")), (Ok(Cors::Any), origins(&[])));
+        for invalid in ["a.example", "https://", "https://a/b", "https://a:b", "https://u@a"] {
+            assert!(Cors::parse(invalid).is_err(), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! [`Login`]: the credentials of a connection, and the rights that they give after each change of users and roles.
+
+use std::task::{Context, Poll};
+
+use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Request};
+
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::error::Error;
+use crate::http::auth::{KeyRights, describe_sender};
+use crate::http::context::ApiContext;
+use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
+use crate::http::transport::connection::Client;
+use crate::state::watch::{Watch, WatchRequest};
+use crate::store::Store;
+
+/// Directory with the users, the roles, and the flag that enables them.
+const AUTH_DIRECTORY: &str = "/_spinney/auth";
+
+pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or has another password";
+
+/// Credentials and rights of a mirror.
+pub(super) struct Login {
+    /// Request with nothing but the credentials. The password is verified again if its user changes, or if
+    /// authentication is enabled later.
+    credentials: Box<Parts>,
+    rights: KeyRights,
+    /// Watch of the users and roles, from before `rights` were read.
+    changes: Watch,
+    /// Whether that watch had an event, or has ended.
+    has_changed: bool,
+}
+
+impl Login {
+    /// Returns `None` if the credentials of the request are wrong.
+    pub(super) async fn new(context: &ApiContext, request: &Parts) -> Option<Self> {
+        let changes = watch_users(context.store());
+        let rights = KeyRights::of(context, request).await?;
+        Some(Self { credentials: Box::new(credentials(request)), rights, changes, has_changed: false })
+    }
+
+    pub(super) fn rights(&self) -> &KeyRights {
+        &self.rights
+    }
+
+    /// Describes the user and the address of the mirror, for the log.
+    pub(super) fn describe(&self, context: &ApiContext) -> String {
+        describe_sender(context, &self.credentials)
+    }
+
+    /// Polls for a change of users or roles. It is also ready when the store is closed.
+    pub(super) fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.has_changed = self.has_changed || self.changes.poll_recv(context).is_ready();
+        if self.has_changed { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Whether the rights may lack a change of users or roles that is published, or whose index is at most `index`.
+    pub(super) fn is_stale(&self, index: Index) -> bool {
+        self.has_changed
+            || self.changes.position().is_none_or(|position| position < index)
+            || !self.changes.receiver().is_empty()
+    }
+
+    /// Whether the store is closed.
+    pub(super) fn has_ended(&self) -> bool {
+        self.changes.position().is_none()
+    }
+
+    /// Reads the rights again.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unauthorized`] if the credentials are wrong now.
+    pub(super) async fn renew(&mut self, context: &ApiContext) -> Result<(), Error> {
+        // A new watch cannot lag behind the rights.
+        (self.changes, self.has_changed) = (watch_users(context.store()), false);
+        let rights = KeyRights::of(context, &self.credentials).await;
+        self.rights = rights.ok_or_else(|| Error::Unauthorized { reason: WRONG_CREDENTIALS.to_owned() })?;
+        Ok(())
+    }
+}
+
+fn watch_users(store: &Store) -> Watch {
+    let request = WatchRequest::new(Key::from_canonical(AUTH_DIRECTORY));
+    store.begin_watch(WatchRequest { recursive: true, hidden: true, capacity: 1, ..request })
+}
+
+/// Copies the credentials of a request. A clone of a header would keep the whole buffer of the head.
+fn credentials(request: &Parts) -> Parts {
+    let (mut copy, ()) = Request::new(()).into_parts();
+    for name in [AUTHORIZATION, X_SPINNEY_USER] {
+        if let Some(value) = request.headers.get(&name) {
+            let value = HeaderValue::from_bytes(value.as_bytes()).expect("the bytes are those of a header");
+            copy.headers.insert(name, value);
+        }
+    }
+    if let Some(user) = request.extensions.get::<CertificateUser>() {
+        copy.extensions.insert(user.clone());
+    }
+    if let Some(client) = request.extensions.get::<Client>() {
+        copy.extensions.insert(client.clone());
+    }
+    copy
+}

@@ -1,0 +1,179 @@
+//! Router: the host, CORS, then the handler of the request's path.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
+use axum::http::request::Parts;
+use axum::http::{Method, Request, Response, StatusCode};
+
+use super::context::ApiContext;
+use super::cors::Cors;
+use super::route::Route;
+use super::routes::{settings, snapshot, status, store_metrics, transaction, verdict};
+use super::v2::{keys, members};
+use super::{auth, mirror};
+use crate::compat::url;
+use crate::http::transport::busy_poll::Load;
+use crate::http::transport::certificate_user::CertificateUser;
+use crate::http::transport::connection::Handler;
+use crate::http::transport::hosts::HostWhitelist;
+#[cfg(feature = "v3")]
+use crate::http::transport::memory::Account;
+use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
+use crate::http::transport::request_body;
+use crate::http::transport::response::{self, ApiResponse};
+#[cfg(feature = "ui")]
+use crate::http::ui;
+
+const CLOSE: HeaderValue = HeaderValue::from_static("close");
+
+/// Handler of all requests to the API.
+pub(crate) struct ApiRouter {
+    context: Arc<ApiContext>,
+    cors: Cors,
+    hosts: HostWhitelist,
+}
+
+impl ApiRouter {
+    pub(crate) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
+        Self { context: Arc::new(context), cors, hosts }
+    }
+}
+
+impl Handler for ApiRouter {
+    async fn handle(&self, request: Request<Body>, load: Load) -> ApiResponse {
+        let Self { context, cors, .. } = self;
+        let (mut parts, mut body) = request.into_parts();
+        let is_unlisted = cors.is_from_unlisted_page(&parts.headers);
+        if is_unlisted {
+            parts.extensions.remove::<CertificateUser>();
+        }
+        let Ok(path) = url::unescape(parts.uri.path().as_bytes(), false) else {
+            return bad_path();
+        };
+        let route = Route::of(&parts.method, &path);
+        let is_open = route.is_open_to_all_pages();
+        let account = match route {
+            Route::Keys(_) => context.memory().meter(&mut body, FORM_EXPANSION),
+            // Only the method tells whether the body has an end.
+            #[cfg(feature = "v3")]
+            Route::V3 => Account::default(),
+            _ => context.memory().meter(&mut body, JSON_EXPANSION),
+        };
+        let response = if is_unlisted && !is_open {
+            let message =
+                "web pages of other sites may use this path only if setting `cors` lists them by name";
+            response::message(StatusCode::FORBIDDEN, context.name_settings(message))
+        } else if parts.method == Method::OPTIONS {
+            Response::new(Body::empty())
+        } else if !cors.allows(&parts) {
+            let message = "web pages of this origin may not change anything here (setting `cors`)";
+            response::message(StatusCode::FORBIDDEN, context.name_settings(message))
+        } else {
+            dispatch(context, &parts, route, &mut body, load).await
+        };
+        let is_reusable = request_body::discard(body, context.limits()).await;
+        let response = context.memory().admit(&parts.method, account, response).await;
+        let mut response =
+            response.unwrap_or_else(|full| context.name_settings_in(full.into()).into_response());
+        if !is_reusable {
+            response.headers_mut().insert(CONNECTION, CLOSE);
+        }
+        if is_open || *cors != Cors::Any {
+            cors.apply(&parts.headers, response.headers_mut());
+        }
+        context.request_metrics().count(&parts.method, response.status());
+        response
+    }
+
+    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
+        let refusal =
+            self.hosts.refusal(request, || self.context.name_settings("setting `host_whitelist`"))?;
+        self.context.request_metrics().count(request.method(), refusal.status());
+        Some(refusal)
+    }
+
+    async fn threads_ended(&self) {
+        self.context.threads().ended().await;
+    }
+}
+
+/// Calls the handler of `route`.
+async fn dispatch(
+    context: &Arc<ApiContext>,
+    parts: &Parts,
+    route: Route<'_>,
+    body: &mut Body,
+    load: Load,
+) -> ApiResponse {
+    if route.shows_indexes() {
+        context.wait_until_begun().await;
+    }
+    match route {
+        Route::Keys(key) => keys::handle(context, parts, key, body, load).await,
+        Route::Members(rest) => members::handle(context, parts, rest, body).await,
+        Route::Auth(rest) => auth::handle(context, parts, rest, body).await,
+        Route::History(key) => keys::history::read(context, parts, key).await,
+        Route::Revert(key) => keys::history::revert(context, parts, key).await,
+        Route::Settings(directory) => settings::handle(context, parts, directory).await,
+        Route::Verdict(key) => Box::pin(verdict::handle(context, parts, key)).await,
+        Route::Snapshot => snapshot::handle(context, parts).await,
+        Route::Transaction => transaction::handle(context, parts, body).await,
+        Route::Leader => members::transfer::handle(context, parts, body).await,
+        // The box keeps this rare request out of the future of each one.
+        Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
+        // etcd serves its metrics to any method.
+        Route::Metrics => store_metrics::handle(context).await,
+        Route::Status(report) => status::handle(context, &parts.method, report).await,
+        #[cfg(feature = "ui")]
+        Route::Browse(resource) => Box::pin(super::ui::browse::handle(context, parts, resource)).await,
+        #[cfg(feature = "v3")]
+        Route::V3 => Box::pin(crate::http::v3::handle(context, parts, body, load)).await,
+        Route::Unclean(clean) => redirect(parts, &clean),
+        Route::Asterisk => close_with_bad_request(Response::new(Body::empty())),
+        #[cfg(feature = "ui")]
+        Route::Unknown if context.info().has_ui && ui::is_page(parts.uri.path()) => ui::handle(parts),
+        Route::Unknown => response::not_found(),
+    }
+}
+
+/// Response to a path with an invalid percent escape. As with Go's server, it is plain text and closes the
+/// connection.
+fn bad_path() -> ApiResponse {
+    close_with_bad_request(response::text(StatusCode::BAD_REQUEST, "400 Bad Request"))
+}
+
+/// Sets status 400 and `Connection: close`.
+fn close_with_bad_request(mut response: ApiResponse) -> ApiResponse {
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    response.headers_mut().insert(CONNECTION, CLOSE);
+    response
+}
+
+/// Redirects a request to the `clean` form of its path, as Go's `ServeMux` does.
+fn redirect(parts: &Parts, clean: &[u8]) -> ApiResponse {
+    let mut location = url::escape_path(clean);
+    if let Some(query) = parts.uri.query() {
+        location.push('?');
+        location.push_str(query);
+    }
+    let is_read = parts.method == Method::GET || parts.method == Method::HEAD;
+    let body = match parts.method {
+        Method::GET => format!("<a href=\"{}\">Moved Permanently</a>.\n\n", url::escape_html(&location)),
+        _ => String::new(),
+    };
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+    if is_read {
+        let html = HeaderValue::from_static("text/html; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, html);
+    }
+    match HeaderValue::try_from(location) {
+        Ok(location) => {
+            response.headers_mut().insert(LOCATION, location);
+            response
+        }
+        Err(_) => bad_path(),
+    }
+}

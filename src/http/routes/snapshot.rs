@@ -1,0 +1,103 @@
+//! `GET /spinney/v1/snapshot`: sends a backup of the store, while reads and writes continue.
+//!
+//! ```text
+//!   request ─► linearizable read ─► authorization ─► thread: Store::backup ─► bounded channel ─► body
+//! ```
+//! The channel gives backpressure: the thread waits for a slow client. The thread ends when the client
+//! disconnects or the server stops.
+
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::http::request::Parts;
+use axum::http::{Method, Response};
+use http_body::{Body as HttpBody, Frame};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::http::auth;
+use crate::http::context::ApiContext;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
+use crate::http::v2::error::ApiError;
+
+/// Maximum number of pieces in the channel. Each has up to 256 KiB.
+const PIECES_MAX: usize = 4;
+
+/// Handles a request for a backup.
+pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, Method::GET.as_str()) {
+        return response;
+    }
+    let response = start_backup(context, parts).await;
+    let mut response = response.unwrap_or_else(|error| context.name_settings_in(error).into_response());
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
+    // After this, the backup has all acknowledged writes, and the registry has the current users.
+    if let Some(latest) = context.store().linearizable_read() {
+        latest.await?;
+    }
+    if !auth::is_root(context, parts).await {
+        return Err(ApiError::unauthorized());
+    }
+    let permit = context.backup_permit()?;
+    let (sender, mut pieces) = channel(PIECES_MAX);
+    let (store, index) = (context.store().clone(), context.store().index());
+    context.threads().start(move || {
+        let _permit = permit;
+        // If the error cannot be sent, the client notices that the end of the backup is missing.
+        if let Err(error) = store.backup(PieceWriter(&sender)) {
+            let _ = sender.blocking_send(Err(io::Error::other(error)));
+        }
+    })?;
+    // An error before the first piece can still become an error response.
+    let first = match pieces.recv().await {
+        Some(Ok(piece)) => piece,
+        Some(Err(error)) => return Err(ApiError::bad_request(300, error.to_string())),
+        None => return Err(ApiError::bad_request(300, "the backup has ended before it began")),
+    };
+    let mut response = Response::new(Body::new(BackupBody { first: Some(first), pieces }));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    response::number(headers, X_ETCD_INDEX, index.get());
+    Ok(response)
+}
+
+/// Writer that sends each piece to the body, and blocks while the channel is full.
+struct PieceWriter<'a>(&'a Sender<io::Result<Bytes>>);
+
+impl Write for PieceWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
+        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Response body with a backup.
+struct BackupBody {
+    first: Option<Bytes>,
+    pieces: Receiver<io::Result<Bytes>>,
+}
+
+impl HttpBody for BackupBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
+        }
+        self.pieces.poll_recv(context).map(|piece| piece.map(|piece| piece.map(Frame::data)))
+    }
+}

@@ -1,0 +1,210 @@
+//! `/version`, `/health`, `/v2/machines`, `/v2/stats` and `/spinney/v1/status`.
+
+use std::time::Duration;
+
+use axum::http::{Method, StatusCode};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::base::model::ids::{Timestamp, millis};
+use crate::compat::json_writer;
+use crate::error::Error;
+use crate::http::context::ApiContext;
+use crate::http::route::Report;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::http::v2::members::Membership;
+use crate::http::v2::stats::ClusterStats;
+use crate::store::Store;
+
+/// Response to `/version`: the version of etcd whose API this server has.
+const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
+
+/// Maximum time that a healthy member takes to confirm a read with the leader.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Handles a request for a report.
+pub(crate) async fn handle(context: &ApiContext, method: &Method, report: Report) -> ApiResponse {
+    let allowed = if report == Report::Machines { "GET,HEAD" } else { "GET" };
+    if let Some(response) = response::unless_allowed(method, allowed) {
+        return response;
+    }
+    match report {
+        Report::Machines => machines(context),
+        Report::OwnStats => own_stats(context),
+        Report::StoreStats => response::json(StatusCode::OK, context.stats().body(context.store())),
+        Report::LeaderStats => leader_stats(context),
+        Report::Version => response::json(StatusCode::OK, VERSION),
+        Report::MemberStatus => member_status(context).await,
+        Report::Health => health(context).await,
+    }
+}
+
+/// Reports whether a write through this member would succeed. If not, the reason is in the field that etcd
+/// 3.5 has for it.
+async fn health(context: &ApiContext) -> ApiResponse {
+    let Some(reason) = why_unhealthy(context).await else {
+        return response::text(StatusCode::OK, r#"{"health":"true"}"#);
+    };
+    #[cfg(feature = "cluster")]
+    let reason = match context.store().cluster().and_then(|cluster| cluster.wait_reason()) {
+        Some(waiting) => format!("{reason}; {waiting}"),
+        None => reason,
+    };
+    unhealthy(&context.name_settings(&reason))
+}
+
+/// Creates the response to `/health` of a member that is not healthy.
+pub(crate) fn unhealthy(reason: &str) -> ApiResponse {
+    let mut out = br#"{"health":"false","reason":"#.to_vec();
+    json_writer::string(&mut out, reason.as_bytes());
+    out.extend_from_slice(b"}\n");
+    response::error_text(StatusCode::SERVICE_UNAVAILABLE, out)
+}
+
+/// Returns why a write through this member would fail. In a cluster, a linearizable read has to succeed
+/// within [`HEALTH_TIMEOUT`], and the leader has to accept data.
+async fn why_unhealthy(context: &ApiContext) -> Option<String> {
+    let reason = context.read_state(Store::why_read_only).await;
+    if reason.is_some() {
+        return reason;
+    }
+    match timeout(HEALTH_TIMEOUT, context.store().linearizable_read()?).await {
+        Ok(Ok(())) => None,
+        Ok(Err(Error::Unavailable { cause, .. })) => Some(cause.to_string()),
+        Ok(Err(error)) => Some(error.to_string()),
+        Err(_) => Some(format!("no leader has answered within {} s", HEALTH_TIMEOUT.as_secs())),
+    }
+}
+
+/// Response to `/spinney/v1/status`: what `cluster-health` compares between members.
+#[derive(Serialize)]
+struct MemberStatus<'a> {
+    cluster: String,
+    member: String,
+    name: &'a str,
+    /// Start of the server. It tells apart two servers that have the same member's data.
+    started: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader: Option<String>,
+    term: u64,
+    /// Index of the last change.
+    index: u64,
+    /// Position of the last applied log entry.
+    applied: u64,
+    /// Reason why the log has no space for data, if that is so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    full: Option<String>,
+    /// Whether the member is new, and gets a vote when it has caught up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    awaits_vote: bool,
+    /// Those of `problems` that concern the number of voters, or a member that has forked. `cluster-health` shows them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    voter_problems: Vec<String>,
+    /// Number of connected mirrors.
+    mirrors: usize,
+    problems: Vec<String>,
+}
+
+/// Reports which member of which cluster this is, its progress and its problems.
+async fn member_status(context: &ApiContext) -> ApiResponse {
+    let (status, membership, store) = (context.status().await, Membership::of(context), context.store());
+    let body = MemberStatus {
+        cluster: status.cluster.to_string(),
+        member: status.member.to_string(),
+        name: membership.member(status.member).map_or("", |member| &member.name),
+        started: context.started().to_string(),
+        leader: membership.leader.map(|leader| leader.to_string()),
+        term: store.term().get(),
+        index: status.index.get(),
+        applied: store.position().0.get(),
+        full: store.why_full().map(|why| context.name_settings(&why)),
+        awaits_vote: store.awaits_vote(),
+        voter_problems: store.voter_problems().iter().map(|problem| context.name_settings(problem)).collect(),
+        mirrors: context.mirrors().connected(),
+        problems: status.problems.iter().map(|problem| context.name_settings(problem)).collect(),
+    };
+    let body = serde_json::to_vec(&body).expect("strings and numbers can be encoded");
+    let mut response = response::json(StatusCode::OK, body);
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+/// Lists the client URLs of all members.
+fn machines(context: &ApiContext) -> ApiResponse {
+    let members = Membership::of(context).members;
+    let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
+    urls.sort_unstable();
+    response::text(StatusCode::OK, urls.join(", "))
+}
+
+/// Reports the state of this member, and its messages with entries.
+fn own_stats(context: &ApiContext) -> ApiResponse {
+    let (id, Membership { members, leader, leader_for }) = (context.member_id(), Membership::of(context));
+    let name = members.iter().find(|member| member.id == id).map_or("", |member| member.name.as_str());
+    let state = if leader == Some(id) { "StateLeader" } else { "StateFollower" };
+    let leader = leader.map_or_else(|| "0".to_owned(), |leader| leader.to_string());
+    let mut out = b"{\"name\":".to_vec();
+    json_writer::string(&mut out, name.as_bytes());
+    out.extend_from_slice(format!(",\"id\":\"{id}\",\"state\":\"{state}\",\"startTime\":\"").as_bytes());
+    out.extend_from_slice(context.started().to_string().as_bytes());
+    out.extend_from_slice(format!("\",\"leaderInfo\":{{\"leader\":\"{leader}\"").as_bytes());
+    let now = context.store().now();
+    let leader_for = leader_for.unwrap_or_else(|| now.since(context.started()));
+    let leader_for_ms = millis(leader_for);
+    let leader_since = Timestamp::new(now.get().saturating_sub(leader_for_ms));
+    let uptime = go_duration(leader_for);
+    out.extend_from_slice(format!(",\"uptime\":\"{uptime}\",\"startTime\":\"").as_bytes());
+    out.extend_from_slice(format!("{leader_since}\"}},").as_bytes());
+    ClusterStats::of(context.store()).write_messages(&mut out);
+    out.push(b'}');
+    response::json(StatusCode::OK, out)
+}
+
+/// Reports the followers and their latencies, which only the leader knows.
+fn leader_stats(context: &ApiContext) -> ApiResponse {
+    let (id, Membership { members, leader, .. }) = (context.member_id(), Membership::of(context));
+    if leader != Some(id) {
+        return response::message(StatusCode::FORBIDDEN, "not current leader");
+    }
+    let stats = ClusterStats::of(context.store());
+    let followers = members.iter().filter(|member| member.id != id);
+    let followers = followers.map(|member| format!("\"{}\":{}", member.id, stats.follower(member.id)));
+    let followers = followers.collect::<Vec<_>>().join(",");
+    response::json(StatusCode::OK, format!("{{\"leader\":\"{id}\",\"followers\":{{{followers}}}}}"))
+}
+
+/// Formats a duration like Go's `time.Duration`, as in `1m2.3s`.
+fn go_duration(duration: Duration) -> String {
+    let millis = duration.as_millis();
+    let (seconds, fraction) = (millis / 1000, millis % 1000);
+    if seconds == 0 {
+        return if fraction == 0 { "0s".to_owned() } else { format!("{fraction}ms") };
+    }
+    let fraction = if fraction == 0 { String::new() } else { format!(".{fraction:03}") };
+    let rest = format!("{}{}s", seconds % 60, fraction.trim_end_matches('0'));
+    match (seconds / 3600, seconds / 60 % 60) {
+        (0, 0) => rest,
+        (0, minutes) => format!("{minutes}m{rest}"),
+        (hours, minutes) => format!("{hours}h{minutes}m{rest}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_durations_like_go() {
+        for (millis, text) in [
+            (0, "0s"),
+            (7, "7ms"),
+            (1000, "1s"),
+            (2300, "2.3s"),
+            (62_345, "1m2.345s"),
+            (3_600_000, "1h0m0s"),
+            (90_061_010, "25h1m1.01s"),
+        ] {
+            assert_eq!(go_duration(Duration::from_millis(millis)), text);
+        }
+    }
+}

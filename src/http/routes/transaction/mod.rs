@@ -1,0 +1,188 @@
+//! `POST /spinney/v1/txn`: changes several keys atomically, which etcd's v2 API cannot do.
+//!
+//! ```text
+//!   {"checks": [{"key": "/a", "index": 7},           index of the last change of /a
+//!               {"key": "/b", "value": "x"},         value of /b
+//!               {"key": "/c", "absent": true},       /c does not exist
+//!               {"key": "/e", "unchanged_since": 7}],  no edit at or below /e since this index
+//!    "operations": [{"set": "/a", "value": "1"},     optional: "ttl", in seconds
+//!                   {"mkdir": "/d"},                 fails if /d exists
+//!                   {"remove": "/b"}],               optional: "dir": true, "recursive": true
+//!    "index": 1000,                                   optional: minimum of the store's index afterwards
+//!    "note": "why",                                   optional: shown with the edit
+//!    "dry_run": true}                                 optional: check everything, guards included, and write nothing
+//!   ──►
+//!   {"index": 9, "changes": [{"action": "set", "node": {…}, "prevNode": {…}}, …]}
+//! ```
+//! If a check or an operation fails, nothing changes, and the response is an error of `/v2/keys` whose cause
+//! begins with the key. The request needs write permission for every key, including those in checks;
+//! `index` needs it for all keys. A client that may write no key is refused before its body is read.
+
+mod request;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+
+use super::verdict;
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::compat::key_encoding;
+use crate::error::Error;
+use crate::http::auth::WriteRights;
+use crate::http::context::ApiContext;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
+use crate::http::v2::encode;
+use crate::http::v2::error::ApiError;
+use crate::http::v2::keys::parse_key;
+use crate::store::{Put, Store, Transaction};
+use request::{Action, Item, Options};
+
+/// Maximum number of checks with `unchanged_since`. Each goes through the edits and its directory.
+const DIRECTORY_CHECKS_MAX: usize = 100;
+
+/// Converts a key of the JSON, which is UTF-8, to the path that it has below `/v2/keys`.
+type ToPath = fn(&str) -> Cow<'_, [u8]>;
+
+/// Handles a request for a transaction.
+pub(crate) async fn handle(context: &ApiContext, parts: &Parts, body: &mut Body) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, Method::POST.as_str()) {
+        return response;
+    }
+    let mut response = match transact(context, parts, body).await {
+        Ok((index, changes)) => {
+            let mut response = response::json(StatusCode::OK, Body::empty());
+            verdict::add_hint(context.store(), parts, &changes, &mut response);
+            *response.body_mut() = encode::changes("index", index, changes, false).into();
+            response::number(response.headers_mut(), X_ETCD_INDEX, index.get());
+            response
+        }
+        Err(error) => context.name_settings_in(error).into_response(),
+    };
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+/// Executes a transaction. Returns the index after it and its changes.
+async fn transact(
+    context: &ApiContext,
+    parts: &Parts,
+    body: &mut Body,
+) -> Result<(Index, Vec<Arc<Change>>), ApiError> {
+    let rights = || async { WriteRights::of(context, parts).await.ok_or_else(ApiError::unauthorized) };
+    rights().await?;
+    let body = context.read_body(body).await?;
+    let is_stored = parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "keys=stored"));
+    let to_path: ToPath = if is_stored { key_encoding::to_wire } else { |key| key.as_bytes().into() };
+    // The rights may have changed while the body arrived.
+    let rights = rights().await?;
+    let options = authorize(&body, to_path, &rights)?;
+    if options.dry_run {
+        dry_run(context, body, to_path).await?;
+        return Ok((context.store().index(), Vec::new()));
+    }
+    let command = prepare(context.store(), &body, to_path)?.into_command()?;
+    let pending = context.store().engine().submit::<Vec<_>>(context.store().sign(command, rights.user, None));
+    let changes = pending.await;
+    let changes =
+        changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
+    let index = changes.last().map_or_else(|| context.store().index(), |change| change.index());
+    Ok((index.max(Index::new(options.index.unwrap_or_default())), changes))
+}
+
+/// Checks a transaction of any size, so that clients can check changes that take several transactions.
+async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(), ApiError> {
+    let store = context.store().clone();
+    // The check of a guard is code of the program that embeds the store, and may take long.
+    let check = move || prepare(&store, &body, to_path)?.dry_run_of_any_size().wait().map_err(to_api_error);
+    context.threads().run(check).await?
+}
+
+/// Checks the JSON and the permission for each key. This pass keeps nothing, so a refusal needs no memory.
+fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<Options, ApiError> {
+    let (mut is_allowed, mut directory_checks) = (true, 0);
+    let options = parse(body, |Item { mut key, action }| {
+        // Patterns match the path after `/v2/keys`, which begins with a slash.
+        if !key.starts_with('/') {
+            key.insert(0, '/');
+        }
+        let is_recursive = matches!(action, Action::Remove { recursive: true, .. } | Action::Unchanged(_));
+        directory_checks += usize::from(matches!(action, Action::Unchanged(_)));
+        is_allowed = is_allowed && rights.allow(&to_path(&key), is_recursive);
+    })?;
+    if directory_checks > DIRECTORY_CHECKS_MAX {
+        return Err(ApiError::bad_request(209, "at most 100 checks can have `unchanged_since`"));
+    }
+    // The index belongs to the whole store.
+    if is_allowed && (options.index.is_none() || rights.allow(b"/", true)) {
+        Ok(options)
+    } else {
+        Err(ApiError::unauthorized())
+    }
+}
+
+/// Converts a request to a transaction of the store.
+fn prepare<'a>(store: &'a Store, body: &[u8], to_path: ToPath) -> Result<Transaction<'a>, ApiError> {
+    let mut prepared = Ok(store.txn());
+    let options = parse(body, |item| {
+        if let Ok(transaction) = &mut prepared {
+            prepared = add(std::mem::replace(transaction, store.txn()), item, to_path);
+        }
+    })?;
+    let prepared = prepared?.note(options.note.unwrap_or_default());
+    Ok(options.index.into_iter().fold(prepared, Transaction::advance_index))
+}
+
+fn parse(body: &[u8], on_item: impl FnMut(Item)) -> Result<Options, ApiError> {
+    request::parse(body, on_item).map_err(|cause| ApiError::bad_request(210, cause))
+}
+
+fn add(transaction: Transaction<'_>, item: Item, to_path: ToPath) -> Result<Transaction<'_>, ApiError> {
+    let path = to_path(&item.key);
+    let key = key_encoding::to_tree(&path);
+    Ok(match item.action {
+        Action::Check { index, value, absent } => match (index, value, absent) {
+            (Some(index), None, None) => transaction.check(key).at(index),
+            (None, Some(value), None) => transaction.check(key).is(value.as_str()),
+            (None, None, Some(true)) => transaction.check(key).absent(),
+            (None, None, Some(false)) => transaction.check(key).exists(),
+            _ => {
+                let cause = format!("the check of {} needs exactly one of index, value and absent", item.key);
+                return Err(ApiError::bad_request(209, cause));
+            }
+        },
+        Action::Unchanged(since) => {
+            let (store, path) = (transaction.store(), to_path(&item.key));
+            let view = store.view_without_edits(&parse_key(&path)?, Index::new(since));
+            transaction.check_unchanged(key, &view.ok_or_else(|| ApiError::new(101, path, store.index()))?)
+        }
+        Action::Set { value, ttl } => transaction.put(key, |put| with_ttl(put.value(value), ttl)),
+        Action::Mkdir { ttl } => transaction.put(key, |put| with_ttl(put.dir().if_absent(), ttl)),
+        Action::Remove { recursive: true, .. } => transaction.remove(key, |delete| delete.recursive()),
+        Action::Remove { dir: true, .. } => transaction.remove(key, |delete| delete.dir()),
+        Action::Remove { .. } => transaction.delete(key),
+    })
+}
+
+fn with_ttl(put: Put<'_>, seconds: Option<u64>) -> Put<'_> {
+    seconds.into_iter().map(Duration::from_secs).fold(put, Put::ttl)
+}
+
+/// Converts an error. The cause of a failed comparison begins with its key.
+fn to_api_error(error: Error) -> ApiError {
+    match &error {
+        Error::CompareFailed { key, cause, index, .. } => {
+            let mut cause_with_key = key_encoding::to_wire(key).into_owned();
+            if !cause.is_empty() {
+                cause_with_key.push(b' ');
+                cause_with_key.extend_from_slice(cause.as_bytes());
+            }
+            ApiError::new(101, cause_with_key, *index)
+        }
+        _ => error.into(),
+    }
+}

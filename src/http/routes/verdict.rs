@@ -1,0 +1,194 @@
+//! `GET /spinney/v1/verdict/KEY`: tells a writer whether the replicas have applied its edit of their settings.
+//!
+//! Most writes do not concern any settings, and should not pay for a second request. So a client can ask for a *hint*
+//! with its write. The hint is either `none`, or the query with which to request the verdict:
+//!
+//! ```text
+//!   PUT /v2/keys/app/pool, X-Spinney-Verdict: ask         ──►  X-Spinney-Verdict: previous=8&index=9
+//!   GET /spinney/v1/verdict/app/pool?previous=8&index=9   ──►  {"verdicts": [{…}], "is_incomplete": false}
+//! ```
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::compat::form::Parameters;
+use crate::compat::key_encoding;
+use crate::http::auth::KeyRights;
+use crate::http::context::ApiContext;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::http::v2::error::ApiError;
+use crate::http::v2::keys::{Reader, parse_key};
+use crate::settings::{self, Verdict};
+use crate::store::Store;
+
+/// Header in which a write asks for a hint, and in which the response contains it.
+const X_SPINNEY_VERDICT: HeaderName = HeaderName::from_static("x-spinney-verdict");
+
+/// Maximum time that a request waits for the reports of replicas. It is short, because a person is waiting, too.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Interval between checks while no report arrives. A verdict also becomes final when a silent replica turns out to be
+/// unreachable, and no event announces that.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Adds the hint to the response of a write that has made `changes`. Does nothing unless the request has asked for it,
+/// so that other clients get exactly etcd's response, and do not pay for the lookup.
+pub(crate) fn add_hint(store: &Store, request: &Parts, changes: &[Arc<Change>], response: &mut ApiResponse) {
+    if !request.headers.contains_key(X_SPINNEY_VERDICT) {
+        return;
+    }
+    let hint = match (changes.first(), changes.last()) {
+        (Some(first), Some(last)) if touch_settings(store, changes) => {
+            let previous = first.index().get().saturating_sub(1);
+            let query = format!("previous={previous}&index={}", last.index());
+            HeaderValue::try_from(query).expect("letters and digits are valid in a header")
+        }
+        _ => HeaderValue::from_static("none"),
+    };
+    response.headers_mut().insert(X_SPINNEY_VERDICT, hint);
+}
+
+/// Whether any of the changes is at, above or below a directory of settings.
+fn touch_settings(store: &Store, changes: &[Arc<Change>]) -> bool {
+    let directories = settings::directories_near(store, &Key::root());
+    changes.iter().any(|change| directories.iter().any(|directory| directory.is_nested_with(change.key())))
+}
+
+/// The changes that a request asks about.
+#[derive(Clone)]
+struct VerdictQuery {
+    key: Key,
+    /// Index before the first change. Without it, the request is about the one edit that contains the change `index`.
+    previous: Option<Index>,
+    index: Index,
+}
+
+#[derive(Default, Serialize)]
+struct VerdictBody {
+    verdicts: Vec<Verdict>,
+    /// Whether a verdict was left out because the user may not read its directory.
+    is_incomplete: bool,
+}
+
+/// Handles a request for the verdicts on an edit of the key at `path`.
+pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, Method::GET.as_str()) {
+        return response;
+    }
+    let mut response = match respond(context, parts, path).await {
+        Ok(body) => {
+            let json = serde_json::to_vec(&body).expect("strings and numbers can be encoded");
+            response::json(StatusCode::OK, json)
+        }
+        Err(error) => context.name_settings_in(error).into_response(),
+    };
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<VerdictBody, ApiError> {
+    let query = parse_query(parts, path)?;
+    let rights = KeyRights::of(context, parts).await.ok_or_else(ApiError::unauthorized)?;
+    catch_up(context.store(), query.index).await?;
+
+    // A user who may read none of the directories gets the same error whether or not there are any. Otherwise the route
+    // would tell strangers where the settings are, and when they were edited.
+    let directories = settings::directories_near(context.store(), &query.key);
+    let may_ask = may_read_all(&rights, &query.key)
+        || directories.iter().any(|directory| may_read_all(&rights, directory));
+    if !may_ask {
+        return Err(ApiError::unauthorized());
+    }
+    if directories.is_empty() {
+        return Ok(VerdictBody::default());
+    }
+    wait_for_verdicts(context, &query, &rights).await
+}
+
+fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
+    let query = parts.uri.query().unwrap_or_default().as_bytes();
+    let parameters = Parameters::parse(b"", query).map_err(|cause| ApiError::bad_request(210, cause))?;
+    let read = Reader(&parameters);
+
+    let Some(index) = read.number("index", 203)?.map(Index::new) else {
+        return Err(ApiError::bad_request(203, "the parameter \"index\" is missing"));
+    };
+    let previous = read.number("previous", 203)?.map(Index::new);
+    if previous.is_some_and(|previous| previous >= index) {
+        return Err(ApiError::bad_request(209, "\"previous\" must be less than \"index\""));
+    }
+    Ok(VerdictQuery { key: parse_key(path)?, previous, index })
+}
+
+/// Waits until this member has applied the change `index`. The client may have made it through another member.
+async fn catch_up(store: &Store, index: Index) -> Result<(), ApiError> {
+    if store.index() < index
+        && let Some(latest) = store.linearizable_read()
+    {
+        latest.await?;
+    }
+    if store.index() < index {
+        return Err(ApiError::bad_request(209, format!("the store has not reached index {index}")));
+    }
+    Ok(())
+}
+
+/// Computes the verdicts again after each report, until all are final or [`WAIT_MAX`] has passed.
+async fn wait_for_verdicts(
+    context: &ApiContext,
+    query: &VerdictQuery,
+    rights: &KeyRights,
+) -> Result<VerdictBody, ApiError> {
+    let deadline = Instant::now() + WAIT_MAX;
+    // The watch starts before the first computation, so that no report is missed in between.
+    let reports = settings::watch_reports(context.store())?;
+    loop {
+        let body = readable_verdicts(context, query.clone(), rights).await?;
+        if body.verdicts.iter().all(|verdict| verdict.is_final) || Instant::now() >= deadline {
+            return Ok(body);
+        }
+
+        let next_check = deadline.min(Instant::now() + RECHECK_INTERVAL);
+        if let Ok(None) = timeout_at(next_check, poll_fn(|task| reports.poll_recv(task))).await {
+            // The store was closed, so no further report will arrive.
+            return Ok(body);
+        }
+        // The next computation covers all reports that have arrived by now.
+        reports.try_iter().for_each(drop);
+    }
+}
+
+/// Returns the current verdicts of the directories that the user may read.
+async fn readable_verdicts(
+    context: &ApiContext,
+    query: VerdictQuery,
+    rights: &KeyRights,
+) -> Result<VerdictBody, ApiError> {
+    // The computation can take milliseconds, which would delay the other connections of this thread.
+    let store = context.store().clone();
+    let compute = move || settings::verdicts(&store, &query.key, query.previous, query.index);
+    let mut verdicts = context.threads().run(compute).await?;
+
+    let total = verdicts.len();
+    verdicts.retain(|verdict| may_read_all(rights, &verdict.directory));
+    Ok(VerdictBody { is_incomplete: verdicts.len() < total, verdicts })
+}
+
+/// Whether the user may read every key in `directory`. A verdict requires that, because it can name any of them.
+fn may_read_all(rights: &KeyRights, directory: &Key) -> bool {
+    // The usual pattern `/app/*` matches `/app/`, but not `/app`.
+    let mut path = key_encoding::to_wire(directory).into_owned();
+    if !directory.is_root() {
+        path.push(b'/');
+    }
+    rights.allow(&path, false, true)
+}

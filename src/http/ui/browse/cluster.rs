@@ -1,0 +1,112 @@
+//! `GET /spinney/v1/cluster`: members, problems and counters, as this member sees them.
+
+use serde_json::{Value, json};
+
+use crate::base::model::ids::MemberId;
+use crate::base::problem::{Problem, ProblemKind};
+use crate::http::context::ApiContext;
+use crate::http::v2::members::{MemberEntry, Membership};
+use crate::store::Store;
+
+/// Describes the cluster. A store without one is its only member.
+pub(super) async fn describe(context: &ApiContext) -> Value {
+    let (counters, problems) =
+        context.read_state(|store| (counters(store), store.engine().log_status().1)).await;
+    let problems = problems.into_iter();
+    #[cfg(feature = "tls")]
+    let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
+    let problem =
+        |Problem { kind, text, .. }| json!({"text": context.name_settings(&text), "remedy": remedy(kind)});
+    let (store, Membership { members, leader, .. }) = (context.store(), Membership::of(context));
+    let others = members.iter().filter(|entry| entry.id != context.member_id());
+    let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
+    let cluster = store.identity().cluster.to_string();
+    let answers = context.peers.ask(urls.cloned().collect()).await;
+    // A URL such as `http://localhost:2379` can lead to any server.
+    let ours = || answers.iter().filter(|answer| answer.cluster == cluster);
+    let answer_of = |id: MemberId| ours().find(|answer| answer.member == id.to_string());
+    let member = |entry: &MemberEntry| {
+        let (role, is_reachable) = standing(store, entry.id).unwrap_or(("voter", true));
+        let lag = || Some(answer_of(leader?)?.applied.saturating_sub(answer_of(entry.id)?.applied));
+        let own_mirrors = (entry.id == context.member_id()).then(|| context.mirrors().connected());
+        json!({
+            "id": entry.id.to_string(),
+            "name": entry.name,
+            "role": role,
+            "reachable": is_reachable,
+            "lag": entry.lag.or_else(lag),
+            "mirrors": own_mirrors.or_else(|| answer_of(entry.id)?.mirrors),
+            "client_urls": entry.client_urls,
+            "peer_urls": entry.peer_urls,
+        })
+    };
+    json!({
+        "now": store.now().get(),
+        "cluster": cluster,
+        "member": context.member_id().to_string(),
+        "leader": leader.map(|leader| leader.to_string()),
+        "term": store.term().get(),
+        "members": Vec::from_iter(members.iter().map(member)),
+        "problems": Vec::from_iter(problems.map(problem)),
+        "counters": counters,
+    })
+}
+
+/// Returns the role of a member, and whether this one is connected to it. `None` without a cluster.
+#[cfg_attr(not(feature = "cluster"), allow(unused_variables))]
+fn standing(store: &Store, id: MemberId) -> Option<(&'static str, bool)> {
+    #[cfg(feature = "cluster")]
+    if let Some(engine) = store.engine().cluster() {
+        let status = engine.status().get();
+        let without_vote = if status.votes.count.is_some() { "standby" } else { "learner" };
+        let is_absent = status.peers.iter().any(|peer| peer.member == id && !peer.is_connected);
+        return Some((if status.membership.is_voter(id) { "voter" } else { without_vote }, !is_absent));
+    }
+    None
+}
+
+/// Reads the counters for charts. This may wait for a sync.
+fn counters(store: &Store) -> Value {
+    let (status, disk) = (store.status(), store.disk_space());
+    let commits = store.log_times().map(|(_, commits)| commits);
+    json!({
+        "index": status.index.get(),
+        "files": status.files,
+        "commits": commits.as_ref().map(|commits| commits.count),
+        "commit_seconds": commits.as_ref().map(|commits| commits.sum.as_secs_f64()),
+        "tree_bytes": status.tree_bytes,
+        "tree_bytes_max": store.tree_bytes_max(),
+        "log_bytes": status.log.as_ref().map(|log| log.bytes),
+        "log_bytes_max": status.log.as_ref().map(|_| store.log_bytes_max()),
+        "disk_free_bytes": disk.map(|(free, _)| free),
+        "disk_bytes": disk.map(|(_, size)| size),
+    })
+}
+
+/// Returns what an operator can do, in short. "Troubleshooting" in `docs/recovery.md` has more.
+fn remedy(kind: ProblemKind) -> &'static str {
+    use ProblemKind::*;
+    match kind {
+        LogFailed | Stopped => "Check the member's log and disk, then restart or replace it.",
+        LogFull | DiskFull | SnapshotFailed => "Free some space on the disk, and check that it works.",
+        OnlyDeletes | TreeFull => "Delete keys, free some space, or raise the limit.",
+        SlowDisk | StalledSync | Stalled => "Give the data directory a disk of its own.",
+        NoLeader | Bootstrapping | Waiting => {
+            "Start the other members. If they are lost, see `spinney help recover`."
+        }
+        PeerUnreachable | NoSpareVoter => "Start the absent member and check the network, or replace it.",
+        PeerRefused | VotersDiffer => "Restart the members with matching settings, secrets and certificates.",
+        NotCaughtUp | Learner | PeerLags => "Wait. If it lasts, check the network and the member's disk.",
+        MembershipChange | Rejoining => "Wait. If it lasts, check that the members reach each other.",
+        SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
+        PeerForked => {
+            "Export the keys from that member's directory, write back what is missing, and replace it."
+        }
+        ClockDiffers => "Correct the clock of the machine.",
+        LaterBoot => "Stop this process. If no other one runs as this member, replace the member.",
+        CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",
+        NoDescriptors => "Raise the limit of open files.",
+        #[cfg(feature = "connect")]
+        CacheFailed => "Give the process a directory that it may write.",
+    }
+}

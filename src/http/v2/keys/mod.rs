@@ -1,0 +1,217 @@
+//! `/v2/keys`: reads, writes and watches of keys.
+//!
+//! ```text
+//!   form and query ─► parameters ─► authorization ─┬─► read ──────────────────────────► node
+//!                                                  ├─► write ─► submitted, awaited ───► change
+//!                                                  └─► watch ─► history ─► open body ─► changes
+//! ```
+//! No handler blocks its thread: a write is awaited, and a watch is a response body that is polled. The
+//! exception is a write for a single client; see [`busy_poll`](crate::http::transport::busy_poll).
+
+pub(crate) mod history;
+mod listing;
+mod request;
+mod watch;
+
+use axum::body::{Body, Bytes};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use tokio::time::Instant;
+
+use super::encode;
+use super::error::{self, ApiError};
+use super::stats::RequestKind;
+use crate::base::model::edit::{Author, Signature};
+use crate::base::model::event::Action;
+use crate::base::model::ids::Index;
+use crate::compat::form::{self, Parameters};
+use crate::http::auth;
+use crate::http::context::ApiContext;
+use crate::http::routes::verdict;
+use crate::http::transport::busy_poll::Load;
+use crate::http::transport::memory;
+use crate::http::transport::response::{
+    self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM, X_SPINNEY_LINEAGE,
+};
+use crate::http::transport::waiting::Waits;
+use crate::state::tree::{Command, Condition, PutMode};
+use crate::store::ReadResult;
+use request::{KeysRequest, RequestParameters, WatchParams};
+pub(crate) use request::{Reader, parse_key};
+use watch::WatchStart;
+
+const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
+
+/// Handles a request to the key at `path`, which is the decoded path after `/v2/keys`.
+pub(crate) async fn handle(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    body: &mut Body,
+    load: Load,
+) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, METHODS) {
+        return response;
+    }
+    let started = Instant::now();
+    let result = match parse(context, parts, path, body).await {
+        Ok((request, user)) => execute(context, parts, request, user, load).await,
+        Err(error) => Err(error),
+    };
+    let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    // Only clients that ask get the lineage, so that other responses stay those of etcd.
+    if parts.headers.contains_key(X_SPINNEY_LINEAGE)
+        && let Some(lineage) = context.store().served_lineage()
+        && let Ok(value) = lineage.to_string().try_into()
+    {
+        response.headers_mut().insert(X_SPINNEY_LINEAGE, value);
+    }
+    if response.status().is_success() && response.extensions().get::<Waits>().is_none() {
+        context.request_metrics().record_duration(&parts.method, started.elapsed());
+    }
+    response
+}
+
+/// Parses and authorizes a request. Also returns its user, if it has one.
+async fn parse(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    body: &mut Body,
+) -> Result<(KeysRequest, Option<Author>), ApiError> {
+    let form = read_form(context, parts, path, body).await?;
+    let query = parts.uri.query().unwrap_or_default().as_bytes();
+    let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::bad_request(210, cause))?;
+    let parameters = RequestParameters::parse(&parts.method, &parameters)?;
+    let user = auth::authorize(context, parts, path, parameters.recursive).await?;
+    Ok((parameters.into_request(path)?, user))
+}
+
+/// Reads the body if it is a form. Other bodies are ignored, as in etcd.
+async fn read_form(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    body: &mut Body,
+) -> Result<Bytes, ApiError> {
+    if parts.method != Method::PUT && parts.method != Method::POST {
+        return Ok(Bytes::new());
+    }
+    let content_type = parts.headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
+    if !form::is_form(content_type).map_err(|cause| ApiError::bad_request(210, cause))? {
+        return Ok(Bytes::new());
+    }
+    // A client without rights gets no buffers. For other requests, invalid parameters come first, as in etcd.
+    if !memory::is_small(body) {
+        auth::authorize(context, parts, path, false).await?;
+    }
+    Ok(context.read_body(body).await?)
+}
+
+async fn execute(
+    context: &ApiContext,
+    parts: &Parts,
+    request: KeysRequest,
+    user: Option<Author>,
+    load: Load,
+) -> Result<ApiResponse, ApiError> {
+    match request {
+        KeysRequest::Get { key, scope, linearizable } => {
+            if linearizable && let Some(latest) = context.store().linearizable_read() {
+                latest.await?;
+            }
+            let ReadResult { node, index, now } = context.store().read(&key);
+            context.stats().count(RequestKind::Get, node.is_ok());
+            let body = listing::encode(node?, scope, now);
+            Ok(success(context, StatusCode::OK, body, index))
+        }
+        KeysRequest::Watch(params) => watch(context, params),
+        KeysRequest::Write { command, no_value, note } => {
+            write(context, parts, command, Signature { author: user, note }, no_value, load).await
+        }
+    }
+}
+
+fn watch(context: &ApiContext, params: WatchParams) -> Result<ApiResponse, ApiError> {
+    let permit = context.watch_permit()?;
+    let index = context.store().index();
+    match watch::start(context.store(), index, params, permit, context.event_cache())? {
+        WatchStart::Found(change) => Ok(success(context, StatusCode::OK, encode::change(&change), index)),
+        WatchStart::Open(body) => {
+            let mut response = success(context, StatusCode::OK, Body::new(body), index);
+            response.extensions_mut().insert(Waits);
+            Ok(response)
+        }
+    }
+}
+
+async fn write(
+    context: &ApiContext,
+    parts: &Parts,
+    command: Command,
+    signature: Signature,
+    no_value: bool,
+    load: Load,
+) -> Result<ApiResponse, ApiError> {
+    let (kind, condition) = (kind_of(&command), condition_of(&command).cloned());
+    let command = context.store().sign(command, signature.author, signature.note);
+    let pending = match load {
+        Load::SingleClient => context.store().write_or_submit(command),
+        Load::Shared => context.store().submit(command),
+    };
+    let result = pending.await;
+    context.stats().count_write(kind, &result);
+    let change = result.map_err(|error| match &condition {
+        Some(condition) => error::with_condition(error, condition),
+        None => error.into(),
+    })?;
+    let is_created =
+        change.action == Action::Create || change.action == Action::Set && change.prev_node.is_none();
+    let body: Body = if no_value && !change.action.is_removal() {
+        encode::action_only(change.action).into()
+    } else {
+        encode::change(&change).into()
+    };
+    let status = if is_created { StatusCode::CREATED } else { StatusCode::OK };
+    let mut response = success(context, status, body, change.index());
+    verdict::add_hint(context.store(), parts, &[change], &mut response);
+    Ok(response)
+}
+
+/// Creates a successful response, with the indexes of the store and of the log in its headers.
+fn success(context: &ApiContext, status: StatusCode, body: impl Into<Body>, index: Index) -> ApiResponse {
+    let mut response = response::json(status, body);
+    let headers = response.headers_mut();
+    let (log_index, term) = context.store().position();
+    response::number(headers, X_ETCD_INDEX, index.get());
+    response::number(headers, X_RAFT_INDEX, log_index.get());
+    response::number(headers, X_RAFT_TERM, term.get());
+    response
+}
+
+fn kind_of(command: &Command) -> RequestKind {
+    match command {
+        Command::Put(put) => match put.mode {
+            PutMode::Set => RequestKind::Set,
+            PutMode::Create => RequestKind::Create,
+            PutMode::Update => RequestKind::Update,
+            PutMode::Swap(_) => RequestKind::CompareAndSwap,
+        },
+        Command::Delete(delete) if delete.condition.is_some() => RequestKind::CompareAndDelete,
+        Command::Delete(_) => RequestKind::Delete,
+        _ => RequestKind::Create,
+    }
+}
+
+fn condition_of(command: &Command) -> Option<&Condition> {
+    match command {
+        Command::Put(put) => match &put.mode {
+            PutMode::Swap(condition) => Some(condition),
+            _ => None,
+        },
+        Command::Delete(delete) => delete.condition.as_ref(),
+        _ => None,
+    }
+}

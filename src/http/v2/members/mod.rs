@@ -1,0 +1,230 @@
+//! `/v2/members`: lists and changes the members of the cluster.
+
+mod data;
+pub(crate) mod transfer;
+
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+
+use crate::base::model::ids::MemberId;
+use crate::compat::json_reader::{FromJson as _, JsonValue, TypeMismatch};
+use crate::compat::json_writer;
+use crate::compat::peer_urls::peer_urls;
+use crate::consensus::raft::LeaderError;
+use crate::error::Error;
+use crate::http::auth;
+use crate::http::context::ApiContext;
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use data::{MemberChange, all_members, change_members};
+pub(in crate::http) use data::{MemberEntry, Membership, rejected_connections};
+
+/// Handles a request to `/v2/members`. `path` is the rest of its path.
+pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], body: &mut Body) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, "GET,POST,DELETE,PUT") {
+        return response;
+    }
+    let mut response = match parts.method {
+        Method::GET => list(context, path, parts.uri.query()),
+        _ if !auth::is_root(context, parts).await => {
+            // As in etcd, this response lacks the cluster's id.
+            return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
+        }
+        Method::POST => add(context, parts, body).await.unwrap_or_else(|error| error),
+        _ => change(context, parts, path, body).await.unwrap_or_else(|error| error),
+    };
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
+    let membership = Membership::of(context);
+    let mut out = Vec::new();
+    match path {
+        b"" | b"/" => {
+            // Without the parameter, the response is exactly that of etcd.
+            let with_roles = query.is_some_and(|query| query.split('&').any(|pair| pair == "roles=true"));
+            let members = if with_roles { all_members(context) } else { membership.members };
+            out.extend_from_slice(b"{\"members\":[");
+            for (position, member) in members.iter().enumerate() {
+                if position > 0 {
+                    out.push(b',');
+                }
+                if with_roles {
+                    write_member_with_role(&mut out, member);
+                } else {
+                    write_member(&mut out, member);
+                }
+            }
+            out.extend_from_slice(b"]}\n");
+        }
+        b"/leader" => {
+            let Some(leader) = membership.leader.and_then(|leader| membership.member(leader)) else {
+                return response::message(StatusCode::SERVICE_UNAVAILABLE, "During election");
+            };
+            write_member(&mut out, leader);
+            out.push(b'\n');
+        }
+        _ => return response::message(StatusCode::NOT_FOUND, "Not found"),
+    }
+    response::json(StatusCode::OK, out)
+}
+
+async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<ApiResponse, ApiResponse> {
+    let peer_urls = read_peer_urls(context, parts, body).await?;
+    let members = Membership::of(context).members;
+    if members.iter().any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
+        return Err(url_exists());
+    }
+    match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() }).await? {
+        Ok(Some(id)) => {
+            let added = MemberEntry {
+                id,
+                name: String::new(),
+                peer_urls,
+                client_urls: Vec::new(),
+                lag: None,
+                is_voter: false,
+                is_reachable: false,
+            };
+            let mut out = Vec::new();
+            write_member(&mut out, &added);
+            out.push(b'\n');
+            Ok(response::json(StatusCode::CREATED, out))
+        }
+        Ok(None) => Err(response::message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")),
+        Err(error) => Err(error_response(context, &error, MemberId::default())),
+    }
+}
+
+/// Removes a member or changes its URLs.
+async fn change(
+    context: &ApiContext,
+    parts: &Parts,
+    path: &[u8],
+    body: &mut Body,
+) -> Result<ApiResponse, ApiResponse> {
+    let name = path.strip_prefix(b"/").unwrap_or_default();
+    if name.is_empty() {
+        return Err(response::method_not_allowed());
+    }
+    let id = str::from_utf8(name).ok().and_then(|name| u64::from_str_radix(name, 16).ok());
+    let Some(id) = id.filter(|_| !name.starts_with(b"+")) else {
+        return Err(response::message(StatusCode::NOT_FOUND, [b"No such member: ", name].concat()));
+    };
+    let member = MemberId::new(id);
+    let change = if parts.method == Method::PUT {
+        MemberChange::Update { member, peer_urls: read_peer_urls(context, parts, body).await? }
+    } else {
+        MemberChange::Remove(member)
+    };
+    if Membership::of(context).member(member).is_none() {
+        return Err(no_such_member(member));
+    }
+    match change_members(context, change).await? {
+        Ok(_) => Ok(no_content()),
+        // The member has these URLs already.
+        Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => {
+            Ok(no_content())
+        }
+        Err(error) => Err(error_response(context, &error, member)),
+    }
+}
+
+/// Reads the peer URLs from the body of a request, and sorts them.
+async fn read_peer_urls(
+    context: &ApiContext,
+    parts: &Parts,
+    body: &mut Body,
+) -> Result<Vec<String>, ApiResponse> {
+    let content_type = parts.headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
+    check_content_type(content_type)
+        .map_err(|message| response::message(StatusCode::UNSUPPORTED_MEDIA_TYPE, message))?;
+    let body = context
+        .read_body(body)
+        .await
+        .map_err(|error| response::message(error.status(), context.name_settings(&error.to_string())))?;
+    let urls = parse_peer_urls(&body).and_then(peer_urls);
+    urls.map_err(|message| response::message(StatusCode::BAD_REQUEST, message))
+}
+
+/// Parses `{"peerURLs": […]}`. Errors are in Go's words.
+fn parse_peer_urls(body: &[u8]) -> Result<Vec<String>, String> {
+    let value = JsonValue::parse(body)?;
+    if !matches!(value, JsonValue::Object(_) | JsonValue::Null) {
+        let shape = r#"struct { PeerURLs []string "json:\"peerURLs\"" }"#;
+        return Err(format!("json: cannot unmarshal {} into Go value of type {shape}", value.kind()));
+    }
+    let mut urls: Option<Vec<String>> = None;
+    let read =
+        value.each_field(|name, value| if name == "peerurls" { urls.unmarshal(value) } else { Ok(()) });
+    read.map_err(|TypeMismatch { found, expected }| {
+        format!("json: cannot unmarshal {found} into Go struct field .peerURLs of type {expected}")
+    })?;
+    Ok(urls.unwrap_or_default())
+}
+
+fn write_member(out: &mut Vec<u8>, member: &MemberEntry) {
+    out.push(b'{');
+    write_etcd_fields(out, member);
+    out.push(b'}');
+}
+
+fn write_member_with_role(out: &mut Vec<u8>, member: &MemberEntry) {
+    let MemberEntry { is_voter, is_reachable, .. } = member;
+    out.push(b'{');
+    write_etcd_fields(out, member);
+    out.extend_from_slice(format!(",\"isVoter\":{is_voter},\"isReachable\":{is_reachable}}}").as_bytes());
+}
+
+fn write_etcd_fields(out: &mut Vec<u8>, member: &MemberEntry) {
+    out.extend_from_slice(format!("\"id\":\"{}\",\"name\":", member.id).as_bytes());
+    json_writer::string(out, member.name.as_bytes());
+    out.extend_from_slice(b",\"peerURLs\":");
+    json_writer::strings(out, &member.peer_urls);
+    out.extend_from_slice(b",\"clientURLs\":");
+    json_writer::strings(out, &member.client_urls);
+}
+
+fn no_content() -> ApiResponse {
+    let mut response = ApiResponse::default();
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    response
+}
+
+fn no_such_member(member: MemberId) -> ApiResponse {
+    response::message(StatusCode::NOT_FOUND, format!("No such member: {member}"))
+}
+
+fn url_exists() -> ApiResponse {
+    response::message(StatusCode::CONFLICT, "membership: peerURL exists")
+}
+
+/// Response to a failed change of the membership. The statuses are etcd's. For status 500, etcd hides the
+/// reason; this response has it.
+fn error_response(context: &ApiContext, error: &Error, member: MemberId) -> ApiResponse {
+    match error {
+        Error::Alone => {
+            let message =
+                "this store is not a member of a cluster: start it with setting `listen` to make it one";
+            response::message(StatusCode::NOT_IMPLEMENTED, context.name_settings(message))
+        }
+        Error::Denied { reason: LeaderError::NoSuchMember } => no_such_member(member),
+        Error::Denied { reason: LeaderError::Exists } => url_exists(),
+        error => response::message(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
+/// Checks that the media type is JSON. As in etcd, it is case-sensitive unless parameters follow it.
+fn check_content_type(content_type: &[u8]) -> Result<(), String> {
+    let media_type = String::from_utf8_lossy(content_type);
+    let media_type = match media_type.split_once(';') {
+        Some((media_type, _)) => media_type.trim().to_ascii_lowercase(),
+        None => media_type.into_owned(),
+    };
+    if media_type == "application/json" {
+        return Ok(());
+    }
+    Err(format!("Bad Content-Type {media_type}, accept application/json"))
+}

@@ -1,0 +1,103 @@
+//! Request counters of `/v2/stats/store`, since the server started.
+//!
+//! Failures are counted as etcd counts them: some as successes, and some twice.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::error::Error;
+use crate::store::Store;
+
+/// Kind of a request to the store. The order is that of [`NAMES`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    Get,
+    Set,
+    Delete,
+    Update,
+    Create,
+    CompareAndSwap,
+    CompareAndDelete,
+}
+
+/// Names of the request kinds in `/v2/stats/store`, in the order of its fields.
+const NAMES: [&str; 7] = ["gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete"];
+
+/// Number of successful and failed requests of each kind.
+#[derive(Debug, Default)]
+pub(crate) struct Stats {
+    /// By kind: successes, then failures.
+    counts: [[AtomicU64; 2]; NAMES.len()],
+    /// Number of writes that failed in the store, in the order of [`REASONS`].
+    failed_proposals: [AtomicU64; REASONS.len()],
+}
+
+/// Labels for the reasons of [`Stats::failed_proposals`].
+const REASONS: [&str; 6] = ["no_space", "no_leader", "timed_out", "busy", "stopped", "other"];
+
+/// Returns the label for an error of the store.
+fn reason_of(error: &Error) -> &'static str {
+    match error {
+        Error::Unavailable { cause, .. } => reason_of(cause),
+        Error::NoSpace { .. } => "no_space",
+        Error::NoLeader => "no_leader",
+        Error::TimedOut => "timed_out",
+        Error::Busy => "busy",
+        Error::Stopped { .. } | Error::Closed | Error::Log(_) => "stopped",
+        _ => "other",
+    }
+}
+
+impl Stats {
+    pub(crate) fn count(&self, kind: RequestKind, is_success: bool) {
+        self.counts[kind as usize][usize::from(!is_success)].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_write<T>(&self, kind: RequestKind, result: &Result<T, Error>) {
+        let Err(error) = result else { return self.count(kind, true) };
+        self.count_failed_proposal(error);
+        // etcd counts these failures as successes.
+        let counts_as_success = match error {
+            Error::RootReadOnly { .. } => !matches!(kind, RequestKind::Set | RequestKind::Create),
+            Error::NotAFile { .. } => kind == RequestKind::Update,
+            Error::CompareFailed { .. } => kind == RequestKind::CompareAndDelete,
+            _ => false,
+        };
+        self.count(kind, counts_as_success);
+        if kind == RequestKind::Create && matches!(error, Error::NotADirectory { .. }) {
+            self.count(RequestKind::Set, false);
+        }
+    }
+
+    /// Counts a write that failed in the store. Does nothing if the tree refused it, as after a failed
+    /// comparison.
+    pub(crate) fn count_failed_proposal(&self, error: &Error) {
+        if error.code().is_none_or(|code| code == 300)
+            && let Some(position) = REASONS.iter().position(|reason| *reason == reason_of(error))
+        {
+            self.failed_proposals[position].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of writes that failed in the store, by reason.
+    pub(crate) fn failed_proposals(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = self.failed_proposals.iter().map(|count| count.load(Ordering::Relaxed));
+        REASONS.into_iter().zip(counts)
+    }
+
+    /// Returns the name, the successes and the failures of each kind.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
+        NAMES.iter().zip(&self.counts).map(|(name, [successes, failures])| {
+            (*name, successes.load(Ordering::Relaxed), failures.load(Ordering::Relaxed))
+        })
+    }
+
+    /// Returns the body of `/v2/stats/store`.
+    pub(crate) fn body(&self, store: &Store) -> Vec<u8> {
+        let mut body = String::from("{");
+        for (name, successes, failures) in self.all() {
+            body.push_str(&format!("\"{name}Success\":{successes},\"{name}Fail\":{failures},"));
+        }
+        body.push_str(&format!("\"expireCount\":{},\"watchers\":{}}}", store.expired(), store.watchers()));
+        body.into_bytes()
+    }
+}

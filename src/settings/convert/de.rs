@@ -1,0 +1,405 @@
+//! Deserializer for nodes.
+//!
+//! A directory is a map, a struct, a list, or an enum variant with content. A file is a value: see [`Scalar`]. For
+//! types that do not say which of these they need, [`Hints`] finds it out.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+
+use serde::Deserialize;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+
+use super::forward::{forward_scalars, forward_similar_types};
+use super::hints::{Choice, Hints, content};
+use super::names;
+use super::probe::{self, Probe};
+use super::read_error::{MISSING, Name, Names, ReadError, Result};
+use super::refusal::Needed;
+use super::scalar::Scalar;
+use super::source::{Layer, Layers, Source};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::error::Error;
+use crate::settings::live::directory;
+use crate::settings::secret;
+
+/// Maximum depth of directories, so that no content of the store can overflow the stack.
+pub(crate) const DEPTH_MAX: usize = 100;
+
+impl Node {
+    /// Reads this node as `T`: a directory as a struct, map or list, and a value as the type that `T` needs.
+    ///
+    /// | type | node |
+    /// | --- | --- |
+    /// | number, `bool`, unit variant of an enum | value; spaces and line ends around it are ignored |
+    /// | `bool` | `true`, `yes`, `on` or `1`, and `false`, `no`, `off` or `0`, in any case; in an untagged enum only `true` and `false` |
+    /// | `String`, `char`, address, path | value, unchanged |
+    /// | `Duration` | value with units, such as `30s`, `250ms` or `1h30m` |
+    /// | `Option` | `None` if the node does not exist; an empty value is `Some` |
+    /// | struct, map | directory; nodes that a struct does not know are ignored |
+    /// | list | directory, sorted by name, or by number if all names are numbers; or a value in JSON, such as `["a", "b"]` |
+    /// | other variants of an enum | directory with one child: the name is the variant, the node its content |
+    ///
+    /// Hidden nodes are ignored. A map key that cannot be a name is percent-encoded: `a/b` is `a%2Fb`, `_x` is
+    /// `%5Fx`, and the empty key is `%`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unreadable`] with the key that does not fit, and the reason.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// #[derive(serde::Deserialize)]
+    /// struct App {
+    ///     port: u16,
+    ///     timeout: Duration,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.txn().set("/app/port", 8080).set("/app/timeout", "1.5s").commit()?;
+    /// let app: App = store.get("/app")?.deserialize()?;
+    /// assert_eq!((app.port, app.timeout), (8080, Duration::from_millis(1500)));
+    ///
+    /// store.set("/app/port", "http")?;
+    /// let error = store.get("/app")?.deserialize::<App>().err().expect("`http` is no port");
+    /// assert_eq!(
+    ///     error.to_string(),
+    ///     "cannot read /app/port: \"http\" is not a whole number from 0 to 65535",
+    /// );
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn deserialize<'de, T: Deserialize<'de>>(&'de self) -> Result<T, Error> {
+        read(self)
+    }
+}
+
+pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error> {
+    read_layers(Layers { content: node, stored: None, variables: None, defaults: None })
+        .map(|reading| reading.value)
+}
+
+/// Value, with the keys that its type does not use.
+pub(crate) struct Reading<T> {
+    pub(crate) value: T,
+    /// Keys of all layers that the type has ignored.
+    pub(crate) unknown: Vec<Key>,
+    /// Keys in the store that the type has read as a single value, except each [`Secret`](crate::settings::Secret). Only
+    /// their values may be recorded.
+    pub(crate) plain: HashSet<Key>,
+    /// Keys at which the type has read a secret, or a buffer with one.
+    pub(crate) secrets: HashSet<Key>,
+}
+
+/// Reads `layers` as `T`. Names of variables match without regard to case, and `_` matches `-`.
+pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>, Error> {
+    let hints = Hints::new(layers);
+    let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
+    let result = hints.search(false, || {
+        hints.secrets.take();
+        top.pass()
+    });
+    let value = result.map_err(|error| {
+        let ReadError { reason, key, .. } = error.at(layers.content.key());
+        Error::Unreadable { key: key.unwrap_or_else(Key::root), reason }
+    })?;
+    // Values in a buffer of serde are never plain. But text such as embedded JSON can contain a secret, too.
+    let secrets = hints.secrets.take();
+    let plain = if secrets.values().any(|is_unlocated| *is_unlocated) {
+        HashSet::new()
+    } else {
+        hints.plain.take().into_iter().collect()
+    };
+    Ok(Reading { value, unknown: hints.unknown.take(), plain, secrets: secrets.into_keys().collect() })
+}
+
+#[derive(Clone, Copy)]
+struct NodeDeserializer<'de, 'h> {
+    source: Source<'de>,
+    hints: &'h Hints<'de>,
+    /// Number of directories above, from the node that is read.
+    depth: usize,
+}
+
+impl<'de, 'h> NodeDeserializer<'de, 'h> {
+    fn node(self) -> &'de Node {
+        if secret::locate() {
+            self.hints.secrets.borrow_mut().entry(self.source.node.key().clone()).or_default();
+        }
+        self.source.node
+    }
+
+    /// Tries once to read the node as `V`.
+    fn pass<V: Deserialize<'de>>(self) -> Result<V> {
+        let (result, has_unlocated) = secret::with_unlocated(|| V::deserialize(self));
+        self.hints.secrets.borrow_mut().extend(has_unlocated.then(|| (self.source.node.key().clone(), true)));
+        result
+    }
+
+    /// Reads the node as `V`, which is a part of the settings.
+    fn read<V: Deserialize<'de>>(self) -> Result<V> {
+        self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
+    }
+
+    /// Returns the text of a file for a type that reads it as a single value.
+    fn scalar(self) -> Result<Scalar<'de>> {
+        let scalar = self.file()?;
+        if !self.source.is_variable && !secret::locate() {
+            self.hints.plain.borrow_mut().push(self.node().key().clone());
+        }
+        Ok(scalar)
+    }
+
+    /// Returns the text of a file.
+    fn file(self) -> Result<Scalar<'de>> {
+        if directory::is_missing(self.node()) {
+            return Err(ReadError::custom(MISSING));
+        }
+        if self.node().is_dir() {
+            return Err(ReadError::custom("a directory is there, but a value is needed"));
+        }
+        if self.node().text().is_none() {
+            return Err(ReadError::custom("the value is not UTF-8"));
+        }
+        Ok(self.text(content(self.node())))
+    }
+
+    fn text(self, text: &'de str) -> Scalar<'de> {
+        match self.hints.choice(text) {
+            Some(Choice::Bool(truth)) => Scalar { text: truth.to_string().into(), is_typed: true },
+            choice => Scalar { text: Cow::Borrowed(text), is_typed: choice == Some(Choice::Typed) },
+        }
+    }
+
+    /// Returns access to `children` of the directory.
+    fn access(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
+        if self.depth == DEPTH_MAX {
+            return Err(ReadError::custom(format_args!("more than {DEPTH_MAX} directories are nested")));
+        }
+        let entry = |(name, source)| {
+            let name = match (names::decode(name), self.hints.choice(name)) {
+                (_, Some(Choice::Named(text))) => Scalar { text, is_typed: false },
+                (Cow::Borrowed(name), _) => self.text(name),
+                (text, _) => Scalar { text, is_typed: false },
+            };
+            Entry { name, child: Self { source, depth: self.depth + 1, ..self }, probe: None }
+        };
+        Ok(Children { rest: children.into_iter().map(entry).collect::<Vec<_>>().into_iter(), value: None })
+    }
+
+    /// Returns access to `children` for a type that can be a struct, but does not name its fields. A variable that no
+    /// lower layer has is there in each spelling, until the type has refused the probe of one.
+    fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
+        if !self.source.has_variables() {
+            return self.access(children);
+        }
+        let mut entries = Vec::with_capacity(children.len());
+        let names: Vec<_> = children.iter().map(|(name, _)| *name).collect();
+        for (name, entry) in names.into_iter().zip(self.access(children)?.rest) {
+            let Entry { child, .. } = entry;
+            let is_variable = child.source.is_variable && std::ptr::eq(name, child.source.node.name());
+            let is_open = is_variable && self.hints.choice(name).is_none();
+            let spellings = if is_open { probe::spellings(name) } else { Vec::new() };
+            let probe = if spellings.is_empty() { None } else { self.hints.probe(name, Some(Choice::Plain)) };
+            entries.push(Entry { probe, ..entry });
+            entries.extend(spellings.into_iter().map_while(|spelling| {
+                let probe = self.hints.probe(name, Some(Choice::Named(spelling.clone().into())))?;
+                Some(Entry {
+                    name: Scalar { text: spelling.into(), is_typed: false },
+                    child,
+                    probe: Some(probe),
+                })
+            }));
+        }
+        Ok(Children { rest: entries.into_iter(), value: None })
+    }
+
+    /// Visits the directory as a list. Items of the store behind the last one of a tuple count as unknown keys.
+    fn visit_items<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let mut items = self.access(self.source.items())?;
+        let count = items.rest.len();
+        let value = visitor.visit_seq(&mut items)?;
+        let needed = count - items.rest.len();
+        for Entry { child, .. } in items.rest {
+            if child.source.layer() != Layer::Store {
+                let reason = format_args!("the list has {count} items, but {needed} are needed");
+                return Err(ReadError::custom(reason).at(child.node().key()));
+            }
+            child.ignore();
+        }
+        Ok(value)
+    }
+
+    /// Notes that the type does not use the key.
+    fn ignore(self) {
+        // The names inside a secret are a part of it, and must not leave the file or the environment.
+        let key = self.node().key();
+        if self.source.stored.is_some() || !secret::locate() {
+            self.hints.unknown.borrow_mut().push(key.clone());
+        }
+    }
+}
+
+/// Children of a directory, as a map or list.
+struct Children<'de, 'h> {
+    rest: std::vec::IntoIter<Entry<'de, 'h>>,
+    /// Child whose name was read, but not its value, with the probe that stands for it.
+    value: Option<(NodeDeserializer<'de, 'h>, Option<Probe>)>,
+}
+
+struct Entry<'de, 'h> {
+    name: Scalar<'de>,
+    child: NodeDeserializer<'de, 'h>,
+    /// Probe that the type gets in place of the child.
+    probe: Option<Probe>,
+}
+
+impl<'de> MapAccess<'de> for Children<'de, '_> {
+    type Error = ReadError;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
+        let Some(Entry { name, child, probe }) = self.rest.next() else { return Ok(None) };
+        self.value = Some((child, probe));
+        seed.deserialize(name).map(Some).map_err(|error| error.at(child.node().key()))
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        match self.value.take().expect("serde reads the key before the value") {
+            (_, Some(probe)) => seed.deserialize(probe),
+            (child, None) => seed.deserialize(child).map_err(|error| error.at(child.node().key())),
+        }
+    }
+
+    fn next_value<V: Deserialize<'de>>(&mut self) -> Result<V> {
+        match self.value.take().expect("serde reads the key before the value") {
+            (_, Some(probe)) => V::deserialize(probe),
+            (child, None) => child.read(),
+        }
+    }
+
+    fn next_entry<K: Deserialize<'de>, V: Deserialize<'de>>(&mut self) -> Result<Option<(K, V)>> {
+        let Some(key) = self.next_key()? else { return Ok(None) };
+        Ok(Some((key, self.next_value()?)))
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.rest.len())
+    }
+}
+
+impl<'de> SeqAccess<'de> for Children<'de, '_> {
+    type Error = ReadError;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let Some(Entry { child, .. }) = self.rest.next() else { return Ok(None) };
+        seed.deserialize(child).map(Some).map_err(|error| error.at(child.node().key()))
+    }
+
+    fn next_element<T: Deserialize<'de>>(&mut self) -> Result<Option<T>> {
+        self.rest.next().map(|entry| entry.child.read()).transpose()
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.rest.len())
+    }
+}
+
+impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
+    type Error = ReadError;
+
+    forward_similar_types!();
+    forward_scalars!();
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let (source, content) = (self.source, content(self.node()));
+        if !self.node().is_dir() {
+            return match self.node().text() {
+                Some(_) => self.text(content).deserialize_any(visitor),
+                None => self.deserialize_bytes(visitor),
+            };
+        }
+        match self.hints.choice(content) {
+            Some(Choice::Typed) if source.has_list_names() => return self.visit_items(visitor),
+            Some(Choice::Variant) => return visitor.visit_map(self.access(source.variants(&[]))?),
+            None if source.has_list_names() || source.may_choose_variant() => {
+                if let Some(probe) = self.hints.probe(content, None) {
+                    return probe.deserialize_any(visitor);
+                }
+            }
+            _ => {}
+        }
+        visitor.visit_map(self.access_fields(source.children(&[]))?)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.node().is_dir() {
+            return self.scalar().map(|_| unreachable!("a directory is no value"));
+        }
+        visitor.visit_borrowed_bytes(self.node().value())
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if directory::is_missing(self.node()) && !self.source.has_variables() {
+            return visitor.visit_none();
+        }
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let is_empty_directory = self.node().is_dir() && self.node().children().next().is_none();
+        if is_empty_directory { visitor.visit_unit() } else { self.scalar()?.deserialize_unit(visitor) }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.node().is_dir() {
+            self.visit_items(visitor)
+        } else {
+            // The items can have secrets and names that the type does not use.
+            self.file()?.deserialize_seq(visitor)
+        }
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if !self.node().is_dir() {
+            return self.scalar()?.deserialize_map(visitor);
+        }
+        let mut children = self.source.children(&[]);
+        if Needed::new(&visitor) != Needed::Struct {
+            return visitor.visit_map(self.access(children)?);
+        }
+        // This struct has `flatten`. A flattened enum takes the first variant that it finds.
+        children.sort_by_key(|(_, child)| child.layer());
+        visitor.visit_map(self.access_fields(children)?)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(self, name: Name, fields: Names, visitor: V) -> Result<V::Value> {
+        if self.node().is_dir() {
+            visitor.visit_map(self.access(self.source.children(fields))?)
+        } else {
+            self.scalar()?.deserialize_struct(name, fields, visitor)
+        }
+    }
+
+    /// A value is the name of a variant without content. Any other variant is a directory with one child.
+    fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
+        if !self.node().is_dir() {
+            return self.scalar()?.deserialize_enum(name, variants, visitor);
+        }
+        let chosen = self.source.variants(variants);
+        let error = match chosen[..] {
+            [_] => return visitor.visit_enum(MapAccessDeserializer::new(self.access(chosen)?)),
+            [(first, _), (second, _), ..] => {
+                format!("only one variant can be there, but `{first}` and `{second}` are")
+            }
+            [] => "the directory is empty, but must contain a variant".to_owned(),
+        };
+        Err(ReadError::custom(error))
+    }
+
+    /// A type asks for this if it does not know the key.
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.ignore();
+        visitor.visit_unit()
+    }
+}

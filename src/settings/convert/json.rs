@@ -1,0 +1,304 @@
+//! Lists in one value, as JSON.
+//!
+//! This parser keeps a number as its text, so the type decides how to read it, as with any other value. `serde_json`
+//! would refuse stored lists such as `[007]`, and add four crates to the build of each program.
+
+use std::borrow::Cow;
+
+use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
+use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
+
+use super::content::Content;
+use super::forward::{forward_scalars, forward_similar_types};
+use super::names;
+use super::read_error::{Name, Names, ReadError, Result};
+use super::scalar::Scalar;
+
+/// Maximum depth of lists and objects.
+const DEPTH_MAX: usize = 100;
+
+/// Parsed JSON value. It owns its text, so that a type can keep it.
+#[derive(Debug)]
+pub(crate) enum Json {
+    Null,
+    /// Text, a number, `true` or `false`.
+    Scalar(Scalar<'static>),
+    List(Vec<Self>),
+    Object(Vec<(String, Self)>),
+}
+
+pub(crate) fn parse(text: &str) -> Result<Json> {
+    let mut parser = Parser { text, at: 0 };
+    let value = parser.value(0).filter(|_| parser.peek().is_none());
+    value.ok_or_else(|| {
+        // Where the parser stopped is a place in the value, and so may be part of a secret: only the number is
+        // shown.
+        ReadError::custom(format_args!(
+            "the value starts with [, but is not valid JSON at byte {}",
+            parser.at
+        ))
+    })
+}
+
+/// Returns the list that `content` has as JSON, as a directory. `None` if it has none, or one with `null` as an item.
+pub(crate) fn list_in(content: &Content) -> Option<Content> {
+    let Content::Value(leaf) = content else { return None };
+    let text = std::str::from_utf8(&leaf.bytes).ok().filter(|text| text.trim_start().starts_with('['))?;
+    parse(text).ok()?.into_content()
+}
+
+/// Recursive parser. Each method returns `None` for invalid JSON.
+struct Parser<'a> {
+    text: &'a str,
+    /// Position of the next byte.
+    at: usize,
+}
+
+impl Parser<'_> {
+    /// Skips white space, and returns the next byte.
+    fn peek(&mut self) -> Option<u8> {
+        let rest = &self.text.as_bytes()[self.at..];
+        self.at += rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r')).count();
+        self.text.as_bytes().get(self.at).copied()
+    }
+
+    /// Skips `byte` if it is next.
+    fn skip(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    fn value(&mut self, depth: usize) -> Option<Json> {
+        match self.peek()? {
+            _ if depth > DEPTH_MAX => None,
+            b'[' => self.items(b']', |parser| parser.value(depth + 1)).map(Json::List),
+            b'{' => self.items(b'}', |parser| parser.member(depth + 1)).map(Json::Object),
+            b'"' => self.string().map(|text| Json::Scalar(Scalar { text: text.into(), is_typed: false })),
+            _ => self.word(),
+        }
+    }
+
+    /// Parses items with commas between them, from the opening bracket to `end`.
+    fn items<T>(&mut self, end: u8, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        self.at += 1;
+        let mut items = Vec::new();
+        if self.skip(end) {
+            return Some(items);
+        }
+        loop {
+            items.push(item(self)?);
+            if self.skip(end) {
+                return Some(items);
+            }
+            self.skip(b',').then_some(())?;
+        }
+    }
+
+    fn member(&mut self, depth: usize) -> Option<(String, Json)> {
+        (self.peek()? == b'"').then_some(())?;
+        let name = self.string()?;
+        self.skip(b':').then_some(())?;
+        Some((name, self.value(depth)?))
+    }
+
+    /// Parses a number, `true`, `false` or `null`.
+    fn word(&mut self) -> Option<Json> {
+        let rest = &self.text[self.at..];
+        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '-' | '+'));
+        let word = &rest[..end.unwrap_or(rest.len())];
+        let starts_with_digit = word.trim_start_matches('-').starts_with(|c: char| c.is_ascii_digit());
+        let is_number = starts_with_digit && word.parse::<f64>().is_ok();
+        (is_number || matches!(word, "true" | "false" | "null")).then_some(())?;
+        self.at += word.len();
+        if word == "null" {
+            return Some(Json::Null);
+        }
+        Some(Json::Scalar(Scalar { text: Cow::Owned(word.to_owned()), is_typed: true }))
+    }
+
+    fn string(&mut self) -> Option<String> {
+        self.at += 1;
+        let mut string = String::new();
+        loop {
+            let rest = &self.text[self.at..];
+            let end = rest.find(|c: char| matches!(c, '"' | '\\') || c < ' ')?;
+            string.push_str(&rest[..end]);
+            self.at += end + 1;
+            match rest.as_bytes()[end] {
+                b'"' => return Some(string),
+                b'\\' => string.push(self.escape()?),
+                _ => return None,
+            }
+        }
+    }
+
+    /// Parses what follows a backslash.
+    fn escape(&mut self) -> Option<char> {
+        let kind = *self.text.as_bytes().get(self.at)?;
+        self.at += 1;
+        Some(match kind {
+            b'"' | b'\\' | b'/' => char::from(kind),
+            b'b' => '\u{8}',
+            b'f' => '\u{c}',
+            b'n' => '\n',
+            b'r' => '\r',
+            b't' => '\t',
+            b'u' => {
+                let first = self.code_unit()?;
+                if !(0xD800..0xDC00).contains(&first) {
+                    return char::from_u32(first.into());
+                }
+                self.text[self.at..].starts_with("\\u").then_some(())?;
+                self.at += 2;
+                char::decode_utf16([first, self.code_unit()?]).next()?.ok()?
+            }
+            _ => return None,
+        })
+    }
+
+    /// Parses four hexadecimal digits.
+    fn code_unit(&mut self) -> Option<u16> {
+        let digits = self.text.get(self.at..self.at + 4)?;
+        self.at += 4;
+        digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| u16::from_str_radix(digits, 16).ok())?
+    }
+}
+
+impl Json {
+    fn into_content(self) -> Option<Content> {
+        Some(match self {
+            Self::Null => return None,
+            Self::Scalar(scalar) => Content::untyped(scalar.text.into_owned()),
+            Self::List(items) => {
+                Content::numbered(items.into_iter().map(Self::into_content).collect::<Option<Vec<_>>>()?)
+            }
+            Self::Object(members) => {
+                let members = members.into_iter().filter(|(_, value)| !matches!(value, Self::Null));
+                let child = |(name, value): (String, Self)| {
+                    Some((names::encode(&name).into_owned(), value.into_content()?))
+                };
+                Content::Directory(members.map(child).collect::<Option<_>>()?)
+            }
+        })
+    }
+
+    fn scalar(self) -> Result<Scalar<'static>> {
+        let found = match self {
+            Self::Scalar(scalar) => return Ok(scalar),
+            Self::Null => "null",
+            Self::List(_) => "a list",
+            Self::Object(_) => "an object",
+        };
+        Err(ReadError::custom(format_args!("{found} is there, but a value is needed")))
+    }
+}
+
+impl<'de> Deserializer<'de> for Json {
+    type Error = ReadError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self {
+            Self::Null => visitor.visit_unit(),
+            Self::Scalar(scalar) => scalar.deserialize_any(visitor),
+            Self::List(items) => SeqDeserializer::new(items.into_iter()).deserialize_any(visitor),
+            Self::Object(members) => MapDeserializer::new(members.into_iter()).deserialize_any(visitor),
+        }
+    }
+
+    forward_similar_types!();
+    forward_scalars!();
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if matches!(self, Self::Null) { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(self, name: Name, fields: Names, visitor: V) -> Result<V::Value> {
+        match self {
+            Self::Scalar(scalar) => scalar.deserialize_struct(name, fields, visitor),
+            other => other.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
+        match self {
+            Self::Scalar(scalar) => scalar.deserialize_enum(name, variants, visitor),
+            Self::Object(members) if members.len() == 1 => {
+                visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(members.into_iter())))
+            }
+            other => other.deserialize_any(visitor),
+        }
+    }
+
+    serde::forward_to_deserialize_any! {
+        bytes unit seq map ignored_any
+    }
+}
+
+impl<'de> IntoDeserializer<'de, ReadError> for Json {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde::Deserialize;
+
+    /// Reads a list as `serde_json` values.
+    fn read(text: &str) -> Option<serde_json::Value> {
+        serde_json::Value::deserialize(parse(text).ok()?).ok()
+    }
+
+    #[test]
+    fn valid_json_is_read_as_by_serde_json() {
+        for text in [
+            "[]",
+            " [ 1 , -2.5e3, true,false, null, {} ] ",
+            r#"["", "a\"b\\\/\b\f\n\r\t", "\u00e4\ud83d\ude00 ä😀"]"#,
+            r#"[{"a": [1, [2]], "b": {"c": "d"}}, 18446744073709551615]"#,
+        ] {
+            assert_eq!(
+                read(text).unwrap(),
+                serde_json::from_str::<serde_json::Value>(text).unwrap(),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_json_is_refused() {
+        for text in [
+            "",
+            "[",
+            "[1",
+            "[1,",
+            "[1,]",
+            "[,]",
+            "[1 2]",
+            "[a]",
+            "[\"a]",
+            "[\"\\",
+            "[\"\\x\"]",
+            "[\"\\u12\"]",
+            "[\"\\ud800\"]",
+            "[\"\\ud800\\u0041\"]",
+            "[\"\\u+123\"]",
+            "[\"a\nb\"]",
+            "[1] 2",
+            "[{1: 2}]",
+            "[{\"a\"}]",
+            "[{\"a\": 1,}]",
+            "[inf]",
+            "[-inf]",
+            "[\"\\uä12\"]",
+        ] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+        let deep = "[".repeat(100_000);
+        assert!(parse(&deep).is_err());
+    }
+}

@@ -1,0 +1,392 @@
+//! Serializer for the content of a directory: the reverse of [`de`](super::de).
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use serde::ser::{self, Error as _, Serialize, Serializer};
+
+use super::content::{self, Children, Content, Leaf};
+use super::read_error::Name;
+use super::{duration, names, scalar};
+use crate::base::model::key::Key;
+use crate::error::Error;
+use crate::settings::secret;
+use crate::settings::secret::REDACTED;
+
+/// [`Leaf::kind`] of text.
+pub(crate) const TEXT: &str = "text";
+
+/// Error of a value that cannot be written.
+#[derive(Debug)]
+pub(crate) struct WriteError {
+    /// Path of the value. Empty for the top.
+    path: String,
+    reason: String,
+}
+
+type Written<T = Content> = Result<T, WriteError>;
+
+/// Returns the content for `value`, with its secrets.
+/// Fails if the content could not be read again.
+pub(crate) fn content<T: Serialize>(value: &T) -> Written {
+    secret::exposed(|| ContentSerializer::Typed.part(value))
+}
+
+/// Returns the same as [`content()`], and sets [`Leaf::is_secret`].
+pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
+    let mut content = content(value)?;
+    mark_secrets(&mut content, ContentSerializer::Typed.part(value).ok().as_ref());
+    Ok(content)
+}
+
+/// Returns the content for the `value` that the parser of a file has returned.
+#[cfg(feature = "settings-file")]
+pub(crate) fn content_of_file<T: Serialize>(value: &T) -> Written {
+    secret::exposed(|| ContentSerializer::Untyped.part(value))
+}
+
+/// Marks the values that `redacted`, the same content without its secrets, does not show.
+fn mark_secrets(content: &mut Content, redacted: Option<&Content>) {
+    match (content, redacted) {
+        (Content::Value(leaf), Some(Content::Value(shown))) => {
+            leaf.is_secret = shown.bytes == REDACTED.as_bytes()
+        }
+        (Content::Value(leaf), _) => leaf.is_secret = true,
+        (Content::Directory(children), _) => {
+            let shown = redacted.and_then(Content::as_directory);
+            children
+                .iter_mut()
+                .for_each(|(name, child)| mark_secrets(child, shown.and_then(|all| all.get(name))));
+        }
+        (Content::List(items), Some(Content::List(shown))) => {
+            items.iter_mut().enumerate().for_each(|(n, item)| mark_secrets(item, shown.get(n)));
+        }
+        (Content::List(items), _) => items.iter_mut().for_each(|item| mark_secrets(item, None)),
+        (Content::Missing(_) | Content::TooDeep, _) => {}
+    }
+}
+
+impl WriteError {
+    /// Returns the error for a value that was to be written to `dir`.
+    pub(crate) fn refusal(self, dir: &Key) -> Error {
+        match content::below(dir, &self.path) {
+            Ok(key) => Error::Refused { key, reason: self.reason },
+            Err(error) => error,
+        }
+    }
+
+    fn below(self, name: impl Display) -> Self {
+        Self { path: format!("/{name}{}", self.path), ..self }
+    }
+}
+
+impl ser::Error for WriteError {
+    fn custom<T: Display>(message: T) -> Self {
+        Self { path: String::new(), reason: message.to_string() }
+    }
+}
+
+impl Display for WriteError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.path.strip_prefix('/') {
+            Some(path) => write!(f, "{path}: {}", self.reason),
+            None => f.write_str(&self.reason),
+        }
+    }
+}
+
+impl std::error::Error for WriteError {}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ContentSerializer {
+    /// For a type that decides how its values are read.
+    Typed,
+    /// For a type such as `serde_json::Value`, or a parsed file. Its unit is `null`.
+    Untyped,
+}
+
+impl ContentSerializer {
+    /// Serializes a part of the value. Only the name of a type tells `null` from a unit.
+    fn part<T: Serialize + ?Sized>(self, value: &T) -> Written {
+        let name = std::any::type_name::<T>().trim_start_matches('&');
+        let is_untyped =
+            name.ends_with("::Value") && (name.starts_with("serde_") || name.starts_with("toml"));
+        value.serialize(match self {
+            _ if name == "()" => Self::Typed,
+            Self::Typed if is_untyped => Self::Untyped,
+            _ => self,
+        })
+    }
+
+    fn value(self, kind: &'static str, bytes: Vec<u8>) -> Written {
+        Ok(Content::Value(Leaf { bytes, kind, is_secret: false }))
+    }
+
+    fn text(self, kind: &'static str, text: impl Display) -> Written {
+        self.value(kind, text.to_string().into_bytes())
+    }
+
+    fn items(self, variant: Option<&'static str>) -> Written<Items> {
+        Ok(Items { serializer: self, variant, items: Vec::new() })
+    }
+
+    fn fields(self, variant: Option<&'static str>, name: &'static str) -> Written<Fields> {
+        let (entries, fields, key) = Default::default();
+        Ok(Fields { serializer: self, variant, name, entries, fields, key })
+    }
+}
+
+/// Wraps `content` in its enum variant, if it has one.
+fn in_variant(variant: Option<&str>, content: Content) -> Written {
+    let Some(name) = variant else { return Ok(content) };
+    if content.existing().is_none() {
+        return Err(WriteError::custom(format_args!("the variant `{name}` cannot contain `None`")));
+    }
+    Ok(Content::Directory(Children::from([(names::encode(name).into_owned(), content)])))
+}
+
+/// Adds an enum variant to the path of `error`, if there is one.
+fn below_variant(variant: Option<&str>, error: WriteError) -> WriteError {
+    variant.into_iter().fold(error, |error, name| error.below(names::encode(name)))
+}
+
+macro_rules! texts {
+    ($($method:ident $type:ty)*) => {$(
+        fn $method(self, value: $type) -> Written {
+            self.text(stringify!($type), value)
+        }
+    )*};
+}
+
+impl Serializer for ContentSerializer {
+    type Ok = Content;
+    type Error = WriteError;
+    type SerializeSeq = Items;
+    type SerializeTuple = Items;
+    type SerializeTupleStruct = Items;
+    type SerializeTupleVariant = Items;
+    type SerializeMap = Fields;
+    type SerializeStruct = Fields;
+    type SerializeStructVariant = Fields;
+
+    texts! {
+        serialize_bool bool serialize_char char
+        serialize_i8 i8 serialize_i16 i16 serialize_i32 i32 serialize_i64 i64 serialize_i128 i128
+        serialize_u8 u8 serialize_u16 u16 serialize_u32 u32 serialize_u64 u64 serialize_u128 u128
+        serialize_f32 f32 serialize_f64 f64
+    }
+
+    fn serialize_str(self, value: &str) -> Written {
+        self.text(TEXT, value)
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Written {
+        self.value("bytes", value.to_vec())
+    }
+
+    fn serialize_none(self) -> Written {
+        Ok(Content::Missing(0))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
+        Ok(match self.part(value)? {
+            Content::Missing(depth) => Content::Missing(depth + 1),
+            content => content,
+        })
+    }
+
+    fn serialize_unit(self) -> Written {
+        if self == Self::Typed { self.text("unit", "") } else { self.serialize_none() }
+    }
+
+    fn serialize_unit_struct(self, _: Name) -> Written {
+        self.text("unit", "")
+    }
+
+    fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
+        self.text("variant", variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Written {
+        self.part(value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: Name,
+        _: u32,
+        variant: Name,
+        value: &T,
+    ) -> Written {
+        in_variant(Some(variant), self.part(value).map_err(|error| below_variant(Some(variant), error))?)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Written<Items> {
+        self.items(None)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Written<Items> {
+        self.items(None)
+    }
+
+    fn serialize_tuple_struct(self, _: Name, _: usize) -> Written<Items> {
+        self.items(None)
+    }
+
+    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<Items> {
+        self.items(Some(variant))
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Written<Fields> {
+        self.fields(None, "")
+    }
+
+    fn serialize_struct(self, name: &'static str, _: usize) -> Written<Fields> {
+        self.fields(None, name)
+    }
+
+    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<Fields> {
+        self.fields(Some(variant), "")
+    }
+}
+
+/// Items of a list or tuple.
+struct Items {
+    serializer: ContentSerializer,
+    variant: Option<&'static str>,
+    items: Vec<Content>,
+}
+
+impl Items {
+    fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), WriteError> {
+        let item = match self.serializer.part(value) {
+            Ok(Content::Missing(_)) if self.serializer == ContentSerializer::Typed => {
+                Err(WriteError::custom("a list cannot contain `None`"))
+            }
+            Ok(Content::Missing(_)) => Err(WriteError::custom("a list cannot contain `null`")),
+            item => item.map_err(|error| error.below(self.items.len())),
+        };
+        self.items.push(item.map_err(|error| below_variant(self.variant, error))?);
+        Ok(())
+    }
+
+    fn finish(self) -> Written {
+        in_variant(self.variant, Content::List(self.items))
+    }
+}
+
+/// Entries of a map or struct.
+struct Fields {
+    serializer: ContentSerializer,
+    variant: Option<&'static str>,
+    /// Name of the struct.
+    name: &'static str,
+    entries: Children,
+    /// Names in their order, to recognize a duration.
+    fields: Vec<&'static str>,
+    key: String,
+}
+
+impl Fields {
+    fn add<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), WriteError> {
+        let (name, variant) = (names::encode(name), self.variant);
+        let located = |error: WriteError| below_variant(variant, error.below(&name));
+        let content = self.serializer.part(value).map_err(located)?;
+        match self.entries.get(&*name).and_then(Content::existing) {
+            // `flatten` can lead to this.
+            Some(first) if content.existing().is_some() && *first != content => {
+                return Err(located(WriteError::custom("two different values have this key")));
+            }
+            None if self.serializer == ContentSerializer::Typed || content.existing().is_some() => {
+                self.entries.insert(name.into_owned(), content);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Written {
+        if scalar::is_duration(self.name, &self.fields) {
+            return self.serializer.text("duration", duration::format(self.duration().unwrap_or_default()));
+        }
+        in_variant(self.variant, Content::Directory(self.entries))
+    }
+
+    fn duration(&self) -> Option<Duration> {
+        let field = |name| match self.entries.get(name)? {
+            Content::Value(leaf) => std::str::from_utf8(&leaf.bytes).ok(),
+            _ => None,
+        };
+        Some(Duration::new(field("secs")?.parse().ok()?, field("nanos")?.parse().ok()?))
+    }
+}
+
+macro_rules! items {
+    ($($trait:ident $method:ident)*) => {$(
+        impl ser::$trait for Items {
+            type Ok = Content;
+            type Error = WriteError;
+
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), WriteError> {
+                self.add(value)
+            }
+
+            fn end(self) -> Written {
+                self.finish()
+            }
+        }
+    )*};
+}
+
+items! {
+    SerializeSeq serialize_element
+    SerializeTuple serialize_element
+    SerializeTupleStruct serialize_field
+    SerializeTupleVariant serialize_field
+}
+
+macro_rules! fields {
+    ($($trait:ident)*) => {$(
+        impl ser::$trait for Fields {
+            type Ok = Content;
+            type Error = WriteError;
+
+            fn serialize_field<T: Serialize + ?Sized>(
+                &mut self,
+                name: &'static str,
+                value: &T,
+            ) -> Result<(), WriteError> {
+                self.fields.push(name);
+                self.add(name, value)
+            }
+
+            fn end(self) -> Written {
+                self.finish()
+            }
+        }
+    )*};
+}
+
+fields! { SerializeStruct SerializeStructVariant }
+
+impl ser::SerializeMap for Fields {
+    type Ok = Content;
+    type Error = WriteError;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), WriteError> {
+        self.key = match key.serialize(ContentSerializer::Typed)? {
+            Content::Value(key) => String::from_utf8(key.bytes).map_err(WriteError::custom)?,
+            _ => return Err(WriteError::custom("the key of a map must be text or a number")),
+        };
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), WriteError> {
+        let key = std::mem::take(&mut self.key);
+        self.add(&key, value)
+    }
+
+    fn end(self) -> Written {
+        self.finish()
+    }
+}

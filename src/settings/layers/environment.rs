@@ -1,0 +1,168 @@
+//! Environment variables as a layer above or below the store's values.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::settings::convert::source::is_variable_for;
+use crate::settings::live::directory;
+use crate::state::tree::Value;
+
+/// Separator of the prefix and the levels. A single `_` is part of a name.
+const SEPARATOR: &str = "__";
+
+/// Variables of the process, read once.
+pub(crate) struct Environment {
+    /// Variables as nodes below the directory of the settings, with names in lower case.
+    pub(crate) node: Node,
+    /// Names of the variables by key.
+    names: BTreeMap<Key, String>,
+}
+
+impl Environment {
+    /// Returns the variables that start with `prefix`: `APP__LIMITS__RATE` is `limits/rate` for the prefix
+    /// `APP`. Empty variables count as unset, because some tools set all that they know. Returns `None` if no
+    /// variable is left.
+    pub(crate) fn read(
+        dir: &Key,
+        prefix: &str,
+        variables: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Option<Self> {
+        let (mut values, mut names) = (Vec::new(), BTreeMap::new());
+        for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
+            let Ok(name) = name.into_string() else { continue };
+            if let Some(key) = variable_key(dir, prefix, &name) {
+                values.push((key.clone(), Some(Value::new(value.into_encoded_bytes()))));
+                names.insert(key, name);
+            }
+        }
+        values.sort_by(|(left, _), (right, _)| left.cmp(right));
+        (!values.is_empty()).then(|| Self { node: directory::build(dir, values, Index::default()), names })
+    }
+
+    /// Returns the name of the variable that replaces the value at `key` or above it.
+    pub(crate) fn variable(&self, key: &Key) -> Option<&str> {
+        self.names.iter().find(|(variable, _)| stands_for(variable, key)).map(|(_, name)| name.as_str())
+    }
+
+    /// Returns the name of the variable that replaces the list, or the variant of an enum, at `key`. A variable for a
+    /// part of it is enough.
+    pub(crate) fn variable_for_whole(&self, key: &Key) -> Option<&str> {
+        self.variable(key).or_else(|| self.variable_below(key))
+    }
+
+    /// Returns the name of a variable for a value below `key`.
+    pub(crate) fn variable_below(&self, key: &Key) -> Option<&str> {
+        self.variables_below(key).next()
+    }
+
+    /// Returns the names of all variables for values at or below `key`.
+    pub(crate) fn variables_below(&self, key: &Key) -> impl Iterator<Item = &str> {
+        self.names
+            .iter()
+            .filter(move |(variable, _)| stands_for(key, variable))
+            .map(|(_, name)| name.as_str())
+    }
+}
+
+/// Returns the key below `dir` for the variable `name`, in lower case. `None` if the name does not start with
+/// `prefix`, or is no key.
+pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
+    let path = name.strip_prefix(prefix)?.strip_prefix(SEPARATOR)?;
+    dir.join(&path.to_lowercase().replace(SEPARATOR, "/")).ok()
+}
+
+/// Whether `variable`, the key of a variable, stands for `key` or for a directory above it.
+pub(crate) fn stands_for(variable: &Key, key: &Key) -> bool {
+    let mut names = key.parts();
+    variable.parts().all(|part| names.next().is_some_and(|name| is_variable_for(part, name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Deserialize;
+
+    use super::*;
+    use crate::settings::convert::de;
+    use crate::settings::convert::source::Layers;
+    use crate::store::Store;
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct App {
+        max_conns: u16,
+        limits: BTreeMap<String, u32>,
+        hosts: Vec<String>,
+        mode: Mode,
+        #[serde(default, rename = "log-level")]
+        log_level: String,
+    }
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum Mode {
+        Off,
+        Rate(u32),
+    }
+
+    fn environment(variables: &[(&str, &str)]) -> Option<Environment> {
+        let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
+        Environment::read(&Key::parse("/app").unwrap(), "APP", variables)
+    }
+
+    #[test]
+    fn variables_replace_values_of_the_store() {
+        let store = Store::in_memory();
+        let stored =
+            [("limits/Free", "1"), ("limits/paid", "2"), ("hosts/0", "a"), ("hosts/1", "b"), ("mode", "Off")];
+        let txn = stored.iter().fold(store.txn(), |txn, (key, value)| txn.set(format!("/app/{key}"), value));
+        txn.set("/app/typo", "x").commit().unwrap();
+        let environment = environment(&[
+            ("APP__MAXCONNS", "80"),
+            ("APP__LIMITS__FREE", "10"),
+            ("APP__LIMITS__NEW", "3"),
+            ("APP__HOSTS", r#"["c"]"#),
+            ("APP__MODE__RATE", "5"),
+            ("APP__LOG_LEVEL", "debug"),
+            ("APP__LIMITS__PAID", ""),
+            ("APP__OTHER", "ignored"),
+            ("APPLE__MODE", "ignored"),
+        ])
+        .unwrap();
+        let node = store.get("/app").unwrap();
+        let layers = Layers {
+            content: &node,
+            stored: Some(&node),
+            variables: Some(&environment.node),
+            defaults: None,
+        };
+        let reading = de::read_layers::<App>(layers).unwrap();
+        let limits = [("Free", 10), ("new", 3), ("paid", 2)].map(|(name, limit)| (name.to_owned(), limit));
+        let expected = App {
+            max_conns: 80,
+            limits: limits.into(),
+            hosts: vec!["c".to_owned()],
+            mode: Mode::Rate(5),
+            log_level: "debug".to_owned(),
+        };
+        assert_eq!(reading.value, expected);
+        assert_eq!(reading.unknown, ["/app/typo", "/app/other"]);
+        let variable = |key| environment.variable(&Key::parse(key).unwrap());
+        assert_eq!(variable("/app/limits/Free"), Some("APP__LIMITS__FREE"));
+        assert_eq!(variable("/app/hosts/0"), Some("APP__HOSTS"));
+        assert_eq!(variable("/app/limits"), None);
+    }
+
+    #[test]
+    fn variables_without_the_prefix_are_ignored() {
+        assert!(
+            environment(&[("APP", "1"), ("APP__", "1"), ("APP_X", "1"), ("APP__X", ""), ("app__x", "1")])
+                .is_none()
+        );
+        let conflict = environment(&[("APP__A__B", "2"), ("APP__A", "1")]).unwrap();
+        assert_eq!(conflict.node.child("a").and_then(Node::text), Some("1"));
+    }
+}

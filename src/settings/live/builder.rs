@@ -1,0 +1,226 @@
+//! [`SettingsBuilder`]: the options of typed settings.
+
+use std::fmt::{self, Display};
+#[cfg(feature = "settings-file")]
+use std::path::Path;
+
+#[cfg(feature = "settings-file")]
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::reader::Reader;
+use crate::base::model::key::Key;
+use crate::error::Error;
+#[cfg(feature = "settings-file")]
+use crate::settings::convert::ser;
+use crate::settings::convert::source::Layers;
+use crate::settings::convert::{de, shape};
+use crate::settings::layers::environment::Environment;
+#[cfg(feature = "settings-file")]
+use crate::settings::layers::file::{FileLayer, FileOptions};
+use crate::store::{self, Store};
+
+/// Settings that are not started yet, from [`Store::settings`].
+#[must_use = "call `start` to read the settings"]
+pub struct SettingsBuilder<T> {
+    store: Store,
+    dir: Result<Key, Error>,
+    reader: Reader<T>,
+    /// Prefix of the variables above the store.
+    environment: Option<String>,
+    /// Prefix of the variables below the store.
+    environment_defaults: Option<String>,
+    has_guard: bool,
+    #[cfg(feature = "settings-file")]
+    file: Option<FileOptions>,
+}
+
+impl Store {
+    /// Starts to read the directory `dir` as `T`, and to follow its changes: see [`Live`](crate::settings::Live).
+    ///
+    /// A missing directory is read as an empty one, so `T` decides whether that is enough.
+    ///
+    /// ```
+    /// #[derive(serde::Deserialize)]
+    /// struct App {
+    ///     greeting: String,
+    ///     #[serde(default)]
+    ///     workers: u32,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/greeting", "hello")?;
+    /// let app = store.settings::<App>("/app").start().wait()?;
+    /// assert_eq!((app.load().greeting.as_str(), app.load().workers), ("hello", 0));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn settings<T: DeserializeOwned + Send + Sync + 'static>(
+        &self,
+        dir: impl AsRef<str>,
+    ) -> SettingsBuilder<T> {
+        let dir = store::parse(dir.as_ref());
+        let read = |layers: Layers<'_>| de::read_layers(layers);
+        let reader = Reader {
+            read,
+            trace: shape::trace::<T>,
+            checks: Vec::new(),
+            environment: None,
+            environment_defaults: None,
+            #[cfg(feature = "settings-file")]
+            file: None,
+        };
+        SettingsBuilder {
+            store: self.clone(),
+            dir,
+            reader,
+            environment: None,
+            environment_defaults: None,
+            has_guard: false,
+            #[cfg(feature = "settings-file")]
+            file: None,
+        }
+    }
+}
+
+impl<T: Send + Sync + 'static> SettingsBuilder<T> {
+    /// Rejects values that can be read, but make no sense. The result must depend on the value only. A panic in
+    /// `check` counts as a refusal.
+    ///
+    /// ```
+    /// # let store = spinney::Store::in_memory();
+    /// let check = |workers: &u32| if *workers > 0 { Ok(()) } else { Err("0 workers do no work") };
+    /// store.set("/workers", 0)?;
+    /// let error = store.settings::<u32>("/workers").check(check).start().wait().unwrap_err();
+    /// assert_eq!(error.to_string(), "cannot read /workers: 0 workers do no work; correct /workers and start again");
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn check<E: Display>(mut self, check: impl Fn(&T) -> Result<(), E> + Send + Sync + 'static) -> Self {
+        self.reader.checks.push(Box::new(move |value| check(value).map_err(|error| error.to_string())));
+        self
+    }
+
+    /// Also refuses bad edits that are made through this process, with [`Error::Refused`], as [`Store::guard`] does. The
+    /// file and the environment variables of this process count. If a key is bad already, the guard accepts each step of a
+    /// repair, and refuses new mistakes.
+    ///
+    /// An edit that is made through another process is stored first. If replicas with a guard refuse it, the web page and
+    /// `spinney --verify` take it back.
+    pub fn guard(mut self) -> Self {
+        self.has_guard = true;
+        self
+    }
+
+    /// Lets environment variables replace values of the store on this member. With the prefix `APP`, the value
+    /// of `APP__LIMITS__RATE` replaces `limits/rate`: two underscores separate the levels. The variables are
+    /// read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable for an item of a
+    /// list, such as `APP__HOSTS__0`, replaces the whole list.
+    ///
+    /// Names match without regard to case, and `_` also stands for `-`.
+    pub fn environment(mut self, prefix: &str) -> Self {
+        self.environment = Some(prefix.to_owned());
+        self
+    }
+
+    /// Adds environment variables as a layer below the store and above the file. Such a variable is a default
+    /// that can be edited while the program runs: it counts only while the store does not contain its key.
+    ///
+    /// The variables are named and read as for [`SettingsBuilder::environment`]. A program can use both, with
+    /// different prefixes. If the store contains a list, all variables for that list are ignored.
+    pub fn environment_defaults(mut self, prefix: &str) -> Self {
+        self.environment_defaults = Some(prefix.to_owned());
+        self
+    }
+
+    /// Adds a file as a layer below the store's values: for each key that the store does not have, the value of
+    /// the file counts. A list in the store that has all its items from `0` on replaces the whole list of the file.
+    /// `parse` turns the text into a map or struct. Changes of the file are followed. An invalid
+    /// or deleted file changes nothing, and [`Live::problem`](crate::settings::Live::problem) has the reason.
+    ///
+    /// The reason contains the first line of the error from `parse`, and all members can see it. So this line must
+    /// not contain secrets.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let path = directory.path().join("app.json");
+    /// std::fs::write(&path, r#"{"greeting": "hello", "workers": 4}"#).unwrap();
+    /// let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
+    ///
+    /// #[derive(serde::Deserialize)]
+    /// struct App {
+    ///     greeting: String,
+    ///     workers: u32,
+    /// }
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/workers", 8)?;
+    /// let app = store.settings::<App>("/app").file(&path, parse).start().wait()?;
+    /// assert_eq!((app.load().greeting.as_str(), app.load().workers), ("hello", 8));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[cfg(feature = "settings-file")]
+    pub fn file<V: Serialize, E: Display>(
+        mut self,
+        path: impl AsRef<Path>,
+        parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
+    ) -> Self {
+        let parse = move |text: &str| {
+            // Some parsers quote the text from the second line on, and it can contain secrets.
+            let reason = |error: E| error.to_string().lines().next().unwrap_or_default().to_owned();
+            let value = parse(text).map_err(reason)?;
+            let content = ser::content_of_file(&value).map_err(|error| error.to_string())?;
+            if content.existing().is_some() { Ok(content) } else { Err("the file has no content".to_owned()) }
+        };
+        self.file =
+            Some(FileOptions { path: path.as_ref().to_owned(), parse: Box::new(parse), is_optional: false });
+        self
+    }
+
+    /// Adds a file as [`SettingsBuilder::file`] does, except that the file may be missing.
+    ///
+    /// Its values become active when the file appears, and are dropped when it is deleted. A file that exists
+    /// but cannot be read or parsed is still an error. Settings have one file, so the last call counts.
+    #[cfg(feature = "settings-file")]
+    pub fn optional_file<V: Serialize, E: Display>(
+        self,
+        path: impl AsRef<Path>,
+        parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
+    ) -> Self {
+        let mut builder = self.file(path, parse);
+        if let Some(file) = &mut builder.file {
+            file.is_optional = true;
+        }
+        builder
+    }
+
+    /// Reads the environment and the file, and returns all that is needed to read the directory.
+    pub(crate) fn prepare(self) -> Result<Prepared<T>, Error> {
+        let dir = self.dir?;
+        self.store.engine().check_mirrored(&dir)?;
+
+        let mut reader = self.reader;
+        if let Some(prefix) = self.environment {
+            reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
+        }
+        if let Some(prefix) = self.environment_defaults {
+            reader.environment_defaults = Environment::read(&dir, &prefix, std::env::vars_os());
+        }
+        #[cfg(feature = "settings-file")]
+        if let Some(file) = self.file {
+            reader.file = Some(FileLayer::read(file)?);
+        }
+        Ok(Prepared { store: self.store, dir, reader, has_guard: self.has_guard })
+    }
+}
+
+/// The options of a [`SettingsBuilder`], after its environment variables and its file were read.
+pub(crate) struct Prepared<T> {
+    pub(crate) store: Store,
+    pub(crate) dir: Key,
+    pub(crate) reader: Reader<T>,
+    pub(crate) has_guard: bool,
+}
+
+impl<T> fmt::Debug for SettingsBuilder<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SettingsBuilder").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}

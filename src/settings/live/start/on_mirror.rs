@@ -1,0 +1,95 @@
+//! Finds earlier states for a mirror. It does not receive the reports of other replicas, so it asks its member.
+
+use super::plan::{Starter, plan};
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::model::settings_fallback::{
+    FallbackPlan, FallbackQuestion, SavedState, Standing, StateSource,
+};
+use crate::base::node::Node;
+use crate::engine::MirrorEngine;
+use crate::engine::mirror::protocol::{Ask, MemberState, REASON_CHARS_MAX, Reply};
+use crate::error::Error;
+use crate::settings::live::directory;
+use crate::settings::reports::fleet::timeline::Timeline;
+use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup};
+use crate::store::Store;
+
+/// Asks the member which states the mirror may start with.
+pub(super) async fn ask_for_plan(
+    store: &Store,
+    mirror: &MirrorEngine,
+    question: &FallbackQuestion,
+) -> Result<FallbackPlan, Error> {
+    // The reason of a check can have any length, but a request cannot.
+    let mut question = question.clone();
+    let cached = question.cached.iter_mut().filter_map(|standing| standing.problem.as_mut());
+    for problem in cached.chain([&mut question.problem]) {
+        problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
+    }
+
+    match mirror.ask(Ask::Fallback(question.clone())).await {
+        Ok(Reply::Fallback(plan)) => Ok(plan),
+        Ok(_) => unreachable!("the session checks the kind of a reply"),
+        Err(Error::NotUpgraded { .. }) => plan_with_old_member(store, mirror, &question).await,
+        Err(error) => Err(error),
+    }
+}
+
+/// Plans a start with the questions that a member of 0.3 answers. They tell only of the replicas that still run.
+async fn plan_with_old_member(
+    store: &Store,
+    mirror: &MirrorEngine,
+    question: &FallbackQuestion,
+) -> Result<FallbackPlan, Error> {
+    let FallbackQuestion { directory, problem: own_problem, .. } = question;
+    let Reply::Members(rows) = mirror.ask(Ask::Members(directory.clone())).await? else {
+        unreachable!("the session checks the kind of a reply")
+    };
+
+    let mut fleet = Fleet::default();
+    for MemberState { mirrors, mut state, is_reachable, .. } in rows {
+        // A row of mirrors has their names before the reason, as in "mirror web-7: too many workers".
+        if mirrors > 0
+            && let Some(problem) = &mut state.problem
+            && problem.reason.ends_with(&format!(": {}", own_problem.reason))
+        {
+            problem.reason.clone_from(&own_problem.reason);
+        }
+        let presence = if is_reachable { Presence::Running } else { Presence::Unknown };
+        let standing = Standing { active: state.index, problem: state.problem };
+        fleet
+            .groups
+            .push((presence, ReplicaGroup { count: mirrors.max(1), standing, has_guard: state.has_guard }));
+    }
+
+    let edits = store.edits(directory).await?;
+    let logged_since = edits.first().map_or(own_problem.index, |edit| edit.previous);
+    let timeline = Timeline::with_edits(store, directory, edits, logged_since, own_problem.index);
+    Ok(plan(question, Starter::Mirror, &fleet, &timeline))
+}
+
+/// Plans a start while no member answers, from the states and the history in the cache.
+pub(in crate::settings) fn plan_without_member(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
+    let timeline = Timeline::read(store, &question.directory, Index::default(), question.problem.index);
+    let mut plan = plan(question, Starter::Mirror, &Fleet::default(), &timeline);
+    // The purpose of a cache is that the program starts during an outage as it ran before, even if that was with defaults.
+    for candidate in &mut plan.candidates {
+        candidate.may_be_missing |= matches!(candidate.source, StateSource::Cache(_));
+    }
+    plan
+}
+
+/// Asks the member for the content of a copy or record. Returns `None` if the member does not have it any more.
+pub(super) async fn load_saved(
+    mirror: &MirrorEngine,
+    dir: &Key,
+    saved: &SavedState,
+) -> Result<Option<Node>, Error> {
+    match mirror.ask(Ask::SavedState(dir.clone(), saved.clone())).await {
+        Ok(Reply::Node(node)) => Ok(Some(node)),
+        Ok(_) => Ok(Some(directory::empty(dir))),
+        Err(Error::HistoryGone { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

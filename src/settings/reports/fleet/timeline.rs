@@ -1,0 +1,185 @@
+//! [`Timeline`]: the edits of one directory, as far as the store still knows them.
+//!
+//! Between two edits, a directory is in one *state*. Replicas report the index of the whole store at which they have read
+//! it, so two replicas in the same state usually report different indexes. The timeline tells which state an index means.
+//!
+//! ```text
+//!   index    … 10 … 14 │ 15 16 │ 17 … 30 │ 31 │ 32 …
+//!             state 1  │ edit  │ state 2 │edit│ state 3 (current)
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::model::edit::Edit;
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::state::watch::{Filter, Recorded};
+use crate::store::Store;
+
+/// The edits of one directory in a range of indexes.
+#[derive(Debug, Default)]
+pub(crate) struct Timeline {
+    /// All edits after this index are known. Earlier ones were dropped by the store, or were not asked for.
+    pub(crate) known_since: Index,
+    /// The last write before the known edits, taken from the modification indexes of the nodes. A deletion leaves no node
+    /// behind, so there may have been one between this write and `known_since`.
+    pub(crate) last_earlier_write: Index,
+    /// The edits, oldest first.
+    pub(crate) edits: Vec<DirectoryEdit>,
+}
+
+/// The changes that one write or transaction has made in the directory.
+#[derive(Debug)]
+pub(crate) struct DirectoryEdit {
+    /// Index just before the first change.
+    pub(crate) previous: Index,
+    /// Index of the last change.
+    pub(crate) index: Index,
+    pub(crate) changes: Vec<Arc<Change>>,
+}
+
+impl DirectoryEdit {
+    /// Whether the edit has changed `key`, a key below it, or a directory above it.
+    pub(crate) fn touches(&self, key: &Key) -> bool {
+        self.changes.iter().any(|change| change.key().is_nested_with(key))
+    }
+}
+
+impl Timeline {
+    /// Reads the edits of `dir` up to the index `until`, back to the one that has led to the state at the index `from`.
+    pub(crate) fn read(store: &Store, dir: &Key, from: Index, until: Index) -> Self {
+        // A write reaches the tree first. This call waits until the edit log has it, too.
+        store.view_with_history(Index::new(u64::MAX));
+
+        // Writes wait while the log is locked, so take no more edits than are needed.
+        let filter = filter_for(dir);
+        let log = store.engine().state().edits();
+        let mut logged_since = log.oldest();
+        let mut logged = Vec::new();
+        for edit in log.edits(until, |change| filter.matches(change)) {
+            let previous = edit.previous;
+            let is_early_enough = edit.index <= from;
+            logged.push(edit);
+            if is_early_enough {
+                logged_since = previous;
+                break;
+            }
+        }
+        drop(log);
+
+        Self::with_edits(store, dir, logged, logged_since, until)
+    }
+
+    /// Combines the `logged` edits of `dir`, which are complete after the index `logged_since`, with the watch history of
+    /// `store`. The history adds the keys with a TTL, and stands in for the edit log if that is switched off.
+    pub(crate) fn with_edits(
+        store: &Store,
+        dir: &Key,
+        logged: Vec<Edit>,
+        logged_since: Index,
+        until: Index,
+    ) -> Self {
+        let (view, history) = store.view_with_history(Index::default());
+        let known_since = logged_since.min(complete_since(&history)).min(until);
+        let filter = filter_for(dir);
+        let is_wanted = |change: &Change| {
+            known_since < change.index() && change.index() <= until && filter.matches(change)
+        };
+
+        // Each change comes with the index of its edit, if the log tells that.
+        let from_history = history.changes.into_iter().map(|effect| (effect.change, None));
+        let from_log = logged
+            .into_iter()
+            .flat_map(|edit| edit.changes.into_iter().map(move |change| (change, Some(edit.index))));
+        let mut changes = BTreeMap::new();
+        for (change, edit) in from_history.chain(from_log) {
+            if is_wanted(&change) {
+                changes.insert(change.index(), (change, edit));
+            }
+        }
+        let edits = group_into_edits(&Vec::from_iter(changes.into_values()));
+
+        let last_earlier_write = last_write_until(known_since, view.root().descendant(dir), &edits);
+        Self { known_since, last_earlier_write, edits }
+    }
+
+    /// Returns the index of the directory's newest change.
+    pub(crate) fn last_change(&self) -> Index {
+        self.edits.last().map_or(self.last_earlier_write, |edit| edit.index)
+    }
+
+    /// Returns a number for the state at `index`, so that indexes can be compared by their states. All states that are
+    /// older than the first known one have the number 0.
+    pub(crate) fn state_number(&self, index: Index) -> usize {
+        if index < self.last_earlier_write { 0 } else { 1 + self.edits_until(index) }
+    }
+
+    /// Returns the first index at which the directory was certainly in the same state as at `index`.
+    pub(crate) fn start_of_state(&self, index: Index) -> Index {
+        match self.edits[..self.edits_until(index)].last() {
+            Some(edit) => edit.index,
+            None => index.min(self.known_since),
+        }
+    }
+
+    /// Returns the last index at which the directory was certainly in the same state as at `index`. Returns `None` if it
+    /// still is in that state.
+    pub(crate) fn end_of_state(&self, index: Index) -> Option<Index> {
+        if index < self.known_since {
+            return Some(index);
+        }
+        self.next_edit(index).map(|edit| edit.previous.max(index))
+    }
+
+    /// Returns the first known edit after `index`.
+    pub(crate) fn next_edit(&self, index: Index) -> Option<&DirectoryEdit> {
+        self.edits.get(self.edits_until(index))
+    }
+
+    fn edits_until(&self, index: Index) -> usize {
+        self.edits.partition_point(|edit| edit.index <= index)
+    }
+}
+
+/// Selects the changes that make the settings in `dir` read their directory again.
+fn filter_for(dir: &Key) -> Filter {
+    Filter { key: dir.clone(), recursive: true, hidden: false }
+}
+
+/// Returns the index after which `history` contains all transactions as a whole. The history drops single changes, so its
+/// oldest transaction may lack its beginning.
+fn complete_since(history: &Recorded) -> Index {
+    if history.first.get() <= 1 {
+        return Index::default();
+    }
+    let oldest = history.changes.chunk_by(|one, next| one.change.time == next.change.time).next();
+    oldest.and_then(<[_]>::last).map_or(history.last, |effect| effect.change.index())
+}
+
+/// Groups changes by their transaction. Each comes with the index of its edit, if the edit log contains it.
+fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEdit> {
+    let groups = changes.chunk_by(|(one, one_edit), (next, next_edit)| match (one_edit, next_edit) {
+        (Some(one_edit), Some(next_edit)) => one_edit == next_edit,
+        // The watch history does not tell where a transaction ends, but all its changes have the same time. This can
+        // join two writes of the same millisecond. It never splits a transaction, which would invent a state.
+        _ => one.time == next.time,
+    });
+    let to_edit = |group: &[(Arc<Change>, Option<Index>)]| {
+        let changes: Vec<_> = group.iter().map(|(change, _)| Arc::clone(change)).collect();
+        let previous = Index::new(changes[0].index().get() - 1);
+        DirectoryEdit { previous, index: changes[changes.len() - 1].index(), changes }
+    };
+    groups.map(to_edit).collect()
+}
+
+/// Returns the newest write up to `index` among the `current` nodes and those that the later `edits` have replaced.
+fn last_write_until(index: Index, current: Option<&Node>, edits: &[DirectoryEdit]) -> Index {
+    let current = current.into_iter().flat_map(|top| std::iter::once(top).chain(top.descendants()));
+    let replaced = edits.iter().flat_map(|edit| &edit.changes).filter_map(|change| change.prev_node.as_ref());
+    // The renewal of a TTL modifies a node, too, although it changes no content.
+    let permanent = current.chain(replaced).filter(|node| node.deadline().is_none());
+    permanent.map(Node::modified).filter(|modified| *modified <= index).max().unwrap_or_default()
+}

@@ -1,0 +1,77 @@
+//! Questions that a mirror asks its member because it has neither records nor summaries, and the member's answers.
+
+use crate::base::model::key::Key;
+#[cfg(feature = "http")]
+use crate::base::model::settings_fallback::SavedState;
+use crate::engine::mirror::protocol::{Followed, MemberState, Reply};
+use crate::error::Error;
+use crate::settings::Applied;
+use crate::store::Store;
+#[cfg(feature = "connect")]
+use {
+    crate::base::model::ids::Index,
+    crate::engine::MirrorEngine,
+    crate::engine::mirror::protocol::Ask,
+    crate::settings::{Live, Problem},
+    crate::store::block_on,
+    std::pin::pin,
+};
+
+/// Answers the question of a mirror for the members.
+#[cfg(feature = "http")]
+pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
+    let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
+        let state = Followed { index, problem, has_guard, keys: Vec::new() };
+        MemberState { member, mirrors, state, is_reachable }
+    };
+    super::members::members(store, dir).into_iter().map(state).collect()
+}
+
+/// Answers the question of a mirror for the content of a copy or record.
+#[cfg(feature = "http")]
+pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<Reply, Error> {
+    match crate::settings::live::start::on_member::load_saved(store, dir, saved) {
+        Some(content) if crate::settings::live::directory::is_missing(&content) => Ok(Reply::Done),
+        Some(content) => Ok(Reply::Node(content)),
+        None => Err(Error::HistoryGone { oldest: store.index() }),
+    }
+}
+
+#[cfg(feature = "connect")]
+pub(crate) fn members(mirror: &MirrorEngine, dir: &Key) -> Result<Vec<Applied>, Error> {
+    let mut reply = pin!(mirror.ask(Ask::Members(dir.clone())));
+    let reply = block_on(|context| reply.as_mut().poll(context))?;
+    let Reply::Members(members) = reply else { unreachable!("the mirror checks the kind of a reply") };
+    Ok(members.into_iter().map(Applied::from).collect())
+}
+
+/// Waits as long as on a member, although each question has a deadline.
+#[cfg(feature = "connect")]
+pub(crate) async fn applied<T: Send + Sync + 'static>(
+    store: &Store,
+    mirror: &MirrorEngine,
+    live: Live<T>,
+    index: Index,
+) -> Result<(), Error> {
+    while let Err(error) = mirror.ask(Ask::Applied(live.0.dir.clone(), index)).await {
+        if !matches!(error.root_cause(), Error::TimedOut | Error::NoLeader | Error::NotConnected { .. }) {
+            return Err(error);
+        }
+    }
+    // The summary may not count this mirror yet, but the caller relies on its own value.
+    live.0.catch_up(store, &store.view());
+    let edit = super::members::last_change(store, &live.0.dir, index);
+    match live.problem().filter(|problem| live.load().index() < edit && edit <= problem.index) {
+        Some(Problem { key, reason, .. }) => {
+            Err(Error::Refused { key, reason: format!("this mirror: {reason}") })
+        }
+        None => Ok(()),
+    }
+}
+
+impl From<MemberState> for Applied {
+    fn from(MemberState { member, mirrors, state, is_reachable }: MemberState) -> Self {
+        let Followed { index, problem, has_guard, .. } = state;
+        Self { member, mirrors, index, problem, has_guard, is_reachable }
+    }
+}

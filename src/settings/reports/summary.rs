@@ -1,0 +1,125 @@
+//! [`Summary`]: the state of settings on all mirrors of one member.
+//!
+//! ```text
+//!   /_spinney/settings/DIR/mirrors-MEMBER           beside the records of the members
+//!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   all secrets that they have reported; it stays when they stop
+//! ```
+//! A mirror writes no record: one edit would cause 10,000 writes, and empty the history. Its member writes a summary
+//! instead. Version 0.2 skips this key, because the name does not begin with an id.
+
+use serde::{Deserialize, Serialize};
+
+use super::record;
+use crate::base::model::codec;
+use crate::base::model::ids::{Index, MemberId};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::settings::Problem;
+use crate::store::Store;
+
+/// Beginning of the name of a summary.
+const NAME_PREFIX: &str = "mirrors-";
+
+/// Version of the encoding. It is the first byte.
+const FORMAT: u8 = 2;
+
+/// State of the settings of one directory on the mirrors of one member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) mirrors: u64,
+    /// Smallest index of an active value.
+    pub(crate) index: Index,
+    /// Whether all of the mirrors refuse bad edits.
+    pub(crate) has_guard: bool,
+    /// The newest few problems, newest first.
+    pub(crate) problems: Vec<MirrorProblem>,
+    /// Each distinct [`KeyReport`](super::keys::KeyReport) with the number of its mirrors. It is empty if it is left out.
+    pub(crate) keys: Vec<(u64, Vec<u8>)>,
+}
+
+/// Reason why one mirror does not apply an edit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MirrorProblem {
+    pub(crate) mirror: String,
+    /// Index of the value that stays active there.
+    pub(crate) active: Index,
+    pub(crate) problem: Problem,
+}
+
+impl Summary {
+    /// Returns the key of the summary that `member` writes about `dir`.
+    #[cfg(feature = "http")]
+    pub(crate) fn key(dir: &Key, member: MemberId) -> String {
+        format!("{}/{NAME_PREFIX}{member}", record::directory_of(dir))
+    }
+
+    #[cfg(any(test, feature = "http"))]
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        codec::encode(&(FORMAT, self))
+    }
+
+    /// Returns the member whose summary has this name.
+    pub(crate) fn member_of(name: &str) -> Option<MemberId> {
+        u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
+    }
+
+    pub(crate) fn decode(node: &Node) -> Option<(MemberId, Self)> {
+        let member = Self::member_of(node.name())?;
+        let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
+        Some((member, summary))
+    }
+
+    /// Returns the summaries of all members about `dir`.
+    pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<(MemberId, Self)> {
+        store.list(record::directory_of(dir)).unwrap_or_default().iter().filter_map(Self::decode).collect()
+    }
+
+    /// Returns the problem of a mirror that refuses the edit `index`. A bad edit does not matter to the active
+    /// changes before it.
+    pub(crate) fn refusal(&self, index: Index) -> Option<Problem> {
+        let refuses = |mirror: &&MirrorProblem| mirror.active < index && index <= mirror.problem.index;
+        self.problems.iter().find(refuses).map(|first| self.named(first))
+    }
+
+    /// Returns the newest problem.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        self.problems.first().map(|first| self.named(first))
+    }
+
+    /// Returns the problem of `first`, with the names of the mirrors that are known to have it.
+    fn named(&self, first: &MirrorProblem) -> Problem {
+        let Problem { key, index, reason } = first.problem.clone();
+        let is_same = |other: &&MirrorProblem| other.problem.key == key && other.problem.reason == reason;
+        let names: Vec<&str> =
+            self.problems.iter().filter(is_same).map(|same| same.mirror.as_str()).collect();
+        let noun = if names.len() == 1 { "mirror" } else { "mirrors" };
+        Problem { reason: format!("{noun} {}: {reason}", names.join(", ")), key, index }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable() {
+        let problem =
+            Problem { key: Key::parse("/a").unwrap(), index: Index::new(9), reason: "x".to_owned() };
+        let problems = vec![MirrorProblem { mirror: "w".to_owned(), active: Index::new(8), problem }];
+        let summary =
+            Summary { mirrors: 2, index: Index::new(7), has_guard: true, problems, keys: vec![(2, vec![3])] };
+        let bytes = b"\x02\x02\x07\x01\x01\x01w\x08\x02/a\x09\x01x\x01\x02\x01\x03";
+        assert_eq!(summary.encode(), bytes);
+
+        let node = |name, bytes: &[u8]| {
+            Node::file(Key::parse(name).unwrap(), 1.into(), 1.into(), None, bytes.into())
+        };
+        assert_eq!(Summary::decode(&node("/mirrors-1f", bytes)), Some((MemberId::new(0x1f), summary)));
+        assert_eq!(Summary::decode(&node("/1f", bytes)), None);
+        assert_eq!(Summary::decode(&node("/mirrors-1f", &[&[3], &bytes[1..]].concat())), None);
+        assert!(
+            u64::from_str_radix(NAME_PREFIX.split('-').next().unwrap(), 16).is_err(),
+            "0.2 would read it"
+        );
+    }
+}

@@ -1,0 +1,365 @@
+//! Opening a replica: on an empty disk, or from a snapshot and a log.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::admission::BlockedProposals;
+use super::clock::LogClock;
+use super::pending_syncs::PendingSyncs;
+use super::snapshot_content::{self, LoadedSnapshot, SnapshotMeta};
+use super::snapshots::Snapshots;
+use super::state_machine::{AppliedState, StateMachine};
+use super::waiting_callers::WaitingCallers;
+use super::{Replica, ReplicaConfig};
+use crate::base::model::codec::{self, DecodeError};
+use crate::base::model::dedup::AppliedProposals;
+use crate::base::model::entry::{Entry, EntryId, HardState, Membership};
+use crate::base::model::ids::{BootId, Index, LogIndex, MemberId, Timestamp};
+use crate::base::model::term_history::TermHistory;
+use crate::consensus::raft::{InitialState, Raft};
+use crate::consensus::wal::{
+    self, Disk, Identity, Recovery, ReplayError, SnapshotHeader, SnapshotKind, Wal, WalError,
+};
+use crate::state::revisions::RevisionLog;
+use crate::state::tree::{Command, EditLog, Effect, Tree};
+use crate::state::watch::History;
+
+/// Start of a member that has no log yet.
+#[derive(Clone, Debug)]
+pub enum StartMode {
+    /// Form a new cluster with these members. Each is given the same membership. A member with an empty disk
+    /// is new.
+    Found(Membership),
+    /// The same, but an empty disk may be a lost one. The member takes no part until its bootstrap check
+    /// ends: see [`LogPosition`](crate::base::model::entry::LogPosition).
+    Bootstrap(Membership),
+    /// Join an existing cluster, which has added this member.
+    Join,
+}
+
+/// Error of opening a replica.
+#[derive(Debug)]
+pub enum OpenError {
+    /// The disk is unusable or damaged. Nothing was changed.
+    Log(WalError),
+    /// The disk belongs to another member.
+    OtherMember {
+        /// Owner of the disk.
+        found: Identity,
+    },
+}
+
+impl From<WalError> for OpenError {
+    fn from(error: WalError) -> Self {
+        Self::Log(error)
+    }
+}
+
+impl fmt::Display for OpenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Log(error) => error.fmt(f),
+            Self::OtherMember { found } => write!(f, "the directory belongs to {found}"),
+        }
+    }
+}
+
+impl std::error::Error for OpenError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Log(error) => error.source(),
+            Self::OtherMember { .. } => None,
+        }
+    }
+}
+
+/// State from the newest snapshot and the log after it.
+pub(crate) struct Recovered {
+    pub(crate) known: InitialState,
+    pub(crate) tree: Tree,
+    history: History,
+    revisions: RevisionLog,
+    pub(crate) edits: EditLog,
+    replicated: AppliedState,
+    /// Last entry that the snapshot covers.
+    pub(crate) snapshot: EntryId,
+}
+
+/// A replica that was read from its disk, which is still unchanged. So a member can compare its data with that of its
+/// peers before it writes to a directory that may be the wrong one.
+pub struct UnopenedReplica {
+    replica: Replica,
+    disk: Arc<dyn Disk>,
+    recovery: Recovery,
+}
+
+impl UnopenedReplica {
+    /// Reads the replica of `identity` from `disk`, and applies the entries that are known to be committed. `seed` must be
+    /// random.
+    pub fn read(
+        disk: Arc<dyn Disk>,
+        config: ReplicaConfig,
+        identity: Identity,
+        founding: StartMode,
+        seed: u64,
+    ) -> Result<Self, OpenError> {
+        let (recovery, mut recovered) = scan(&disk, &config, identity, founding, Recovery::committed)?;
+        if recovered.known.membership().is_alone(identity.member) {
+            // The only member records no commit index, because each entry in its log is committed.
+            let mut effects = Vec::new();
+            let next = recovered.known.applied.index.next();
+            replay(&disk, &recovery, next, |entry| recovered.apply(&entry, &mut effects))?;
+        }
+        Ok(Self { replica: Replica::new(identity, recovered, None, config, seed), disk, recovery })
+    }
+
+    /// Returns the replica for reading.
+    #[must_use]
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Returns the boot id of the last start that the disk has recorded.
+    #[must_use]
+    pub fn stored_boot(&self) -> Option<BootId> {
+        self.recovery.hard_state().map(|stored| stored.boot)
+    }
+
+    /// Opens the log for writing, and creates one if there is none.
+    pub fn open(self) -> Result<Replica, WalError> {
+        let Self { mut replica, disk, recovery } = self;
+        replica.wal = Some(match recovery.identity() {
+            None => Wal::create(Arc::clone(&disk), replica.config.wal, replica.identity, None)?,
+            Some(_) => recovery.into_wal(replica.config.wal)?,
+        });
+        remove_other_snapshots(&disk, replica.last_snapshot())?;
+        Ok(replica)
+    }
+}
+
+/// Reads the disk of the member `identity`, and applies its log up to the index that `apply_to` returns.
+fn scan(
+    disk: &Arc<dyn Disk>,
+    config: &ReplicaConfig,
+    identity: Identity,
+    founding: StartMode,
+    apply_to: impl FnOnce(&Recovery) -> LogIndex,
+) -> Result<(Recovery, Recovered), OpenError> {
+    let recovery = Recovery::scan(Arc::clone(disk))?;
+    if let Some(found) = recovery.identity().filter(|found| *found != identity) {
+        return Err(OpenError::OtherMember { found });
+    }
+    let start = match founding {
+        StartMode::Found(membership) => InitialState::found(membership),
+        StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
+        StartMode::Join => InitialState::join(),
+    };
+    let recovered = recover(disk, &recovery, config, start, apply_to(&recovery))?;
+    Ok((recovery, recovered))
+}
+
+/// Passes the entries from `first` on to `apply`.
+fn replay(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    first: LogIndex,
+    apply: impl FnMut(Entry) -> Result<(), DecodeError>,
+) -> Result<(), WalError> {
+    recovery.replay(first, apply).map_err(|error| match error {
+        ReplayError::Log(error) => error,
+        ReplayError::Receiver(_) => {
+            WalError::damaged(disk.path(""), 0_u64, "a log entry cannot be decoded as a command")
+        }
+    })
+}
+
+impl Replica {
+    /// Opens the replica of `identity` on `disk`, and creates a log if there is none. `seed` must be random.
+    ///
+    /// The first steps apply the log up to the known commit index. The rest follows when a leader is heard.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        config: ReplicaConfig,
+        identity: Identity,
+        founding: StartMode,
+        seed: u64,
+    ) -> Result<Self, OpenError> {
+        let (recovery, recovered) = scan(&disk, &config, identity, founding, |_| LogIndex::default())?;
+        let replica = Self::new(identity, recovered, None, config, seed);
+        Ok(UnopenedReplica { replica, disk, recovery }.open()?)
+    }
+
+    /// Creates the replica of `identity` with recovered state. Without `wal`, it is in memory.
+    pub(crate) fn new(
+        identity: Identity,
+        recovered: Recovered,
+        wal: Option<Wal>,
+        mut config: ReplicaConfig,
+        seed: u64,
+    ) -> Self {
+        config.raft.noop_command = codec::encode(&Command::Expire).into();
+        let Recovered { known, mut tree, history, revisions, edits, replicated, snapshot } = recovered;
+        tree.set_default_lineage(identity.cluster);
+        let state = Arc::new(StateMachine::new(tree, history, edits));
+        state.revisions().replace(revisions);
+        let raft = Raft::new(identity.member, config.raft.clone(), known, seed);
+        Self {
+            identity,
+            proposals: WaitingCallers::new(identity.member, raft.boot()),
+            snapshots: Snapshots::new(snapshot),
+            blocked: BlockedProposals::default(),
+            missing_bytes: 0,
+            space_watch: Default::default(),
+            reports: BTreeMap::new(),
+            raft,
+            clock: LogClock::default(),
+            wal,
+            writes: PendingSyncs::default(),
+            state,
+            replicated,
+            failure: None,
+            raft_outputs: Vec::new(),
+            config,
+        }
+    }
+}
+
+/// Reads the snapshot that the log has marked, and the log after it. A snapshot without a mark does not
+/// count, because it may be ahead of the log. Without one, the member starts with `start`.
+///
+/// Entries up to `apply_to` are applied. They must be committed. Those after it only count for the membership.
+///
+/// Fails if the disk refuses or is damaged. Nothing is changed.
+pub(crate) fn recover(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    config: &ReplicaConfig,
+    start: InitialState,
+    apply_to: LogIndex,
+) -> Result<Recovered, WalError> {
+    let damaged = |what| WalError::damaged(disk.path(""), 0_u64, what);
+    let mut recovered = match recovery.snapshot_mark() {
+        Some(mark) if !wal::snapshots(disk)?.contains(&mark.index) => {
+            return Err(damaged("the snapshot before the first log entry is missing"));
+        }
+        Some(mark) => Recovered::load(disk, recovery, mark, config)?,
+        None => Recovered::start(start, config),
+    };
+    recovered.replicated.name.clone_from(&config.name);
+    if let Some(identity) = recovery.identity() {
+        recovered.tree.set_default_lineage(identity.cluster);
+    }
+    let next = recovered.snapshot.index.next();
+    if recovery.first_index() > next {
+        return Err(damaged("the snapshot before the first log entry is missing"));
+    }
+    let mut effects = Vec::new();
+    replay(disk, recovery, next, |entry| {
+        recovered.known.push(&entry);
+        if entry.id.index > apply_to {
+            return Ok(());
+        }
+        recovered.apply(&entry, &mut effects)
+    })?;
+    let known = &mut recovered.known;
+    let first_life = HardState { boot: config.boot_id_base, ..HardState::default() };
+    known.hard_state = recovery.hard_state().unwrap_or(first_life);
+    if let Some(what) = known.contradiction() {
+        return Err(damaged(what));
+    }
+    // The hint may be older than a truncation of the log.
+    known.committed = recovery.committed().clamp(known.committed, known.last().index);
+    Ok(recovered)
+}
+
+impl Recovered {
+    /// State of a member without a log.
+    pub(crate) fn start(known: InitialState, config: &ReplicaConfig) -> Self {
+        let mut replicated = AppliedState::new(
+            AppliedProposals::default(),
+            known.membership(),
+            EntryId::default(),
+            Timestamp::default(),
+            TermHistory::default(),
+        );
+        replicated.name.clone_from(&config.name);
+        let history = History::new(config.history, Index::default());
+        let edits = EditLog::new(config.edits, Index::default());
+        let revisions = RevisionLog::restore(config.history, 0, Vec::new());
+        Self { known, tree: Tree::new(), history, revisions, edits, replicated, snapshot: EntryId::default() }
+    }
+
+    /// Makes `member` the only member, for data that is only read.
+    pub(crate) fn alone(mut self, member: MemberId) -> Self {
+        self.known = self.known.alone(member);
+        self.replicated.membership = self.known.membership();
+        // Their boot ids would show that this member is an old copy.
+        self.replicated.applied_proposals = AppliedProposals::default();
+        self
+    }
+
+    fn load(
+        disk: &Arc<dyn Disk>,
+        recovery: &Recovery,
+        mark: EntryId,
+        config: &ReplicaConfig,
+    ) -> Result<Self, WalError> {
+        let (header, meta, loaded) = load_marked(disk, recovery, mark)?;
+        let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
+        let history = History::restore(config.history, meta.index, loaded.history);
+        let revisions = RevisionLog::restore(config.history, loaded.tree.revision(), loaded.revisions);
+        let replicated =
+            AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time, loaded.terms);
+        let edits = loaded.edits.with_limits(config.edits);
+        Ok(Self { known, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
+    }
+
+    /// Applies the next entry.
+    fn apply(&mut self, entry: &Entry, effects: &mut Vec<Effect>) -> Result<(), DecodeError> {
+        if let Some(command) = self.replicated.admit(entry) {
+            let mut command: Command = codec::decode(command)?;
+            let signature = command.take_signature(self.replicated.proposer(entry));
+            let may_advance = command.advances_index();
+            // A command that was refused before is refused again. That is its result, and no error here.
+            let result = self.tree.apply(entry.time, command, effects);
+            self.edits.record(effects, *result.as_ref().unwrap_or(&effects.len()), signature);
+            self.revisions.record(effects, self.tree.revision());
+            for effect in effects.drain(..) {
+                self.history.push(effect.change);
+            }
+            if may_advance && result.is_ok() {
+                self.history.skip_to(self.tree.index());
+            }
+        }
+        self.known.applied = entry.id;
+        Ok(())
+    }
+}
+
+/// Reads the snapshot that the log has marked. It may come from another member.
+///
+/// Fails if the disk refuses, or if the file is another snapshot or of another cluster.
+fn load_marked(
+    disk: &Arc<dyn Disk>,
+    recovery: &Recovery,
+    mark: EntryId,
+) -> Result<(SnapshotHeader, SnapshotMeta, LoadedSnapshot), WalError> {
+    let snapshot = wal::open_snapshot(disk, mark.index)?;
+    let path = || wal::snapshot_path(disk, mark.index);
+    let &SnapshotHeader { kind, identity: found, last, .. } = snapshot.header();
+    if let Some(expected) = recovery.identity().filter(|expected| expected.cluster != found.cluster) {
+        return Err(WalError::OtherLog { path: path(), found, expected });
+    }
+    if kind != SnapshotKind::Snapshot || last != mark {
+        return Err(WalError::damaged(path(), 0_u64, "it is not the snapshot that the log has marked"));
+    }
+    snapshot_content::open(snapshot)
+}
+
+pub(super) fn remove_other_snapshots(disk: &Arc<dyn Disk>, last_snapshot: EntryId) -> Result<(), WalError> {
+    for index in wal::snapshots(disk)?.into_iter().filter(|index| *index != last_snapshot.index) {
+        wal::remove_snapshot(disk, index)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! Lock of the tree, whose writer lets waiting readers go first.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard, ShardedLockWriteGuard};
+
+use crate::state::tree::Tree;
+
+/// Tree with many readers and one writer.
+///
+/// The lock is sharded, so that readers on two cores do not contend for one cache line. By itself it would
+/// starve readers: a writer that unlocks and locks again is faster than a waiting reader wakes up.
+pub(crate) struct TreeLock {
+    tree: ShardedLock<Tree>,
+    /// Number of readers that found the lock taken and still wait.
+    waiting: AtomicUsize,
+}
+
+impl TreeLock {
+    pub(crate) fn new(tree: Tree) -> Self {
+        Self { tree: ShardedLock::new(tree), waiting: AtomicUsize::new(0) }
+    }
+
+    pub(crate) fn read(&self) -> ShardedLockReadGuard<'_, Tree> {
+        if let Ok(tree) = self.tree.try_read() {
+            return tree;
+        }
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let tree = self.tree.read();
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        tree.expect("the tree does not panic")
+    }
+
+    /// Locks the tree for writing.
+    pub(crate) fn write(&self) -> ShardedLockWriteGuard<'_, Tree> {
+        self.tree.write().expect("the tree does not panic")
+    }
+
+    /// Locks the tree for writing again, after the readers that have waited for the writer. This takes only
+    /// as long as they need to wake up, because readers that arrive now do not wait.
+    pub(crate) fn write_again(&self) -> ShardedLockWriteGuard<'_, Tree> {
+        while self.waiting.load(Ordering::Relaxed) > 0 {
+            thread::yield_now();
+        }
+        self.write()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crossbeam_channel::bounded;
+
+    use super::*;
+    use crate::base::model::ids::Timestamp;
+
+    /// Longer than a busy machine needs.
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    #[test]
+    fn a_reader_that_waits_for_the_writer_is_next() {
+        let lock = TreeLock::new(Tree::new());
+        let (begin, begun) = bounded::<()>(0);
+        let (seen, sees) = bounded(1);
+        thread::scope(|scope| {
+            let lock = &lock;
+            scope.spawn(move || {
+                for () in begun {
+                    let time = lock.read().time();
+                    if seen.send(time).is_err() {
+                        return;
+                    }
+                }
+            });
+            let mut tree = lock.write();
+            for round in 1..=100 {
+                begin.send_timeout((), TIMEOUT).unwrap();
+                let comes = (0..TIMEOUT.as_millis() * 10).any(|_| {
+                    thread::sleep(Duration::from_micros(100));
+                    lock.waiting.load(Ordering::Relaxed) == 1
+                });
+                assert!(comes, "the reader does not wait");
+                drop(tree);
+                tree = lock.write_again();
+                tree.expire_due(Timestamp::new(round), 1, &mut Vec::new());
+                // The writer holds the lock, so a reader without it yet is too late.
+                let time = sees.recv_timeout(TIMEOUT);
+                assert_eq!(
+                    time,
+                    Ok(Timestamp::new(round - 1)),
+                    "the writer locked the tree before the reader"
+                );
+            }
+            drop(begin);
+        });
+    }
+}

@@ -1,0 +1,363 @@
+//! History of the last changes, for watches that start in the past or are lagging.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::base::model::event::{Change, Effect, PREFETCHED};
+use crate::base::model::ids::Index;
+use crate::base::node::Node;
+
+/// Limits of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    /// Maximum number of changes. 0 disables the history. Default: 1,000, as in etcd v2.
+    pub changes: usize,
+    /// Maximum size of their keys and values in bytes. Default: 64 MiB.
+    pub bytes: usize,
+    /// Maximum number of revisions in the history of etcd's v3 API, which has `bytes` as its limit, too. Default: 100,000.
+    pub revisions: usize,
+}
+
+impl Default for HistoryLimits {
+    fn default() -> Self {
+        Self { changes: 1_000, bytes: 64 << 20, revisions: 100_000 }
+    }
+}
+
+/// Number of changes that a new store makes by itself, to this key.
+const INITIAL_CHANGES: u64 = 3;
+const INITIAL_KEY: &str = "/_spinney";
+
+/// Ring buffer of the last changes.
+///
+/// ```text
+///   index     first ……………………… last    next push
+///   changes   │ oldest │ … │ newest │
+/// ```
+/// Renewals of TTLs are left out: no watcher gets them, and a lease of ten seconds would fill the history in
+/// less than an hour.
+///
+/// Invariants:
+/// - The indexes of the changes rise. Each one from `first` to `last` that is missing was a renewal, or a change
+///   that a mirror does not get.
+/// - The history is as long as `limits` allow. So the changes are the same whether they are pushed or
+///   restored.
+#[derive(Clone, Debug)]
+pub(crate) struct History {
+    limits: HistoryLimits,
+    /// Size of the changes in bytes, as computed by [`Change::content_bytes`].
+    bytes: usize,
+    /// Index from which on no change is missing. It is at most the index after `last`.
+    first: Index,
+    /// Index of the newest change, even if it is not in the history.
+    last: Index,
+    /// Changes, oldest first.
+    changes: VecDeque<Arc<Change>>,
+    /// Index and size of each change, so that dropping one need not read its nodes.
+    sizes: VecDeque<(Index, usize)>,
+    /// Deleted directories with their content, oldest first. They have a limit of their own, and snapshots omit
+    /// them, so they do not affect which changes are kept.
+    removed: VecDeque<RemovedDirectory>,
+    removed_bytes: usize,
+}
+
+/// Directory that was deleted.
+#[derive(Clone, Debug)]
+struct RemovedDirectory {
+    /// Index of the change.
+    index: Index,
+    node: Node,
+    bytes: usize,
+}
+
+impl History {
+    /// Creates an empty history for a tree at index `last`.
+    pub(crate) fn new(limits: HistoryLimits, last: Index) -> Self {
+        let (changes, sizes, removed) = Default::default();
+        Self { limits, bytes: 0, first: last.next(), last, changes, sizes, removed, removed_bytes: 0 }
+    }
+
+    /// Creates the history of a tree at index `last` from saved changes, oldest first.
+    ///
+    /// The changes come from a disk or a peer. If their indexes do not rise up to `last` at most, those
+    /// before are dropped. Earlier versions have saved renewals, too.
+    pub(crate) fn restore(limits: HistoryLimits, last: Index, mut changes: Vec<Arc<Change>>) -> Self {
+        let mut next = last.next();
+        let is_usable = |change: &&Arc<Change>| {
+            let rises = change.index() < next;
+            next = change.index();
+            rises
+        };
+        let usable = changes.iter().rev().take_while(is_usable).count();
+        changes.drain(..changes.len() - usable);
+        changes.retain(|change| !change.refresh);
+        let sizes: VecDeque<_> =
+            changes.iter().map(|change| (change.index(), change.content_bytes())).collect();
+        let bytes = sizes.iter().map(|(_, size)| size).sum();
+        let first = changes.first().map_or(last.next(), |change| change.index());
+        let mut history = Self { bytes, first, changes: changes.into(), sizes, ..Self::new(limits, last) };
+        history.trim();
+        history
+    }
+
+    /// Adds the next change, and drops the oldest ones that exceed the limits.
+    ///
+    /// # Panics
+    ///
+    /// If the index of `change` is not the next one: lookups would then return wrong changes.
+    pub(crate) fn push(&mut self, change: Arc<Change>) {
+        assert_eq!(change.index(), self.last.next(), "changes come in the order of their indexes");
+        self.last = change.index();
+        if !change.refresh {
+            let size = change.content_bytes();
+            self.bytes += size;
+            self.sizes.push_back((self.last, size));
+            self.changes.push_back(change);
+            self.trim();
+        }
+    }
+
+    /// Adds the content of a directory that the newest change has deleted. It takes `bytes`, as computed by
+    /// [`size_of`].
+    pub(crate) fn add_removed(&mut self, node: Node, bytes: usize) {
+        self.removed.push_back(RemovedDirectory { index: self.last, node, bytes });
+        self.removed_bytes += bytes;
+        self.trim();
+    }
+
+    /// Returns the changes from `index` on, oldest first, with the directories that they have deleted.
+    pub(crate) fn recorded(&self, index: Index) -> Vec<Effect> {
+        let mut removed = self.removed.iter().peekable();
+        let record = |change: &Arc<Change>| {
+            while removed.next_if(|removed| removed.index < change.index()).is_some() {}
+            let removed = removed.next_if(|removed| removed.index == change.index());
+            Effect::new(Arc::clone(change), removed.map(|removed| removed.node.clone()))
+        };
+        self.from(index).map(record).collect()
+    }
+
+    /// Records that the next change has the index after `last`, and clears the history, even if no index is
+    /// skipped: to the clients of another store, the indexes up to `last` stand for other changes.
+    pub(crate) fn skip_to(&mut self, last: Index) {
+        debug_assert!(last >= self.last);
+        *self = Self::new(self.limits, last);
+    }
+
+    /// Records that the indexes up to `last` have no change for this history. Unlike [`History::skip_to`], this
+    /// clears nothing. An earlier index has no effect.
+    #[cfg(feature = "connect")]
+    pub(crate) fn pass_to(&mut self, last: Index) {
+        self.last = self.last.max(last);
+    }
+
+    fn trim(&mut self) {
+        while (self.changes.len() - self.initial_changes() > self.limits.changes
+            || self.bytes > self.limits.bytes)
+            && let Some((oldest, size)) = self.sizes.pop_front()
+        {
+            self.changes.pop_front();
+            self.bytes -= size;
+            self.first = oldest.next();
+            if self.first.get().is_multiple_of(PREFETCHED as u64) {
+                self.changes.iter().take(PREFETCHED).for_each(Change::prefetch);
+            }
+        }
+        let first = self.first_index();
+        while let Some(oldest) = self.removed.front()
+            && (oldest.index < first || self.removed_bytes > self.limits.bytes)
+        {
+            self.removed_bytes -= oldest.bytes;
+            self.removed.pop_front();
+        }
+    }
+
+    /// Number of changes that a new store makes by itself. They do not count: otherwise a watch from index 1 would
+    /// miss something at once if the history is short.
+    fn initial_changes(&self) -> usize {
+        let is_initial =
+            |change: &&Arc<Change>| change.index().get() <= INITIAL_CHANGES && change.key() == INITIAL_KEY;
+        if self.first.get() > INITIAL_CHANGES {
+            0
+        } else {
+            self.changes.iter().take_while(is_initial).count()
+        }
+    }
+
+    /// Index from which on the history has all changes that watchers get. It is at most the one after
+    /// [`History::last_index`].
+    pub(crate) fn first_index(&self) -> Index {
+        self.first
+    }
+
+    /// Index of the newest change, even if it is not in the history.
+    pub(crate) fn last_index(&self) -> Index {
+        self.last
+    }
+
+    /// Iterates over the changes from `index` on, oldest first.
+    pub(crate) fn from(&self, index: Index) -> impl Iterator<Item = &Arc<Change>> {
+        self.changes.range(self.changes.partition_point(|change| change.index() < index)..)
+    }
+
+    /// Returns the newest change whose index is at most `index`.
+    #[cfg(feature = "http")]
+    pub(crate) fn newest_until(&self, index: Index) -> Option<&Arc<Change>> {
+        self.changes.get(self.changes.partition_point(|change| change.index() <= index).checked_sub(1)?)
+    }
+
+    /// Returns all changes, oldest first, for a snapshot.
+    pub(crate) fn to_vec(&self) -> Vec<Arc<Change>> {
+        self.changes.iter().cloned().collect()
+    }
+}
+
+/// Returns the memory of all nodes below a directory in bytes.
+pub(super) fn size_of(directory: &Node) -> usize {
+    directory.descendants_with_hidden().map(Node::bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::state::watch::testing::{limits, refresh, remove, set};
+
+    fn indexes(history: &History, from: u64) -> Vec<u64> {
+        history.from(Index::new(from)).map(|change| change.index().get()).collect()
+    }
+
+    #[test]
+    fn a_new_history_is_empty() {
+        let history = History::new(limits(3), Index::new(7));
+        assert_eq!((history.first_index(), history.last_index()), (Index::new(8), Index::new(7)));
+        assert!(indexes(&history, 0).is_empty() && indexes(&history, 8).is_empty());
+    }
+
+    #[test]
+    fn without_capacity_only_the_index_is_kept() {
+        let mut history = History::new(limits(0), Index::new(0));
+        history.push(set("/a", 1));
+        history.push(set("/a", 2));
+        assert_eq!((history.first_index(), history.last_index()), (Index::new(3), Index::new(2)));
+        assert!(history.to_vec().is_empty());
+    }
+
+    #[test]
+    #[should_panic(expected = "in the order of their indexes")]
+    fn a_change_after_a_gap_panics() {
+        History::new(limits(3), Index::new(7)).push(set("/a", 9));
+    }
+
+    #[test]
+    fn restoring_drops_changes_that_are_not_in_order() {
+        let kept = |wanted, last, saved: &[u64]| {
+            let changes = saved.iter().map(|&index| set("/a", index)).collect();
+            let history = History::restore(limits(wanted), Index::new(last), changes);
+            assert_eq!(history.last_index(), Index::new(last));
+            indexes(&history, 0)
+        };
+        assert_eq!(kept(9, 5, &[3, 4, 5]), [3, 4, 5]);
+        assert_eq!(kept(2, 5, &[3, 4, 5]), [4, 5], "more changes than the limit");
+        assert_eq!(kept(9, 5, &[2, 4]), [2, 4], "the others were renewals");
+        assert_eq!(kept(9, 5, &[4, 3, 5]), [3, 5], "not in order");
+        assert_eq!(kept(9, 5, &[4, 5, 6]), [0_u64; 0], "newer than the tree");
+        assert_eq!(kept(9, 1, &[1, 0, 1]), [0, 1], "no index is before 0");
+        assert_eq!(kept(0, 5, &[4, 5]), [0_u64; 0]);
+    }
+
+    #[test]
+    fn renewals_take_no_room() {
+        let mut history = History::new(limits(2), Index::new(0));
+        [set("/a", 1), set("/a", 2)].into_iter().for_each(|change| history.push(change));
+        (3..=1_000).for_each(|index| history.push(refresh("/lock", index)));
+        assert_eq!((history.first_index(), history.last_index()), (Index::new(1), Index::new(1_000)));
+        assert_eq!((indexes(&history, 0), indexes(&history, 2)), (vec![1, 2], vec![2]));
+        history.push(set("/a", 1_001));
+        assert_eq!((history.first_index(), indexes(&history, 3)), (Index::new(2), vec![1_001]));
+        // Earlier versions have saved renewals.
+        let saved = vec![set("/a", 7), refresh("/a", 8), set("/a", 9)];
+        assert_eq!(indexes(&History::restore(limits(2), Index::new(9), saved), 0), [7, 9]);
+    }
+
+    #[test]
+    #[cfg(feature = "connect")]
+    fn passing_indexes_clears_nothing() {
+        let mut history = History::new(limits(2), Index::new(0));
+        history.push(set("/a", 1));
+        [9, 4].into_iter().for_each(|last| history.pass_to(Index::new(last)));
+        assert_eq!((history.first_index(), history.last_index()), (Index::new(1), Index::new(9)));
+        history.push(set("/a", 10));
+        assert_eq!((indexes(&history, 0), indexes(&history, 2)), (vec![1, 10], vec![10]));
+    }
+
+    #[test]
+    #[cfg(feature = "http")]
+    fn the_newest_change_until_an_index_is_no_renewal() {
+        let mut history = History::new(limits(2), Index::new(0));
+        [set("/a", 1), set("/a", 2), refresh("/a", 3), set("/a", 4)]
+            .into_iter()
+            .for_each(|change| history.push(change));
+        let newest = |index| history.newest_until(Index::new(index)).map(|change| change.index().get());
+        assert_eq!([1, 2, 3, 4, 9].map(newest), [None, Some(2), Some(2), Some(4), Some(4)]);
+    }
+
+    #[test]
+    fn the_size_of_a_change_includes_keys_and_values() {
+        assert_eq!(set("/a", 100).content_bytes(), 5);
+        assert_eq!(remove("/a", 100).content_bytes(), 8, "the previous node counts, too");
+        let mut history = History::new(HistoryLimits { bytes: 10, ..limits(9) }, Index::new(98));
+        (99..=100).for_each(|index| history.push(set("/a", index)));
+        assert_eq!(indexes(&history, 0), [99, 100], "4 and 5 bytes");
+        history.push(set("/a", 101));
+        assert_eq!(indexes(&history, 0), [100, 101]);
+        history.push(set("/more_than_fits", 102));
+        assert_eq!((history.first_index(), history.last_index()), (Index::new(103), Index::new(102)));
+        history.push(set("/a", 103));
+        assert_eq!(
+            indexes(&history, 0),
+            [103],
+            "a change over the limit removes the earlier ones and leaves no gap"
+        );
+    }
+
+    proptest! {
+        /// The history returns the same changes as a list of all changes that is cut to the limits.
+        #[test]
+        fn the_history_behaves_like_a_list_of_all_changes(
+            changes in 0_usize..8,
+            bytes in 0_usize..60,
+            start in 0_u64..5,
+            paths in proptest::collection::vec((0_usize..20, 0..4), 0..30),
+            from in 0_u64..40,
+        ) {
+            let limits = HistoryLimits { bytes, ..limits(changes) };
+            let mut history = History::new(limits, Index::new(start));
+            let (mut everything, mut last) = (Vec::new(), start);
+            for (index, (length, kind)) in (start + 1..).zip(paths) {
+                let path = format!("/{}", "a".repeat(length + 1));
+                let change = if kind == 0 { refresh(&path, index) } else { set(&path, index) };
+                history.push(Arc::clone(&change));
+                if kind != 0 {
+                    everything.push((index, change.content_bytes()));
+                }
+                last = index;
+            }
+            let mut space = bytes;
+            let fitting = everything.iter().rev().take(changes).map_while(|&(index, bytes)| {
+                space = space.checked_sub(bytes)?;
+                Some(index)
+            });
+            let mut kept: Vec<u64> = fitting.collect();
+            kept.reverse();
+            let wanted: Vec<u64> = kept.iter().copied().filter(|&index| index >= from).collect();
+
+            prop_assert_eq!(indexes(&history, from), wanted);
+            prop_assert_eq!(history.last_index().get(), last);
+            let dropped = everything.iter().map(|&(index, _)| index).rfind(|index| !kept.contains(index));
+            prop_assert_eq!(history.first_index().get(), dropped.unwrap_or(start) + 1);
+            let restored = History::restore(limits, history.last_index(), history.to_vec());
+            prop_assert_eq!((restored.to_vec(), restored.bytes), (history.to_vec(), history.bytes));
+        }
+    }
+}

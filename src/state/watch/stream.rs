@@ -1,0 +1,294 @@
+//! [`Watch`]: the subscriber's side of a watch.
+
+use std::fmt;
+use std::io;
+use std::iter::FusedIterator;
+use std::sync::{Arc, Once, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use crossbeam_channel::{Iter, Receiver, RecvError, RecvTimeoutError, TryIter, TryRecvError};
+
+use super::filter::Filter;
+use super::hub::Hub;
+use super::subscription::Subscription;
+use super::waker::WatchWaker;
+use super::watcher::WatcherId;
+use crate::base::model::event::Event;
+#[cfg(feature = "http")]
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::os::calls::Process;
+
+/// Stream of the changes of a key, in the order of their indexes, each once.
+///
+/// A watch can be used as an iterator, polled by an async task, used in a `select!`, or, with
+/// [`Watch::on_event`], call a function. It ends when the store is closed, after the events that were sent
+/// before. Dropping it ends the watch. It does not keep the store open.
+///
+/// A slow subscriber never blocks a writer. Events wait in a channel (see
+/// [`WatchBuilder::buffer`](crate::WatchBuilder::buffer)). If it is full, later events come from the store's
+/// history. If the history does not reach back far enough, the subscriber gets an [`Event::Resync`] with the
+/// current content, and then the changes that follow.
+///
+/// ```
+/// let store = spinney::Store::in_memory();
+/// let watch = store.watch("/jobs").recursive().start()?;
+/// store.set("/jobs/7", "queued")?;
+/// store.set("/jobs/7", "done")?;
+///
+/// let values = watch.iter().take(2).map(|event| event.change().unwrap().node.text().unwrap().to_owned());
+/// assert_eq!(values.collect::<Vec<_>>(), ["queued", "done"]);
+/// # Ok::<(), spinney::Error>(())
+/// ```
+///
+/// A watch can start in the past, here with the first change after one that was read before:
+///
+/// ```
+/// let store = spinney::Store::in_memory();
+/// let seen = store.set("/a", "1")?.index();
+/// store.set("/a", "2")?;
+///
+/// let watch = store.watch("/a").since(seen.next()).start()?;
+/// assert_eq!(watch.try_recv().unwrap().change().unwrap().node.text(), Some("2"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use = "dropping it ends the watch"]
+pub struct Watch {
+    // Declared first, so that the hub removes the watcher while its channel is still open.
+    registration: Registration,
+    receiver: Receiver<Event>,
+    /// Waker of the task that polls this watch.
+    waker: Arc<WatchWaker>,
+    /// Completed when the hub knows that this watch is polled.
+    polled: Once,
+}
+
+impl Watch {
+    pub(super) fn new(registration: Registration, receiver: Receiver<Event>, waker: Arc<WatchWaker>) -> Self {
+        Self { registration, receiver, waker, polled: Once::new() }
+    }
+
+    /// Key that is watched.
+    #[must_use]
+    pub fn key(&self) -> &Key {
+        &self.registration.filter.key
+    }
+
+    /// Index up to which all events were received or are in the channel. It also advances with changes that do not
+    /// match. `None` when the store is closed.
+    ///
+    /// Read the position first, and then empty the channel: in the other order, an event can arrive in between.
+    #[cfg(feature = "http")]
+    pub(crate) fn position(&self) -> Option<Index> {
+        let Registration { hub, id, filter, .. } = &self.registration;
+        hub.upgrade()?.position(*id, filter)
+    }
+
+    /// Waits for the next event.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvError`] if the store is closed and all events were received.
+    pub fn recv(&self) -> Result<Event, RecvError> {
+        self.receiver.recv()
+    }
+
+    /// Waits for the next event, but no longer than `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
+    /// closed and all events were received.
+    pub fn recv_timeout(&self, timeout: Duration) -> Result<Event, RecvTimeoutError> {
+        self.receiver.recv_timeout(timeout)
+    }
+
+    /// Returns the next event without waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`TryRecvError::Empty`] if there is no event now; [`TryRecvError::Disconnected`] if the store is
+    /// closed and all events were received.
+    pub fn try_recv(&self) -> Result<Event, TryRecvError> {
+        self.receiver.try_recv()
+    }
+
+    /// Polls for the next event, in a task of any async runtime. If there is none, the task of `context` is
+    /// woken when there is one. Returns `None` when the store is closed and all events were received.
+    ///
+    /// Only one task can wait for a watch: the last one that called this function.
+    ///
+    /// ```
+    /// use std::future::poll_fn;
+    ///
+    /// # use std::{pin::pin, sync::Arc, task::{Context, Poll, Wake, Waker}, thread::{self, Thread}};
+    /// # struct Unpark(Thread);
+    /// # impl Wake for Unpark { fn wake(self: Arc<Self>) { self.0.unpark() } }
+    /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
+    /// #     let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    /// #     let mut future = pin!(future);
+    /// #     loop {
+    /// #         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+    /// #             Poll::Ready(value) => return value,
+    /// #             Poll::Pending => thread::park(),
+    /// #         }
+    /// #     }
+    /// # }
+    /// let store = spinney::Store::in_memory();
+    /// let watch = store.watch("/a").start()?;
+    /// let writer = store.clone();
+    /// let thread = thread::spawn(move || writer.set("/a", "1").map(|change| change.index()));
+    /// let event = block_on(poll_fn(|context| watch.poll_recv(context)));
+    /// assert_eq!(event.map(|event| event.index()), thread.join().unwrap().ok());
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn poll_recv(&self, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        if let Ok(event) = self.receiver.try_recv() {
+            return Poll::Ready(Some(event));
+        }
+        self.polled.call_once(|| self.registration.poll());
+        let ended = self.waker.listen(context.waker());
+        // Check again: an event that was sent before the waker was stored has not woken the task.
+        match self.receiver.try_recv() {
+            Ok(event) => Poll::Ready(Some(event)),
+            Err(TryRecvError::Empty) if !ended => Poll::Pending,
+            Err(_) => Poll::Ready(None),
+        }
+    }
+
+    /// Iterates over the events, and waits for each, until the store is closed.
+    pub fn iter(&self) -> Iter<'_, Event> {
+        self.receiver.iter()
+    }
+
+    /// Iterates over the events that are available now, without waiting.
+    pub fn try_iter(&self) -> TryIter<'_, Event> {
+        self.receiver.try_iter()
+    }
+
+    /// Channel of the watch, for [`crossbeam_channel::select!`]. A clone of it ends when the watch is
+    /// dropped, after the events that were sent before.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use crossbeam_channel::{after, select};
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let (orders, stock) = (store.watch("/orders").start()?, store.watch("/stock").start()?);
+    /// store.set("/stock", 5)?;
+    /// select! {
+    ///     recv(orders.receiver()) -> event => panic!("nothing was ordered: {event:?}"),
+    ///     recv(stock.receiver()) -> event => assert_eq!(event?.index(), store.get("/stock")?.modified()),
+    ///     recv(after(Duration::from_secs(5))) -> _ => panic!("the stock did change"),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn receiver(&self) -> &Receiver<Event> {
+        &self.receiver
+    }
+
+    /// Starts a thread that calls `callback` with each event, until the returned [`Subscription`] is dropped
+    /// or the store is closed.
+    ///
+    /// If the callback panics, only its own subscription ends. If the callback owns a handle of the store, it
+    /// keeps the store open.
+    ///
+    /// # Errors
+    ///
+    /// An error of the operating system if it cannot start a thread.
+    ///
+    /// ```
+    /// use std::sync::mpsc;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let (sender, changed) = mpsc::channel();
+    /// let subscription = store.watch("/config").start()?.on_event(move |event| {
+    ///     sender.send(event.index()).ok();
+    /// })?;
+    /// let index = store.set("/config", "new")?.index();
+    /// assert_eq!(changed.recv()?, index);
+    /// drop(subscription);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn on_event(self, callback: impl FnMut(Event) + Send + 'static) -> io::Result<Subscription> {
+        Subscription::start(self, callback)
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch")
+            .field("key", self.key())
+            .field("recursive", &self.registration.filter.recursive)
+            .field("queued", &self.receiver.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl<'a> IntoIterator for &'a Watch {
+    type Item = Event;
+    type IntoIter = Iter<'a, Event>;
+
+    fn into_iter(self) -> Iter<'a, Event> {
+        self.iter()
+    }
+}
+
+impl IntoIterator for Watch {
+    type Item = Event;
+    type IntoIter = WatchIter;
+
+    fn into_iter(self) -> WatchIter {
+        WatchIter { watch: self }
+    }
+}
+
+/// Iterator over the events of a watch. It waits for each until the store is closed. Dropping it ends the
+/// watch.
+#[derive(Debug)]
+pub struct WatchIter {
+    watch: Watch,
+}
+
+impl Iterator for WatchIter {
+    type Item = Event;
+
+    fn next(&mut self) -> Option<Event> {
+        self.watch.recv().ok()
+    }
+}
+
+impl FusedIterator for WatchIter {}
+
+/// Entry of a watcher in its hub. Dropping it removes the watcher.
+pub(super) struct Registration {
+    /// Weak, so that a watch does not keep the hub alive.
+    hub: Weak<Hub>,
+    id: WatcherId,
+    filter: Filter,
+    /// Process in which the hub works.
+    process: Process,
+}
+
+impl Registration {
+    pub(super) fn new(hub: &Arc<Hub>, id: WatcherId, filter: Filter) -> Self {
+        Self { hub: Arc::downgrade(hub), id, filter, process: Process::current() }
+    }
+
+    fn poll(&self) {
+        if let Some(hub) = self.hub.upgrade() {
+            hub.poll(self.id, &self.filter);
+        }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        // In a fork, the hub may be locked for ever, and it serves no watcher.
+        if let Some(hub) = self.hub.upgrade().filter(|_| self.process.is_current()) {
+            hub.unregister(self.id, &self.filter);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Index of a hub's watchers by key.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::ops::Bound;
+
+use super::filter::{Filter, is_hidden, removes_directory};
+use super::watcher::{Watcher, WatcherId};
+use crate::base::model::event::Change;
+use crate::base::model::key::{self, Key};
+use crate::base::node::Node;
+
+/// All watchers of a hub.
+///
+/// For each change, the index looks up the path of the change and each path above it in a hash map. For a
+/// deleted directory, it finds the watchers below in the sorted keys, where they are contiguous.
+///
+/// Invariants: `sorted` contains the keys of `by_key`. No entry is without watchers. The watchers of a list
+/// are in the order of their ids, which is the order of their registration.
+#[derive(Debug, Default)]
+pub(super) struct WatcherIndex {
+    by_key: HashMap<Key, KeyWatchers>,
+    sorted: BTreeSet<Key>,
+    /// Number of watchers.
+    count: usize,
+}
+
+/// Watchers of one key. Recursive ones are in a list of their own, because changes below the key match only
+/// them. Old watchers are often removed first, which is cheap at the front of a `VecDeque`.
+#[derive(Debug, Default)]
+struct KeyWatchers {
+    plain: VecDeque<Watcher>,
+    recursive: VecDeque<Watcher>,
+}
+
+impl KeyWatchers {
+    fn list(&mut self, recursive: bool) -> &mut VecDeque<Watcher> {
+        if recursive { &mut self.recursive } else { &mut self.plain }
+    }
+
+    fn all(&mut self) -> impl Iterator<Item = &mut Watcher> {
+        self.plain.iter_mut().chain(&mut self.recursive)
+    }
+}
+
+impl WatcherIndex {
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Adds a watcher. Its id must be greater than all others.
+    pub(super) fn insert(&mut self, watcher: Watcher) {
+        let key = &watcher.filter.key;
+        self.sorted.insert(key.clone());
+        let watchers = self.by_key.entry(key.clone()).or_default();
+        watchers.list(watcher.filter.recursive).push_back(watcher);
+        self.count += 1;
+    }
+
+    /// Returns the watcher `id`, which was added with `filter`, unless it was removed.
+    pub(super) fn get_mut(&mut self, id: WatcherId, filter: &Filter) -> Option<&mut Watcher> {
+        let list = self.by_key.get_mut(&filter.key)?.list(filter.recursive);
+        let at = list.binary_search_by_key(&id, |watcher| watcher.id).ok()?;
+        list.get_mut(at)
+    }
+
+    /// Removes the watcher `id`, which was added with `filter`.
+    pub(super) fn remove(&mut self, id: WatcherId, filter: &Filter) -> Option<Watcher> {
+        let watchers = self.by_key.get_mut(&filter.key)?;
+        let list = watchers.list(filter.recursive);
+        let at = list.binary_search_by_key(&id, |watcher| watcher.id).ok()?;
+        let watcher = list.remove(at)?;
+        if watchers.plain.is_empty() && watchers.recursive.is_empty() {
+            self.by_key.remove(&filter.key);
+            self.sorted.remove(&filter.key);
+        }
+        self.count -= 1;
+        Some(watcher)
+    }
+
+    /// Calls `visitor` for every watcher.
+    pub(super) fn visit_all(&mut self, mut visitor: impl FnMut(&mut Watcher)) {
+        for key in &self.sorted {
+            self.by_key.get_mut(key).into_iter().flat_map(KeyWatchers::all).for_each(&mut visitor);
+        }
+    }
+
+    /// Calls `visitor` once for each watcher that matches `change`.
+    ///
+    /// If the change deleted a directory, `removed` is this directory with everything below it. Watchers of
+    /// keys that did not exist in it are skipped. Without `removed`, all watchers below the directory are
+    /// visited.
+    pub(super) fn visit(
+        &mut self,
+        change: &Change,
+        removed: Option<&Node>,
+        mut visitor: impl FnMut(&mut Watcher),
+    ) {
+        if change.refresh || self.count == 0 {
+            return;
+        }
+        let path = change.key().as_str();
+        if let Some(watchers) = self.by_key.get_mut(path) {
+            watchers.all().for_each(&mut visitor);
+        }
+        self.visit_above(path, &mut visitor);
+        if removes_directory(change) {
+            self.visit_below(path, removed, &mut visitor);
+        }
+    }
+
+    /// Visits the recursive watchers above `path`. Those for which the path is hidden are skipped.
+    fn visit_above(&mut self, path: &str, visitor: &mut impl FnMut(&mut Watcher)) {
+        let mut hidden = false;
+        let mut child = path;
+        while let Some(directory) = key::parent(child) {
+            hidden |= is_hidden(key::name(child));
+            if let Some(watchers) = self.by_key.get_mut(directory) {
+                let shown = watchers.recursive.iter_mut().filter(|watcher| !hidden || watcher.filter.hidden);
+                shown.for_each(&mut *visitor);
+            }
+            child = directory;
+        }
+    }
+
+    /// Visits the watchers of all keys below `directory`. With `removed`, only keys that existed in it are
+    /// visited.
+    fn visit_below(
+        &mut self,
+        directory: &str,
+        removed: Option<&Node>,
+        visitor: &mut impl FnMut(&mut Watcher),
+    ) {
+        // Keys below a directory start with its path and a slash. Other keys may sort between the directory
+        // and them, such as `/a-b` between `/a` and `/a/b`.
+        let prefix = if directory == "/" { directory.to_owned() } else { format!("{directory}/") };
+        let from_prefix = self.sorted.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+        for key in from_prefix.take_while(|key| key.starts_with(&prefix)) {
+            let below = &key[prefix.len()..];
+            let is_gone = removed.is_none_or(|node| node.descendant(below).is_some());
+            // An empty path is the root itself, which was visited already.
+            if is_gone && !below.is_empty() {
+                self.by_key.get_mut(key).into_iter().flat_map(KeyWatchers::all).for_each(&mut *visitor);
+            }
+        }
+    }
+}
