@@ -84,12 +84,12 @@
 //! [locks][locking] or [clusters][clusters]. [Guarantees][guarantees] lists each promise with the test that checks it.
 //!
 //! [manual]: https://docs.rs/crate/spinney/latest/source/docs/
-//! [library]: https://docs.rs/crate/spinney/latest/source/docs/library.md
-//! [typed]: https://docs.rs/crate/spinney/latest/source/docs/settings.md
-//! [locking]: https://docs.rs/crate/spinney/latest/source/docs/locks.md
-//! [clusters]: https://docs.rs/crate/spinney/latest/source/docs/cluster.md
-//! [mirrors]: https://docs.rs/crate/spinney/latest/source/docs/mirrors.md
-//! [guarantees]: https://docs.rs/crate/spinney/latest/source/docs/guarantees.md
+//! [library]: https://docs.rs/crate/spinney/latest/source/docs/guides/library.md
+//! [typed]: https://docs.rs/crate/spinney/latest/source/docs/guides/settings.md
+//! [locking]: https://docs.rs/crate/spinney/latest/source/docs/guides/locks.md
+//! [clusters]: https://docs.rs/crate/spinney/latest/source/docs/guides/cluster.md
+//! [mirrors]: https://docs.rs/crate/spinney/latest/source/docs/guides/mirrors.md
+//! [guarantees]: https://docs.rs/crate/spinney/latest/source/docs/reference/guarantees.md
 //!
 //! # Waiting
 //!
@@ -378,33 +378,33 @@ mod manual {
     #[doc = include_str!("../README.md")]
     struct Readme;
     #[cfg(feature = "testing")]
-    #[doc = include_str!("../docs/library.md")]
+    #[doc = include_str!("../docs/guides/library.md")]
     struct Library;
-    #[doc = include_str!("../docs/history.md")]
+    #[doc = include_str!("../docs/guides/history.md")]
     struct History;
-    #[doc = include_str!("../docs/locks.md")]
+    #[doc = include_str!("../docs/guides/locks.md")]
     struct Locks;
     #[cfg(feature = "cluster")]
-    #[doc = include_str!("../docs/cluster.md")]
+    #[doc = include_str!("../docs/guides/cluster.md")]
     struct Cluster;
     #[cfg(feature = "http")]
-    #[doc = include_str!("../docs/http-api.md")]
+    #[doc = include_str!("../docs/reference/http-api.md")]
     struct HttpApi;
     #[cfg(all(feature = "testing", feature = "v3"))]
-    #[doc = include_str!("../docs/etcd-v3.md")]
+    #[doc = include_str!("../docs/reference/etcd-v3.md")]
     struct EtcdV3;
-    #[doc = include_str!("../docs/settings.md")]
+    #[doc = include_str!("../docs/guides/settings.md")]
     struct Settings;
-    #[doc = include_str!("../docs/settings-changes.md")]
+    #[doc = include_str!("../docs/guides/settings-changes.md")]
     struct SettingsChanges;
     #[cfg(feature = "settings-file")]
-    #[doc = include_str!("../docs/settings-layers.md")]
+    #[doc = include_str!("../docs/guides/settings-layers.md")]
     struct SettingsLayers;
     #[cfg(all(feature = "connect-tls", feature = "http"))]
-    #[doc = include_str!("../docs/mirrors.md")]
+    #[doc = include_str!("../docs/guides/mirrors.md")]
     struct Mirrors;
     // The feature `cli` has the crate for signals.
     #[cfg(all(feature = "cli", feature = "connect"))]
-    #[doc = include_str!("../docs/deployment.md")]
+    #[doc = include_str!("../docs/operations/deployment.md")]
     struct Deployment;
 }

@@ -17,7 +17,7 @@
 #[cfg(not(unix))]
 compile_error!(
     "the program `spinney` needs Unix, such as Linux or macOS; here, use the library without the features `client` and \
-     `cli` (see docs/platforms.md)"
+     `cli` (see docs/reference/platforms.md)"
 );
 
 mod args;

@@ -10,12 +10,12 @@
 //! ```
 //!
 //! With the feature `v3`, the same listeners serve etcd's v3 API by gRPC and JSON, once
-//! [`Store::enable_v3`](crate::Store::enable_v3) has been called. `docs/etcd-v3.md` describes it.
+//! [`Store::enable_v3`](crate::Store::enable_v3) has been called. `docs/reference/etcd-v3.md` describes it.
 //!
 //! Each client that reaches the server may read and change everything, until authentication is enabled with
 //! `spinney auth enable` or `/v2/auth/enable`, as in etcd.
 //!
-//! Statuses, headers and bodies are those of etcd 3.4, byte for byte. `docs/migrating-from-etcd.md` lists the
+//! Statuses, headers and bodies are those of etcd 3.4, byte for byte. `docs/operations/migrating-from-etcd.md` lists the
 //! differences. Clients notice these most:
 //!
 //! - `stream=true` with an old `waitIndex` sends all events in the history, then new ones. etcd sends one

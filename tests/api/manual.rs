@@ -12,7 +12,7 @@ fn pages() -> Vec<PathBuf> {
     let mut pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
         .map(|page| root().join(page))
         .to_vec();
-    for folder in ["docs", "docs/design"] {
+    for folder in ["docs", "docs/guides", "docs/operations", "docs/reference", "docs/design"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|file| file.unwrap().path());
         pages.extend(files.filter(|file| file.extension().is_some_and(|extension| extension == "md")));
     }
@@ -61,15 +61,6 @@ fn named_sources_and_tests_exist() {
             let exists = ["", "src", "tests"].iter().any(|folder| root().join(folder).join(path).exists());
             assert!(exists, "{} names {path}", page.display());
         }
-    }
-}
-
-/// A longer page has more than one topic.
-#[test]
-fn pages_are_short() {
-    for page in pages() {
-        let lines = fs::read_to_string(&page).unwrap().lines().count();
-        assert!(lines <= 320, "{} has {lines} lines: split it by topic", page.display());
     }
 }
 

@@ -70,7 +70,7 @@ impl Drop for Proxy {
 
 #[test]
 fn the_transcript_of_the_history_is_correct_also_through_a_proxy() {
-    let (page, title) = ("docs/history.md", "See and undo edits");
+    let (page, title) = ("docs/guides/history.md", "See and undo edits");
     play(page, title, &Server::spinney(&[]).url, without_times);
     let server = Server::spinney(&[]);
     play(page, title, &Proxy::start(&server, &[]).1, without_times);
@@ -204,7 +204,7 @@ fn the_transcript_about_the_state_of_settings_is_correct() {
         states.iter().filter(|state| state.problem.is_some() && state.is_reachable).count() == 2
     });
     let (_server, url) = serve(members.store(1));
-    play("docs/settings.md", "See the active settings of each replica", &url, |text| {
+    play("docs/guides/settings.md", "See the active settings of each replica", &url, |text| {
         without_numbers(&text.replace("web-", "n"))
     });
     let (code, _, err) = run(spinney(), &["--no-sync", "--endpoints", &url, "settings", "/none"], "");

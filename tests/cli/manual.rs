@@ -20,7 +20,7 @@ const HOST: &str = "127.0.0.1";
 /// Page and title of a section.
 type Section = (&'static str, &'static str);
 
-const START: Section = ("docs/cluster.md", "On one machine");
+const START: Section = ("docs/guides/cluster.md", "On one machine");
 
 /// Returns the transcript of a section. `here` replaces the addresses.
 fn steps((page, title): Section, here: impl Fn(&str) -> String) -> Vec<Step> {
@@ -216,7 +216,7 @@ fn the_transcripts_about_the_members_of_a_cluster_are_correct() {
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
-    for step in &steps(("docs/operations.md", "Add, move and remove members"), here) {
+    for step in &steps(("docs/operations/maintenance.md", "Add, move and remove members"), here) {
         reader.follow(step);
     }
 }
@@ -228,14 +228,14 @@ fn the_transcript_of_an_upgrade_is_correct() {
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
-    steps(("docs/operations.md", "Upgrade"), here).iter().for_each(|step| reader.follow(step));
+    steps(("docs/operations/maintenance.md", "Upgrade"), here).iter().for_each(|step| reader.follow(step));
 }
 
 #[cfg(feature = "connect")]
 #[test]
 fn the_user_of_the_manual_has_the_rights_of_a_mirror() {
     let server = Server::spinney(&[]);
-    for (command, printed) in transcript("docs/mirrors.md", "Users and rights") {
+    for (command, printed) in transcript("docs/guides/mirrors.md", "Users and rights") {
         let words = command.split(' ').skip(1).map(|word| word.trim_matches('\''));
         let output = spinney().args(["--endpoints", &server.url]).args(LONG_TIMEOUTS).args(words).run();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), printed, "{command}");
@@ -272,7 +272,7 @@ fn change_the_secret(flags: &[&str], variable: Option<(&str, &str)>) {
     reader.start_cluster(here);
     let commands = steps(START, here).into_iter().map(|(command, _)| command);
     let commands: Vec<_> = commands.filter(|command| command.starts_with("spinney serve")).take(3).collect();
-    for step in &steps(("docs/security.md", "Change the secret"), here) {
+    for step in &steps(("docs/operations/security.md", "Change the secret"), here) {
         reader.follow(step);
         if !step.0.starts_with("mv") && !step.0.starts_with("rm") {
             continue;
@@ -305,7 +305,7 @@ fn the_transcript_of_a_backup_is_correct() {
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
 
-    let steps = steps(("docs/recovery.md", "Back up and restore"), here);
+    let steps = steps(("docs/operations/recovery.md", "Back up and restore"), here);
     assert!(steps.len() >= 9, "{steps:?}");
     for step in &steps {
         if step.0.contains("restore backup.snap --data-dir") {
@@ -322,7 +322,8 @@ fn the_transcript_of_a_backup_is_correct() {
 fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let (directory, host) = (directory(), own_host());
     let here = |text: &str| text.replace(HOST, &host);
-    let steps = [steps(START, here), steps(("docs/operations.md", "Restart a member"), here)].concat();
+    let steps =
+        [steps(START, here), steps(("docs/operations/maintenance.md", "Restart a member"), here)].concat();
     assert!(steps.len() >= 12, "{steps:?}");
 
     let mut reader = Reader::new(directory.path(), &host);
@@ -330,7 +331,7 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let Reader { variables, mut servers, .. } = reader;
 
     servers.iter_mut().for_each(Serving::interrupt);
-    let steps = self::steps(("docs/recovery.md", "When the majority is lost"), here);
+    let steps = self::steps(("docs/operations/recovery.md", "When the majority is lost"), here);
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(
         comparable(&recover(command, directory.path())),
@@ -386,7 +387,7 @@ fn the_transcript_of_a_proxy_is_correct() {
         });
         text.replace("localhost:", &format!("{own}:"))
     };
-    let steps = steps(("docs/proxy.md", "Start"), here);
+    let steps = steps(("docs/operations/proxy.md", "Start"), here);
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
 
     let named: Vec<_> =
@@ -440,7 +441,7 @@ fn the_service_in_the_readme_follows_one_edit_and_refuses_the_other() {
 
 #[test]
 fn the_transcript_of_the_commands_is_correct() {
-    let steps = transcript("docs/cli.md", "A session");
+    let steps = transcript("docs/reference/cli.md", "A session");
     let ((serve, said), steps) = steps.split_first().unwrap();
     assert!(serve == "spinney serve --data-dir ./data" && said.contains("0 keys, index 3"), "{serve}");
     let server = Server::spinney(&[]);
@@ -455,7 +456,7 @@ fn the_transcript_of_the_commands_is_correct() {
 #[test]
 fn the_transcript_of_users_is_correct() {
     let server = Server::spinney(&[]);
-    for (command, printed) in transcript("docs/security.md", "Users") {
+    for (command, printed) in transcript("docs/operations/security.md", "Users") {
         let command = command.replace('\'', "");
         let words = command.strip_prefix("spinney ").unwrap().split(' ');
         let output = spinney().args(["--endpoints", &server.url]).args(LONG_TIMEOUTS).args(words).run();
@@ -484,10 +485,20 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
     let commands: Vec<_> = commands.filter_map(|line| line.split_whitespace().next()).collect();
     assert!(commands.len() > 20, "{commands:?}");
     for command in commands {
-        assert!(page("cli.md").contains(&format!("`{command}`")), "docs/cli.md lacks {command}");
+        assert!(
+            page("reference/cli.md").contains(&format!("`{command}`")),
+            "docs/reference/cli.md lacks {command}"
+        );
     }
-    let pages =
-        ["cli.md", "cluster.md", "security.md", "proxy.md", "migrating-from-etcd.md"].map(page).concat();
+    let pages = [
+        "reference/cli.md",
+        "guides/cluster.md",
+        "operations/security.md",
+        "operations/proxy.md",
+        "operations/migrating-from-etcd.md",
+    ]
+    .map(page)
+    .concat();
     for flag in ["serve", "proxy"]
         .iter()
         .flat_map(|command| flags(&help(&[command])).map(str::to_owned).collect::<Vec<_>>())

@@ -1,4 +1,4 @@
-//! Runs the commands in docs/migrating-from-etcd.md as they are printed, and compares their output.
+//! Runs the commands in docs/operations/migrating-from-etcd.md as they are printed, and compares their output.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::support::manual::{Step, transcript};
 use crate::support::run::Run as _;
 use crate::support::{now, wait_until};
 
-const PAGE: &str = "docs/migrating-from-etcd.md";
+const PAGE: &str = "docs/operations/migrating-from-etcd.md";
 
 /// Maximum time during which writes may fail. The page has the time for an idle machine.
 const LOCKED_MAX: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ fn curl_prints_what_the_manual_shows() {
     }
     for title in ["With curl", "Transactions"] {
         let (_running, address) = serve(&Store::in_memory());
-        play(&transcript("docs/http-api.md", title), address, |command| {
+        play(&transcript("docs/reference/http-api.md", title), address, |command| {
             let command = command.replace(ADDRESS, &address.to_string());
             let output = Command::new("sh").args(["-c", &command]).run();
             String::from_utf8(output.stdout).unwrap()

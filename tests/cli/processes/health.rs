@@ -104,7 +104,8 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
     let mut cluster = with_certificates(&authority, 3);
     cluster.bootstrap();
     let leader = cluster.leader(&[0, 1, 2]);
-    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
+    let manual =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/monitoring.md")).unwrap();
     let rules: Vec<_> = manual.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
     assert_eq!(rules.len(), 8);
     let metrics = cluster.ask(leader, "GET", "/metrics", None).unwrap().text();

@@ -1,4 +1,4 @@
-//! One test for each row of the first table in docs/recovery.md: what happened, what you see, and what to do.
+//! One test for each row of the first table in docs/operations/recovery.md: what happened, what you see, and what to do.
 
 use std::fs;
 
@@ -60,7 +60,10 @@ fn replace(cluster: &mut Cluster, member: usize, expected_key: &str) {
 }
 
 fn assert_in_manual(words: &str) {
-    assert!(include_str!("../../../docs/recovery.md").contains(words), "docs/recovery.md lacks {words:?}");
+    assert!(
+        include_str!("../../../docs/operations/recovery.md").contains(words),
+        "docs/operations/recovery.md lacks {words:?}"
+    );
 }
 
 /// Waits until a member exits with a last line that contains `words`, and returns that line.

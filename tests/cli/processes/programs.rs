@@ -1,4 +1,4 @@
-//! The service of docs/programs.md: its commands as they are printed, and its failures under traffic.
+//! The service of docs/guides/programs.md: its commands as they are printed, and its failures under traffic.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ use crate::support::manual::transcript;
 use crate::support::run::Run as _;
 use crate::support::{comes, directory};
 
-const PAGE: &str = "docs/programs.md";
+const PAGE: &str = "docs/guides/programs.md";
 const SECTIONS: [&str; 4] = ["A password", "Two backends", "The proxy", "A job"];
 const BACKENDS: [&str; 2] = ["web1", "web2"];
 
@@ -198,7 +198,7 @@ fn build() -> Option<(Cluster, Host)> {
 fn the_transcript_of_a_template_is_correct() {
     let server = crate::servers::Server::spinney(&[]);
     let mut host = Host::new(&[server.url.strip_prefix("http://").unwrap().parse().unwrap()]);
-    host.follow("docs/templates.md", "Render a file");
+    host.follow("docs/reference/templates.md", "Render a file");
 }
 
 #[test]

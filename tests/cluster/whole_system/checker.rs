@@ -1,4 +1,4 @@
-//! Checker: judges the records by docs/guarantees.md.
+//! Checker: judges the records by docs/reference/guarantees.md.
 //!
 //! Each law compares only moments whose order is certain, so a slow machine can hide a violation, but not cause one.
 

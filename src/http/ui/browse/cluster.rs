@@ -83,7 +83,7 @@ fn counters(store: &Store) -> Value {
     })
 }
 
-/// Returns what an operator can do, in short. "Troubleshooting" in `docs/recovery.md` has more.
+/// Returns what an operator can do, in short. "Troubleshooting" in `docs/operations/recovery.md` has more.
 fn remedy(kind: ProblemKind) -> &'static str {
     use ProblemKind::*;
     match kind {

@@ -1,4 +1,4 @@
-//! Routes for browsing a store, as the web page does. `docs/browsing-api.md` has their parameters and responses.
+//! Routes for browsing a store, as the web page does. `docs/reference/browsing-api.md` has their parameters and responses.
 //!
 //! ```text
 //!   request ─┬─► cluster, whoami

@@ -1,6 +1,6 @@
 // Types that all modules share. This file is no module, so TypeScript knows them everywhere.
 
-// The JSON of the API, as `docs/browsing-api.md` and `docs/http-api.md` describe it.
+// The JSON of the API, as `docs/reference/browsing-api.md` and `docs/reference/http-api.md` describe it.
 /**
  * @typedef {{value?: string, base64?: string}} Content A value as text, or as bytes that are not UTF-8.
  * @typedef {Content & {key: string, dir?: boolean, count?: number, size?: number, cut?: boolean,

@@ -1,4 +1,4 @@
-// Requests to the server that serves the page. `docs/browsing-api.md` describes the routes.
+// Requests to the server that serves the page. `docs/reference/browsing-api.md` describes the routes.
 
 import { toBase64 } from "./bytes.js";
 import { encodeKey } from "./keys.js";

@@ -34,7 +34,7 @@ function exact(node, index) {
   return query(stored, stored).data?.node ?? node;
 }
 
-/** Whether a pattern of secrets covers `key`, by the rule in `docs/settings-admin.md`. @param {string} key */
+/** Whether a pattern of secrets covers `key`, by the rule in `docs/operations/settings-admin.md`. @param {string} key */
 function matches(key, /** @type {string} */ pattern) {
   const [names, wanted] = [key, pattern].map((any) => namesOf(any.toLowerCase().replaceAll("-", "_")));
   const agrees = wanted.slice(0, names.length).every((name, i) => name === "*" || name === names[i]);
