@@ -1,7 +1,7 @@
 //! Backups, and the recovery of a cluster that has lost its majority.
 //!
-//! [`Store::backup`] writes all keys at one index while the store keeps running. [`Store::restore`] makes a new data
-//! directory from those bytes:
+//! [`Store::backup`] writes all keys at one index while the store keeps running. [`Store::restore`] makes a
+//! new data directory from those bytes:
 //!
 //! ```
 //! use spinney::Store;
@@ -27,9 +27,10 @@
 //! | start again after all data is lost | [`Store::restore`] |
 //! | continue with one member after the majority is lost | [`Store::recover_cluster`] |
 //!
-//! A restored or recovered store is a new cluster, with a new id. Its index jumps by [`RESTORE_INDEX_JUMP`], so no
-//! watcher and no fencing token from before is ahead of it. The revision of etcd's v3 API jumps, too, and all earlier
-//! ones count as compacted.
+//! A restored or recovered store is a new cluster, with a new id. Clients may remember indexes that are newer
+//! than the backup, as the position of a watch or the fencing token of a lock. So the index jumps ahead by
+//! [`RESTORE_INDEX_JUMP`], to exceed them all. The revision of etcd's v3 API jumps, too, and all earlier
+//! revisions count as compacted.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -41,7 +42,7 @@ use crate::engine;
 pub use crate::engine::RESTORE_INDEX_JUMP;
 use crate::error::Error;
 
-/// Content of a backup or a data directory.
+/// Summary of what a backup or a data directory contains.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct BackupInfo {
@@ -50,9 +51,10 @@ pub struct BackupInfo {
     pub cluster: ClusterId,
     /// Index of the newest change.
     pub index: Index,
-    /// Log time of the backup. For a data directory, the time of its newest entry.
+    /// When the backup was taken, on the clock of [`Store::now`]. For a data directory, the time of its
+    /// newest log entry.
     pub time: Timestamp,
-    /// Number of files.
+    /// Number of files in the tree, that is, keys that hold a value.
     pub files: usize,
 }
 
@@ -85,12 +87,12 @@ impl Store {
         Ok(engine::verify_backup(reader)?.into())
     }
 
-    /// Returns the keys of a backup without restoring it. At the view's [`time`](View::time), the remaining
-    /// TTLs are those at the time of the backup.
+    /// Returns the keys of a backup without restoring it. The view's [`time`](View::time) is the moment of
+    /// the backup, so use it to compute how much of a TTL was left then.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::verify_backup`].
+    /// The errors of [`Store::verify_backup`].
     ///
     /// ```
     /// # use spinney::Store;
@@ -107,13 +109,14 @@ impl Store {
         Ok(View::new(tree.root().clone(), tree.index(), tree.time()))
     }
 
-    /// Creates a data directory at `path` from a backup. The directory must be empty or missing. The store gets a
-    /// new cluster id, and its index jumps beyond all that clients have seen: see [`RESTORE_INDEX_JUMP`]. The
-    /// remaining TTLs are those at the time of the backup. See [`backup`](crate::backup).
+    /// Creates a data directory at `path` from a backup. The directory must be empty or missing. The store
+    /// receives a new cluster id, and its index jumps beyond any that clients have seen: see
+    /// [`RESTORE_INDEX_JUMP`]. Each TTL resumes with the time that was left when the backup was taken. See
+    /// [`backup`](crate::backup).
     ///
     /// # Errors
     ///
-    /// Those of [`Store::verify_backup`], before anything is written, and those of [`Store::open`].
+    /// The errors of [`Store::verify_backup`], before anything is written, and the errors of [`Store::open`].
     pub fn restore(reader: impl Read, path: impl AsRef<Path>) -> Result<BackupInfo, Error> {
         Ok(engine::restore(reader, path.as_ref())?.into())
     }
@@ -123,7 +126,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::open`].
+    /// The errors of [`Store::open`].
     ///
     /// ```
     /// # use spinney::Store;

@@ -1,4 +1,4 @@
-//! [`Builder`]: the settings of a store.
+//! [`Builder`]: the options with which a store is opened.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::engine::{Durability, Engine, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::state::tree::Command;
 
-/// Settings of a new handle, from [`Store::builder`]. Call [`Builder::open`] to open the store.
+/// Options for opening a store, from [`Store::builder`]. Call [`Builder::open`] to open the store.
 ///
 /// ```
 /// use spinney::{Durability, Store};
@@ -37,32 +37,36 @@ impl Builder {
     /// Path of the data directory. It is created if it is missing. Default: none, the store is in memory.
     pub fn dir(mut self, path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
-        // Messages contain the path.
+        // Error messages show the path, so spell an empty one as `.`.
         self.dir = Some(if path.as_os_str().is_empty() { Path::new(".") } else { path }.to_owned());
         self
     }
 
-    /// When a write returns: after it is on disk, or earlier. Default: [`Durability::Disk`]. Ignored by
-    /// in-memory stores.
+    /// Chooses whether a write returns only after it is on disk, or earlier. Default: [`Durability::Disk`].
+    /// In-memory stores ignore this.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.config.durability = durability;
         self
     }
 
-    /// Maximum number of changes in the history, which serves watches that start in the past or are slow.
-    /// Renewals of TTLs do not count, since no watch gets them. Default: 1,000, as in etcd v2.
-    /// [`Builder::history_bytes`] limits the history, too. Snapshots contain it, except those on a full disk:
-    /// after a restart, it then begins with later changes.
+    /// Maximum number of recent changes that the store keeps. This history serves watches that start in the
+    /// past or fall behind. Default: 1,000, as in etcd v2. [`Builder::history_bytes`] limits the history,
+    /// too. Renewals of TTLs do not count, because watches do not report them.
     ///
-    /// With [`Store::enable_v3`], this is also the number of revisions for the watches and past reads of v3's clients.
-    /// Their default is 100,000.
+    /// The history survives a restart, because snapshots include it. A snapshot taken on a full disk leaves
+    /// it out, so after a restart the history then begins with later changes.
+    ///
+    /// With [`Store::enable_v3`], this also sets how many revisions are kept for v3 clients that watch or
+    /// read the past. The default for revisions is 100,000.
     pub fn history(mut self, changes: usize) -> Self {
-        (self.config.history.changes, self.config.history.revisions) = (changes, changes);
+        self.config.history.changes = changes;
+        self.config.history.revisions = changes;
         self
     }
 
-    /// Maximum size of the history in bytes. Default: 64 MiB. A change counts with the keys and values that
-    /// it wrote and replaced. This memory is not part of [`Builder::tree_bytes`].
+    /// Maximum size of the history of recent changes, in bytes. Default: 64 MiB. The size of a change
+    /// includes the keys and values that it wrote and replaced. This memory does not count towards
+    /// [`Builder::tree_bytes`].
     ///
     /// ```
     /// # use spinney::{Event, Store};
@@ -77,12 +81,14 @@ impl Builder {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn history_bytes(mut self, bytes: usize) -> Self {
-        (self.config.history.bytes, self.config.edits.bytes) = (bytes, bytes / 2);
+        self.config.history.bytes = bytes;
+        self.config.edits.bytes = bytes / 2;
         self
     }
 
-    /// Maximum number of [edits](Store::edits) that are kept. Default: 10,000. Their memory is at most half of
-    /// [`Builder::history_bytes`], in addition to it.
+    /// Maximum number of [edits](Store::edits), the writes to keys without a TTL, that the store remembers.
+    /// Default: 10,000. Edits also have a memory limit of their own, which is half of
+    /// [`Builder::history_bytes`].
     pub fn edits(mut self, edits: usize) -> Self {
         self.config.edits.edits = edits;
         self
@@ -94,8 +100,8 @@ impl Builder {
         self
     }
 
-    /// Maximum size of a value in bytes. Default: 1 MiB. A key and a value must fit into a segment of the
-    /// log, together with the value of a condition: see [`Builder::segment_bytes`].
+    /// Maximum size of a value in bytes. Default: 1 MiB. A whole write must also fit into one log file: its
+    /// key, its value, and the value that its condition compares with. See [`Builder::segment_bytes`].
     pub fn value_bytes(mut self, bytes: usize) -> Self {
         self.config.value_bytes = bytes;
         self
@@ -107,13 +113,15 @@ impl Builder {
         self
     }
 
-    /// Maximum memory for all keys and values in bytes, approximately. Default: 2 GiB. Each file and directory
-    /// counts with its whole key, its value and 192 bytes.
+    /// Approximate maximum memory for all keys and values, in bytes. Default: 2 GiB. Each file and directory
+    /// is charged for its full key, its value, and 192 bytes of overhead.
     ///
-    /// A write that does not fit, together with the writes in progress, fails with [`Error::NoSpace`]. It counts
-    /// with all nodes that it creates, even if it also deletes some. The last write may exceed the limit by an
-    /// eighth, but by at least 4 KiB and at most 1 MiB. The tree is then full, and accepts only deletes and
-    /// renewals of TTLs. In a cluster, the limit of the leader applies, too.
+    /// A write fails with [`Error::NoSpace`] if it does not fit together with the writes in progress. It is
+    /// charged for all nodes that it creates, even if it also deletes some.
+    ///
+    /// The write that fills the tree may overshoot the limit by a margin: an eighth of the limit, but at
+    /// least 4 KiB and at most 1 MiB. A full tree accepts only deletes and renewals of TTLs. In a cluster,
+    /// the leader's limit applies, too.
     pub fn tree_bytes(mut self, bytes: usize) -> Self {
         self.config.tree_bytes = bytes;
         self
@@ -131,14 +139,15 @@ impl Builder {
         self
     }
 
-    /// Size of a log file in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB.
+    /// Size of each log file (segment) in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB.
     pub fn segment_bytes(mut self, bytes: u32) -> Self {
         self.config.segment_bytes = bytes;
         self
     }
 
-    /// Maximum size of the submitted writes that have no result yet, in bytes. Default: 64 MiB. Further writes
-    /// fail with [`Error::Busy`]. Renewals of TTLs are counted apart, up to the same size or 4 MiB if that is more.
+    /// Maximum total size of the writes that were submitted but have not completed, in bytes. Default: 64
+    /// MiB. Further writes fail with [`Error::Busy`]. Renewals of TTLs have a separate budget of the same
+    /// size, but at least 4 MiB.
     pub fn queue_bytes(mut self, bytes: usize) -> Self {
         self.config.queue_bytes = bytes;
         self
@@ -147,17 +156,21 @@ impl Builder {
     /// Opens the store.
     ///
     /// A member of a cluster first applies everything that the cluster has committed so far. If it cannot
-    /// reach a majority within `Builder::request_timeout`, it opens with the data that it has. This data may
-    /// be old, and [`Status::problems`](super::Status::problems) says so. The same holds for a member that
-    /// learns meanwhile that it was removed, or that its directory is an old copy: see `Cluster::stop_reason`.
+    /// reach a majority within `Builder::request_timeout`, it opens with its local data. This data may be
+    /// stale, and [`Status::problems`](super::Status::problems) says so. A member also opens with its local
+    /// data if it learns while it waits that it was removed, or that its directory is an old copy: see
+    /// `Cluster::stop_reason`.
     ///
-    /// A new member of a new cluster does not wait for the others. Writes fail until a majority of the members
-    /// runs: `Cluster::wait_for_leader` waits for that.
+    /// A new member of a new cluster does not wait for the others. Writes fail until a majority of the
+    /// members runs: `Cluster::wait_for_leader` waits for that.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidSetting`] if a setting is invalid or leads to another cluster; [`Error::Stopped`] if the member
-    /// has stopped for good before, or its peers show that it must not take part; and those of [`Store::open`].
+    /// - [`Error::InvalidSetting`] if an option is invalid, or points to a cluster that the data does not
+    ///   belong to.
+    /// - [`Error::Stopped`] if the member stopped permanently in an earlier run, or learns from its peers
+    ///   that it must not take part.
+    /// - The errors of [`Store::open`].
     pub fn open(self) -> Result<Store, Error> {
         let store = self.start()?;
         store.engine().catch_up()?;
@@ -176,6 +189,7 @@ impl Builder {
             self.cluster.check()?;
             return start_on(Arc::new(FileDisk::open(dir, true)?), self);
         }
+
         match &self.dir {
             Some(dir) => {
                 self.config.check()?;
@@ -186,11 +200,12 @@ impl Builder {
     }
 }
 
-/// Wraps the engine of a store without a cluster. A new store runs [`Command::begin`]; in a cluster, the
-/// first leader does that.
+/// Wraps the engine of a standalone store. If the store is new, this first writes [`Command::begin`], which
+/// raises the index above 0. In a cluster, the first leader writes that command.
 fn without_cluster(engine: Arc<StandaloneEngine>) -> Engine {
     if engine.tree().index() == Index::default() {
-        // If the disk is full, the store can still be read. The command runs when the store is opened again.
+        // Ignore a failure, so that a store on a full disk can still be read. The next open retries the
+        // command.
         let _ = engine.write(Command::begin());
     }
     engine.into()
@@ -200,7 +215,7 @@ fn without_cluster(engine: Arc<StandaloneEngine>) -> Engine {
 ///
 /// # Errors
 ///
-/// Those of [`Builder::open`].
+/// The errors of [`Builder::open`].
 pub fn open_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
     let store = start_on(disk, builder)?;
     store.engine().catch_up()?;
@@ -209,22 +224,22 @@ pub fn open_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
 
 /// Opens a store on `disk`, but does not wait until a member of a cluster has caught up.
 fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
-    let (warning, opened) = (disk.warning(), Arc::downgrade(&disk));
+    let warning = disk.warning();
+    let opened = Arc::downgrade(&disk);
+
     #[cfg(feature = "cluster")]
     if builder.cluster.is_wanted() {
         let engine = ClusterEngine::open_on(disk, builder.config, &builder.cluster)?;
         let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
         return Ok(Store::with_election_timeout(engine, builder.cluster.election.1));
     }
-    Ok(Store::new(
-        without_cluster(StandaloneEngine::open_on(disk, builder.config)?)
-            .with_warning(warning)
-            .on_disk(opened),
-    ))
+
+    let engine = without_cluster(StandaloneEngine::open_on(disk, builder.config)?);
+    Ok(Store::new(engine.with_warning(warning).on_disk(opened)))
 }
 
-/// Opens a cluster's member in a test, but does not wait until it has caught up. It reaches the members, by name,
-/// through `resolver`.
+/// Opens a member of a test cluster, without waiting until it has caught up. The member asks `resolver` for
+/// the addresses of its peers, and `clock_faults` lets the test disturb its clock.
 #[cfg(feature = "testing")]
 pub(crate) fn start_in_test(
     disk: Arc<dyn Disk>,
@@ -232,6 +247,7 @@ pub(crate) fn start_in_test(
     clock_faults: ClockFaults,
     resolver: crate::consensus::net::Resolver,
 ) -> Result<Store, Error> {
-    (builder.cluster.clock_faults, builder.cluster.resolver) = (clock_faults, Some(resolver));
+    builder.cluster.clock_faults = clock_faults;
+    builder.cluster.resolver = Some(resolver);
     start_on(disk, builder)
 }

@@ -45,9 +45,10 @@ impl Store {
 #[derive(Clone)]
 pub struct Cluster {
     pub(super) engine: Arc<ClusterEngine>,
-    /// Whether requests fail early: the caller has a timeout of its own, and would miss the error otherwise.
+    /// Whether membership changes give up after about a second without a leader, or of refusals. This is for
+    /// callers with a short timeout of their own, which would otherwise expire before they see the error.
     pub(super) fails_fast: bool,
-    /// Warning of the store: see [`Status::warnings`].
+    /// The warning from opening the store, if any, which [`Cluster::status`] reports in [`Status::warnings`].
     warning: Option<String>,
 }
 
@@ -55,23 +56,23 @@ pub struct Cluster {
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct MemberInfo {
-    /// Id. It never changes and is never reused.
+    /// Id of the member. It never changes and is never reused.
     #[serde(serialize_with = "super::status::as_text")]
     pub id: MemberId,
-    /// Name.
+    /// Name of the member, from [`Builder::member`](super::Builder::member).
     pub name: String,
     /// Addresses for connections from other members.
     pub peer_addresses: Vec<String>,
-    /// URLs for clients.
+    /// URLs at which the member serves clients.
     pub client_urls: Vec<String>,
-    /// Whether it has a vote. A learner has none.
+    /// Whether the member votes. If not, it is a learner, which only receives the data.
     pub is_voter: bool,
-    /// Whether it is the leader, as far as this member knows.
+    /// Whether the member is the leader, as far as the local member knows.
     pub is_leader: bool,
-    /// Whether this member is connected to it. Always true for this member itself.
+    /// Whether the local member is connected to this one. Always true for the local member itself.
     pub is_reachable: bool,
-    /// Number of log entries that it is behind. The leader knows this of all members, other members only of
-    /// themselves.
+    /// Number of committed log entries by which the member is behind, or `None` if that is unknown. The
+    /// leader knows the lag of all members, while any other member knows only its own.
     pub lag: Option<u64>,
 }
 
@@ -91,10 +92,10 @@ impl Cluster {
     /// Id of the leader, as far as this member knows.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
-        self.head().leader
+        self.engine_status().leader
     }
 
-    /// Time since this leader was elected, as far as this member knows.
+    /// Time since the current leader was elected, as far as this member knows.
     #[cfg(feature = "http")]
     pub(crate) fn leader_for(&self) -> Duration {
         self.engine.leader_for()
@@ -103,13 +104,13 @@ impl Cluster {
     /// Whether this member is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.head().role == Role::Leader
+        self.engine_status().role == Role::Leader
     }
 
     /// Current Raft term. There was at most one leader in each term.
     #[must_use]
     pub fn term(&self) -> Term {
-        self.head().term
+        self.engine_status().term
     }
 
     /// Returns the status of this member, with problems of the cluster that it can see: the same as
@@ -140,28 +141,31 @@ impl Cluster {
     /// Returns the members, sorted by id.
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
-        let head = self.head();
-        let (me, status) = (self.member_id(), self.engine.status());
-        let committed = status.committed();
+        let status = self.engine_status();
+        let me = self.member_id();
+        let progress = self.engine.status();
+        let committed = progress.committed();
         let behind = |matched: LogIndex| committed.get().saturating_sub(matched.get());
+
         let info = |(&id, contact): (&MemberId, &MemberAddresses)| {
-            let peer = head.peers.iter().find(|peer| peer.member == id);
+            let peer = status.peers.iter().find(|peer| peer.member == id);
             let lag = match peer {
                 Some(PeerStatus { matched, .. }) => matched.map(behind),
-                None => (id == me).then(|| behind(status.applied().index)),
+                None if id == me => Some(behind(progress.applied().index)),
+                None => None,
             };
             MemberInfo {
                 id,
                 name: contact.name.clone(),
                 peer_addresses: contact.peer_addresses.clone(),
                 client_urls: contact.client_addresses.clone(),
-                is_voter: head.membership.voters.contains(&id),
-                is_leader: head.leader == Some(id),
+                is_voter: status.membership.voters.contains(&id),
+                is_leader: status.leader == Some(id),
                 is_reachable: id == me || peer.is_some_and(|peer| peer.is_connected),
                 lag,
             }
         };
-        head.membership.contacts.iter().map(info).collect()
+        status.membership.contacts.iter().map(info).collect()
     }
 
     /// Returns replication statistics: messages sent to followers and received from leaders, and the latency
@@ -178,7 +182,7 @@ impl Cluster {
     /// ```
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        Traffic::clone(&self.head().traffic)
+        Traffic::clone(&self.engine_status().traffic)
     }
 
     /// Address on which this member listens for other members.
@@ -187,9 +191,11 @@ impl Cluster {
         self.engine.address()
     }
 
-    /// Returns why this member no longer takes part, or `None` while it does. Its data stays readable, but gets old.
+    /// Returns why this member has stopped taking part in the cluster, or `None` if it has not stopped. A
+    /// stopped member can still be read, but its data becomes stale.
     ///
-    /// If the member was removed, has lost data, was superseded or has forked, the reason is stored in its directory, and
+    /// Some reasons are permanent: the member was removed, it has lost data, its cluster was superseded, or
+    /// its history has diverged from that of its peers. Such a reason is stored in the data directory, and
     /// the next [`Builder::open`](super::Builder::open) fails with it.
     ///
     /// ```
@@ -204,47 +210,49 @@ impl Cluster {
     /// ```
     #[must_use]
     pub fn stop_reason(&self) -> Option<StopReason> {
-        self.head().stop_reason()
+        self.engine_status().stop_reason()
     }
 
     /// Whether this member has learned that it was removed. It no longer takes part. To use it again, empty
     /// its directory and let it join as a new member.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.head().has_stopped_as(StopKind::Removed)
+        self.engine_status().has_stopped_as(StopKind::Removed)
     }
 
     /// Whether this member has learned that its disk lost acknowledged data. It no longer takes part. To use
     /// it again, empty its directory and let it join as a new member.
     #[must_use]
     pub fn has_lost_data(&self) -> bool {
-        self.head().has_stopped_as(StopKind::LostData)
+        self.engine_status().has_stopped_as(StopKind::LostData)
     }
 
-    /// Whether this initial member must join as a new one. Its directory was empty, but another member
-    /// reports that it was a member before, or that the members have changed.
-    /// [`Builder::open`](super::Builder::open) returns [`Error::Forgotten`] if it learns this in time.
+    /// Whether this member has stopped, and must join again as a new member. This happens if it was started
+    /// with an empty directory to form a new cluster, but a peer reports that it was a member before, or that
+    /// the membership has changed since. If that report arrives while the store is opening,
+    /// [`Builder::open`](super::Builder::open) returns [`Error::Forgotten`] instead.
     #[must_use]
     pub fn must_rejoin(&self) -> bool {
-        self.head().has_stopped_as(StopKind::MustRejoin)
+        self.engine_status().has_stopped_as(StopKind::MustRejoin)
     }
 
-    /// Whether this member has stopped, because one of its [`peers`](super::Builder::peers) runs in another cluster,
-    /// or has continued theirs with other writes. Both would accept writes and grant each lock.
-    /// [`stop_reason`](Self::stop_reason) names the peer and the way out.
+    /// Whether this member has stopped because one of its [`peers`](super::Builder::peers) belongs to another
+    /// cluster, or has continued the same cluster with different writes. If both kept running, both would
+    /// accept writes and grant the same locks. [`stop_reason`](Self::stop_reason) names the peer, and says
+    /// what to do.
     ///
-    /// Do not empty the directory without a look: it may have the only copy of the data.
+    /// Inspect the data directory before you empty it, because it may contain the only copy of the data.
     #[must_use]
     pub fn has_found_other_cluster(&self) -> bool {
-        let head = self.head();
+        let status = self.engine_status();
         [StopKind::OtherCluster, StopKind::Superseded, StopKind::Forked]
             .into_iter()
-            .any(|kind| head.has_stopped_as(kind))
+            .any(|kind| status.has_stopped_as(kind))
     }
 
-    /// Names of the initial members that this one waits for. Its directory was empty, so it takes part only
-    /// when they have reported their state: see [`Builder::peers`](super::Builder::peers). Empty if this
-    /// member takes part.
+    /// Returns the names of the peers that this member is waiting for before it helps to form the cluster. A
+    /// member that starts with an empty directory takes part only after they have reported their state: see
+    /// [`Builder::peers`](super::Builder::peers). Empty if this member is not waiting.
     ///
     /// ```
     /// # let directory = tempfile::tempdir().unwrap();
@@ -259,12 +267,13 @@ impl Cluster {
     /// ```
     #[must_use]
     pub fn bootstrap_waiting_for(&self) -> Vec<String> {
-        let head = self.head();
-        head.bootstrap_waiting_for.iter().map(|&member| head.name_of(member)).collect()
+        let status = self.engine_status();
+        status.bootstrap_waiting_for.iter().map(|&member| status.name_of(member)).collect()
     }
 
-    /// Returns the connections that this member has rejected, the first for each [`Rejection`]. Reasons are,
-    /// for example, a member of another cluster, a wrong secret, or another protocol.
+    /// Returns a summary of the peer connections that this member has rejected. There is one entry for each
+    /// reason ([`Rejection`]), which describes the first such connection. Typical reasons are a member of
+    /// another cluster, a wrong secret, or another protocol.
     ///
     /// ```
     /// use std::{io::Write, net::TcpStream};
@@ -293,11 +302,12 @@ impl Cluster {
     ///
     /// [`Error::TimedOut`] after `timeout`.
     pub fn wait_for_leader(&self, timeout: Duration) -> Result<MemberId, Error> {
-        self.engine.wait_for(timeout, |head| head.leader.is_some())?;
+        self.engine.wait_for(timeout, |status| status.leader.is_some())?;
         self.leader().ok_or(Error::NoLeader)
     }
 
-    /// Scheme of the URLs of members: `https` if they use TLS.
+    /// Returns the scheme of the members' peer URLs: `https` if they use TLS between them, and otherwise
+    /// `http`.
     #[cfg(feature = "http")]
     pub(crate) fn peer_url_scheme(&self) -> &'static str {
         self.engine.peer_url_scheme()
@@ -309,14 +319,15 @@ impl Cluster {
         self.engine.peer_tls()
     }
 
-    /// Publishes the URLs of a server for clients, unless [`Builder::client_url`](super::Builder::client_url) has set
-    /// any.
+    /// Tells the cluster that this member serves clients at `urls`. URLs set with
+    /// [`Builder::client_url`](super::Builder::client_url) take precedence.
     #[cfg(feature = "http")]
     pub(crate) fn offer_client_urls(&self, urls: &[String]) {
         self.engine.status().offer_client_urls(urls.to_vec());
     }
 
-    /// Makes changes of the members fail early, for callers that wait only a few seconds for an answer.
+    /// Returns a handle whose membership changes stop retrying after about a second, for callers that wait
+    /// only a few seconds for an answer.
     #[cfg(feature = "http")]
     pub(crate) fn failing_fast(self) -> Self {
         Self { fails_fast: true, ..self }
@@ -325,56 +336,63 @@ impl Cluster {
     /// Whether this member has applied everything that the cluster had committed when it was opened.
     #[cfg(feature = "cli")]
     pub(crate) fn is_caught_up(&self) -> bool {
-        let head = self.head();
-        head.is_caught_up && !head.is_checking_peers && head.stopped.is_none()
+        let status = self.engine_status();
+        status.is_caught_up && !status.is_checking_peers && status.stopped.is_none()
     }
 
-    /// Whether this member stands by, although its cluster lacks a voter: see [`Builder::voters`](super::Builder::voters).
+    /// True while this member cannot vote but is about to be promoted, because the cluster is short of the
+    /// number set with [`Builder::voters`](super::Builder::voters).
     #[cfg(feature = "cli")]
     pub(crate) fn is_due_a_vote(&self) -> bool {
-        self.head().votes.awaits_vote
+        self.engine_status().votes.awaits_vote
     }
 
-    /// Maximum time for which a member that starts waits for that vote.
+    /// Maximum time that a starting member waits to be promoted, if the cluster is short of voters.
     #[cfg(feature = "cli")]
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.engine.vote_timeout()
     }
 
-    /// Returns the members for clients: without absent standbys, which clients would dial in vain until they are forgotten.
+    /// Returns the members that are listed to clients. Standbys (spare members without a vote) that are down
+    /// are left out, because clients would keep trying to connect to them until the cluster removes them.
     #[cfg(feature = "http")]
     pub(crate) fn members_for_clients(&self) -> Vec<MemberInfo> {
-        let (head, mut members) = (self.head(), self.members());
-        members.retain(|member| head.absent_standbys().all(|standby| standby != member.id));
+        let status = self.engine_status();
+        let mut members = self.members();
+        members.retain(|member| status.absent_standbys().all(|standby| standby != member.id));
         members
     }
 
-    /// What this member waits for, if anything.
+    /// Returns what this member is waiting for before it takes part in the cluster, or `None` if it is not
+    /// waiting.
     #[cfg(feature = "http")]
     pub(crate) fn wait_reason(&self) -> Option<crate::lineage::WaitReason> {
-        self.head().wait_reason()
+        self.engine_status().wait_reason()
     }
 
     /// Whether the client URLs of all connected members, including this one, are known.
     #[cfg(feature = "cli")]
     pub(crate) fn knows_client_urls(&self) -> bool {
-        let head = self.head();
+        let status = self.engine_status();
         let has_url = |peer: &PeerStatus| {
-            head.membership
+            status
+                .membership
                 .contacts
                 .get(&peer.member)
                 .is_none_or(|contact| !contact.client_addresses.is_empty())
         };
-        head.has_published_addresses && head.peers.iter().filter(|peer| peer.is_connected).all(has_url)
+        status.has_published_addresses && status.peers.iter().filter(|peer| peer.is_connected).all(has_url)
     }
 
-    /// Whether a member is known to have an earlier version of the protocol than `version`.
+    /// Whether any peer is known to speak a protocol version older than `version`. Peers whose version is
+    /// still unknown do not count.
     #[cfg(feature = "cli")]
     pub(crate) fn has_member_below(&self, version: u16) -> bool {
-        self.head().peers.iter().any(|peer| (1..version).contains(&peer.version))
+        self.engine_status().peers.iter().any(|peer| (1..version).contains(&peer.version))
     }
 
-    pub(super) fn head(&self) -> ClusterStatus {
+    /// Returns a copy of the status that the engine has published last.
+    pub(super) fn engine_status(&self) -> ClusterStatus {
         self.engine.status().get()
     }
 }

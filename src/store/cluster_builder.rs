@@ -1,4 +1,4 @@
-//! Settings that make a store a member of a cluster.
+//! The options of [`Builder`] that make a store a member of a cluster.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use crate::base::model::redact::Redacted;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
 
-/// Settings of a cluster member. [`listen`](Self::listen) makes the store a member. A data directory keeps
-/// its identity: when it is opened again, `peers` and `join` do not change the members.
+/// Options for a member of a cluster. [`listen`](Self::listen) makes the store a member. The data directory
+/// remembers its cluster, so `peers` and `join` do not change the membership when it is opened again.
 impl Builder {
-    /// Name of this member, unique in the cluster. Default: `default`. A store without a cluster is listed by this name,
-    /// too.
+    /// Name of this member, which must be unique in the cluster. Default: `default`. A standalone store also
+    /// uses this name, when it lists itself as the only member.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -71,26 +71,28 @@ impl Builder {
         self
     }
 
-    /// Initial members of a new cluster, including this one: names with peer addresses. All initial members
-    /// need the same list. A name that occurs twice has two addresses.
+    /// Lists the initial members, which form a new cluster together, as pairs of name and peer address. The
+    /// list includes this member, and must be the same on all of them. Repeat a name to give a member several
+    /// addresses.
     ///
-    /// The cluster starts when a majority of them is running. An initial member with an empty directory may
-    /// be new, or may have lost a disk with acknowledged writes. So it waits until all others have reported
-    /// their state, or until a majority, including itself, is new and no other initial member can be reached.
-    /// [`Cluster::bootstrap_waiting_for`](super::Cluster::bootstrap_waiting_for) and
+    /// The cluster starts when a majority of them is running. A member with an empty directory cannot tell
+    /// whether it is new, or has lost a disk with acknowledged writes. So it waits until all others have
+    /// reported their state, or until a majority (including itself) is known to be new and the rest cannot be
+    /// reached. [`Cluster::bootstrap_waiting_for`](super::Cluster::bootstrap_waiting_for) and
     /// [`Status::problems`](super::Status::problems) name the members that it waits for. If one of them is
-    /// lost for good, empty the directory of the waiting member and let it [`join`](Self::join).
+    /// permanently lost, empty the directory of the waiting member and let it [`join`](Self::join).
     ///
     /// If another member reports that this one was a member before, or that the members have changed, opening
     /// fails with [`Error::Forgotten`](crate::Error::Forgotten).
     ///
-    /// A majority cannot know that a member which is not running has data. So use
-    /// [`wait_for_peers`](Self::wait_for_peers) if one of them has run alone before. A member with data that finds one
-    /// of its peers in another cluster fails to open, or stops: see
-    /// [`Cluster::has_found_other_cluster`](super::Cluster::has_found_other_cluster).
+    /// If one of the members has run alone before and contains data, use
+    /// [`wait_for_peers`](Self::wait_for_peers). Otherwise the others could form an empty cluster while that
+    /// member is down. A member with data that finds one of its peers in another cluster fails to open, or
+    /// stops: see [`Cluster::has_found_other_cluster`](super::Cluster::has_found_other_cluster).
     ///
-    /// While a member waits, its directory can still be opened with other `peers`, or without any, to start
-    /// another cluster. This is refused if it has heard that the first cluster has started.
+    /// If a member was still waiting when it was closed, you can reopen its directory with other `peers`, or
+    /// with none, to start a different cluster. This is refused if the member has heard that the first
+    /// cluster has started.
     pub fn peers<N: Into<String>, A: Into<String>>(
         mut self,
         members: impl IntoIterator<Item = (N, A)>,
@@ -99,15 +101,17 @@ impl Builder {
         self
     }
 
-    /// Lets a member with an empty directory wait for its [`peers`](Self::peers), up to `timeout`. It joins their cluster
-    /// as soon as one of them has one, and begins a cluster only when all of them are running and new. Default: a
-    /// majority begins the cluster, and opening does not wait.
+    /// Makes a member with an empty directory wait for its [`peers`](Self::peers), for up to `timeout`. As
+    /// soon as it finds a peer that already belongs to a cluster, it joins that cluster. It forms a new
+    /// cluster only when all peers are running and new. Default: a majority is enough to form the cluster,
+    /// and opening does not wait.
     ///
-    /// So the same settings serve a new cluster, a store that has run alone and gets replicas, and a member that has
-    /// lost its disk. The members can start in any order. A directory with data never waits.
+    /// With this option, one configuration works in three situations: starting a new cluster, adding members
+    /// to a store that has run alone, and bringing back a member that has lost its disk. The members can
+    /// start in any order. A member whose directory contains data never waits.
     ///
-    /// After `timeout`, opening fails with [`Error::NotJoined`](crate::Error::NotJoined), which names the peers that
-    /// are missing.
+    /// After `timeout`, opening fails with [`Error::NotJoined`](crate::Error::NotJoined), which names the
+    /// peers that are missing.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -126,15 +130,16 @@ impl Builder {
         self
     }
 
-    /// Adds an address at which the member `name` is dialled if its stored addresses fail, as those in
-    /// [`peers`](Self::peers) are.
+    /// Adds a fallback address for the member `name`, which is tried if the addresses stored in the
+    /// membership do not work. The addresses in [`peers`](Self::peers) serve as fallbacks in the same way.
     #[cfg(feature = "cli")]
     pub(crate) fn known_peer(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {
         self.cluster.known_peers.push((name.into(), address.into()));
         self
     }
 
-    /// Calls `listener` again and again while [`wait_for_peers`](Self::wait_for_peers) delays the opening.
+    /// While [`wait_for_peers`](Self::wait_for_peers) delays the opening, calls `listener` repeatedly with
+    /// the current reason.
     #[cfg(feature = "cli")]
     pub(crate) fn on_wait(
         mut self,
@@ -144,16 +149,17 @@ impl Builder {
         self
     }
 
-    /// Joins the cluster of the member at `address`. Any member of the cluster will do. The new member is a
-    /// learner at first, and a voter when it has caught up. Can be called several times; the addresses are
-    /// tried in order. So is each address of a host name, such as that of a headless service in Kubernetes.
+    /// Joins the cluster of the member at `address`. Any member of the cluster will do. The new member starts
+    /// as a learner, which does not vote, and becomes a voter when it has caught up. If you call this several
+    /// times, the addresses are tried in order. If a host name resolves to several addresses, as a headless
+    /// service in Kubernetes does, each of them is tried.
     ///
-    /// If the cluster has a member with the same name, the new one replaces it. So a member that has lost its
-    /// disk can return. While that member is running, the new one is refused. A cluster has at most 128 members,
-    /// learners included. A member that never connects after it was added is removed again.
+    /// A new member replaces an old one with the same name, so that a member that has lost its disk can
+    /// return. While the old member is still running, the new one is refused. A cluster is limited to 128
+    /// members, including learners. A member that never connects after it was added is removed again.
     ///
-    /// Only an empty directory can join. A store that has run alone fails to open if the member at `address` runs in
-    /// another cluster.
+    /// Only an empty directory can join. A store that has run alone fails to open if the member at `address`
+    /// runs in another cluster.
     ///
     /// If authentication is enabled in the cluster, a new member needs the cluster's
     /// [`secret`](Self::secret), or an administrator adds it first, by [`Cluster::add`](super::Cluster::add)
@@ -163,30 +169,34 @@ impl Builder {
         self
     }
 
-    /// Keeps a joining member a learner: it gets all data, but has no vote. Default: it becomes a voter.
+    /// Makes a joining member remain a learner, which receives all data but does not vote. Default: it
+    /// becomes a voter when it has caught up.
     pub fn learner(mut self) -> Self {
         self.cluster.stays_learner = true;
         self
     }
 
-    /// Lets the cluster keep `count` voters among its live members. The others stand by as learners. `count` is odd, and
-    /// the same on all members. Default: each member that joins becomes a voter, and stays one until it is removed.
+    /// Lets the cluster choose `count` voters among its running members automatically. The other members are
+    /// *standbys*: they receive all data, and are promoted when a voter is missing. `count` must be odd, and
+    /// should be the same on all members. Default: each member that joins becomes a voter, and stays one
+    /// until it is removed.
     ///
-    /// So replicas with ever new names, addresses and directories can replace each other, one at a time:
+    /// This allows rolling deployments, in which replicas are replaced one at a time by others with new
+    /// names, addresses and directories:
     ///
-    /// - A member that closes hands its leadership to another voter, and its vote to a standby. Without a standby, it
-    ///   keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it for good.
-    /// - A voter that is absent for five times the longest [`election_timeout`](Self::election_timeout), 3 s by default,
-    ///   loses its vote to a standby that has caught up. It stands by when it returns.
-    /// - A standby that is absent for longer than [`forget_after`](Self::forget_after) is removed.
-    /// - A new member replaces one that is not running and has its name or its address.
-    /// - While the cluster lacks a voter, [`open`](Self::open) waits until the new member has that vote, for up to
-    ///   those 3 s and [`request_timeout`](Self::request_timeout). Stop the next replica only after that: a cluster that
-    ///   loses most of its voters at once has no majority.
+    /// - A member that closes hands its leadership to another voter, and its vote to a standby. Without a
+    ///   standby, it keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it for good.
+    /// - A voter that is unreachable for five times the longest [`election_timeout`](Self::election_timeout),
+    ///   3 s by default, loses its vote to a standby that has caught up. If it returns, it is a standby.
+    /// - A standby that is unreachable for longer than [`forget_after`](Self::forget_after) is removed.
+    /// - A new member replaces a stopped member with the same name or address.
+    /// - If the cluster is short of voters, [`open`](Self::open) waits until the new member is promoted, for
+    ///   up to those 3 s plus [`request_timeout`](Self::request_timeout). Stop the next replica only after
+    ///   that, because a cluster that loses most of its voters at once cannot form a majority.
     ///
-    /// The first member begins the cluster, so it has no [`join`](Self::join). Give it one before it starts again with
-    /// an empty directory, or it begins a second cluster. Members with different counts keep working, and
-    /// [`Status::problems`](super::Status::problems) names them.
+    /// The first member creates the cluster, so it is opened without [`join`](Self::join). Add `join` before
+    /// that member restarts with an empty directory, or it creates a second cluster. Members that disagree
+    /// about `count` keep working, and [`Status::problems`](super::Status::problems) names them.
     ///
     /// ```no_run
     /// # let (name, ip, secret) = ("web-x7k2p", "10.0.0.7", "at least 16 bytes");
@@ -199,15 +209,17 @@ impl Builder {
         self
     }
 
-    /// Time of absence after which a cluster with [`voters`](Self::voters) removes a member. Default: a day. Only time
-    /// with a leader counts. If more than 16 standbys are absent, those that have been so longest are removed earlier.
+    /// How long a member may be unreachable before a cluster that uses [`voters`](Self::voters) removes it.
+    /// Default: a day. Time without a leader does not count. If more than 16 standbys are unreachable, those
+    /// that have been gone longest are removed earlier.
     ///
-    /// A voter stays until a standby takes its vote, if the cluster would tolerate fewer failures without it. To shrink a
-    /// cluster, call [`Cluster::leave`](super::Cluster::leave) or [`Cluster::remove`](super::Cluster::remove).
+    /// If removing a voter would make the cluster tolerate fewer failures, that voter stays until a standby
+    /// takes its vote. To shrink a cluster, call [`Cluster::leave`](super::Cluster::leave) or
+    /// [`Cluster::remove`](super::Cluster::remove).
     ///
-    /// A removed member joins anew by itself when it returns or is opened again, with a new id. Its store and its watches
-    /// go on. It finds the cluster at the addresses of [`join`](Self::join), [`peers`](Self::peers) and the voters that it
-    /// knew.
+    /// When a removed member reconnects or is opened again, it rejoins automatically with a new id. Its store
+    /// and its watches keep working. It looks for the cluster at the addresses in [`join`](Self::join) and
+    /// [`peers`](Self::peers), and at the voters that it knew.
     pub fn forget_after(mut self, absence: Duration) -> Self {
         self.cluster.forget_after = Some(absence);
         self
@@ -227,16 +239,16 @@ impl Builder {
         self
     }
 
-    /// Adds a secret that counts besides [`secret`](Self::secret). So the members can change to a new secret
-    /// one after the other, while the cluster is in use: restart each with the new one as `secret` and the
-    /// old one as `previous_secret`, then each with the new one alone. Default: none.
+    /// Adds a secret that is accepted in addition to [`secret`](Self::secret), so that you can change the
+    /// secret without downtime. First restart each member with the new secret as `secret` and the old one as
+    /// `previous_secret`. Then restart each with only the new one. Default: none.
     pub fn previous_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         self.cluster.previous_secrets.push(Redacted(secret.as_ref().to_vec()));
         self
     }
 
-    /// Encrypts the connections between members, and checks their certificates. All members need this
-    /// setting, or none. Default: none.
+    /// Encrypts the connections between members, and checks their certificates. Either all members use TLS,
+    /// or none does. Default: no TLS.
     #[cfg(feature = "tls")]
     pub fn peer_tls(mut self, tls: PeerTls) -> Self {
         self.cluster.tls = Some(tls);
@@ -274,9 +286,10 @@ impl Builder {
     /// machine breaks this assumption. A leader whose connections break is replaced only after its lease has
     /// ended.
     ///
-    /// Members can have different settings, since only promises that were made count. A restarted member
-    /// assumes that it has made a promise with its current [`election_timeout`](Builder::election_timeout).
-    /// So before you reduce this timeout, restart all members without leases once.
+    /// Members need not agree on this option, because the leader relies only on promises that it has
+    /// received. A restarted member assumes that it made a promise before the restart, and derives its length
+    /// from the current [`election_timeout`](Builder::election_timeout). So before you reduce that timeout,
+    /// restart all members once without leases.
     ///
     /// ```
     /// # use spinney::Store;

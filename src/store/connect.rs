@@ -1,4 +1,4 @@
-//! [`Connector`]: the options of a mirror.
+//! Opens a mirror: a store that keeps a copy of a cluster's keys in memory without being a member.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,25 +17,29 @@ use crate::tls::mirror::ClientTls;
 
 /// Options of a mirror, from [`Store::connector`]. Call [`connect`](Connector::connect) to open it.
 ///
-/// A mirror is a store in a process that is no member of the cluster. It keeps chosen prefixes of the tree in
-/// memory, gets their changes from one member, and sends its writes there. It needs no disk, no port and no async
-/// runtime, and the cluster keeps nothing of it. If its member fails, it moves to another one.
+/// A mirror is a store in a process that is not a member of the cluster. It keeps chosen prefixes of the tree
+/// in memory, receives their changes from one member, and forwards its writes to that member. It needs no
+/// disk, no port and no async runtime, and the cluster stores nothing about it. If its member fails, it
+/// reconnects to another one.
 ///
 /// | call | on a mirror |
 /// | --- | --- |
-/// | `get`, `list`, `view`, `watch`, `history`, `get_at` | local; [`Error::NotMirrored`] outside the prefixes |
-/// | writes, transactions, `revert` | any key that the user may write; else [`Error::Unauthorized`] |
+/// | `get`, `list`, `view`, `watch` | read local memory; [`Error::NotMirrored`] outside the prefixes |
+/// | `edits` | asks the member |
+/// | `history` | blocks while it fetches older changes from the member; the key must be mirrored |
+/// | `get_at` | blocks to ask the member if the local history is too short; the key must be mirrored |
+/// | writes, transactions, `revert` | go to the member, for any key that the user may write; otherwise [`Error::Unauthorized`] |
 /// | `latest` | one round trip, then a local view |
 /// | `get_latest` | the member sends the node, also outside the prefixes |
 /// | locks, leases, settings, guards, `dry_run` | as on a member; their keys must be mirrored |
 /// | `backup`, `snapshot` | refused |
 ///
-/// A mirror does not get renewals of TTLs. So the deadline and `modified` of a renewed key are old in
-/// [`Store::get`], and exact in [`Store::get_latest`]. A key expires only when the member says so, even if
-/// that deadline has passed.
+/// A mirror does not receive renewals of TTLs. So [`Store::get`] shows a stale deadline and `modified` index
+/// for a renewed key, while [`Store::get_latest`] shows the current ones. A key expires only when the member
+/// says so, even if the stale deadline has passed.
 ///
-/// If the connection breaks, writes without an answer fail with [`Error::Unavailable`] and `may_have_applied`. Such
-/// a write is never applied after a later one.
+/// If the connection breaks, unanswered writes fail with [`Error::Unavailable`], and `may_have_applied` is
+/// true. If such a write is applied at all, it is applied before any later write of this mirror.
 ///
 /// ```
 /// # #[cfg(feature = "http")] {
@@ -57,9 +61,10 @@ use crate::tls::mirror::ClientTls;
 #[derive(Clone, Debug)]
 #[must_use = "call `connect` to open the mirror"]
 pub struct Connector {
-    /// The error is the reason why a URL is invalid. It has no password.
+    /// The parsed URLs of the members, or a message that says why one is invalid. The message never contains
+    /// a password.
     addresses: Result<Vec<Address>, String>,
-    /// `None` for the whole tree.
+    /// The directories and files to mirror. `None` mirrors the whole tree.
     prefixes: Option<Vec<String>>,
     credentials: Credentials,
     request_timeout: Duration,
@@ -71,21 +76,23 @@ pub struct Connector {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct MirrorStatus {
-    /// Name of the member that the mirror is connected to.
+    /// Name of the member that the mirror is connected to, or `None` while it is disconnected.
     pub member: Option<String>,
     /// Keys that are mirrored with everything below them.
     pub prefixes: Vec<Key>,
-    /// Time since a member with a leader was heard: up to five seconds if all is well. `None` if the mirror has
-    /// started with old content, and has not heard one since.
+    /// How stale the content may be: the time since the mirror last heard from a member that had a leader. Up
+    /// to five seconds is normal. `None` if the mirror started with stale content, and has not heard from
+    /// such a member yet.
     pub age: Option<Duration>,
 }
 
 impl Store {
-    /// Opens a mirror of the whole tree of a cluster: see [`Connector`]. `urls` are client URLs of its members.
+    /// Opens a mirror: a store that keeps a copy of a cluster's whole tree in memory, and forwards writes to
+    /// a member. `urls` are the client URLs of members. [`Connector`] describes how a mirror behaves.
     ///
     /// # Errors
     ///
-    /// Those of [`Connector::connect`].
+    /// The errors of [`Connector::connect`].
     ///
     /// ```
     /// # #[cfg(feature = "http")] {
@@ -108,8 +115,9 @@ impl Store {
 
     /// Returns a [`Connector`], to open a mirror with options.
     ///
-    /// Each of `urls` is `http://HOST:PORT`, `https://HOST:PORT` or `unix:PATH`, of a member or a proxy. They are tried
-    /// in random order, and then the client URLs that the members name.
+    /// Each URL points to a member or a proxy, in the form `http://HOST:PORT`, `https://HOST:PORT` or
+    /// `unix:PATH`. The mirror tries them in random order, and then the client URLs that the members
+    /// advertise.
     pub fn connector(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Connector {
         Connector {
             addresses: urls.into_iter().map(|url| url.as_ref().trim().parse()).collect(),
@@ -117,29 +125,31 @@ impl Store {
             credentials: Credentials::default(),
             request_timeout: Duration::from_secs(5),
             cache: None,
-            // The size of a segment limits values, and only the member has segments.
+            // The size of a log segment also limits the size of values. A mirror writes no log, so use the
+            // maximum, and leave that check to the member.
             config: StoreConfig { segment_bytes: 1 << 30, log_bytes: u64::MAX, ..StoreConfig::default() },
         }
     }
 }
 
 impl Connector {
-    /// Adds a directory or file to mirror, with everything below it. It need not exist, but the user needs the right
-    /// to read it recursively. There can be 64 prefixes. Default: the whole tree.
+    /// Adds a prefix: a directory or file to mirror, with everything below it. It need not exist, but the
+    /// user needs the right to read it recursively. A mirror supports at most 64 prefixes. Default: the whole
+    /// tree.
     pub fn mirror(mut self, prefix: impl AsRef<str>) -> Self {
         self.prefixes.get_or_insert_default().push(prefix.as_ref().to_owned());
         self
     }
 
-    /// Mirrors no key, for a program that only writes and calls [`Store::get_latest`]. Earlier calls of
-    /// [`Connector::mirror`] no longer count.
+    /// Mirrors no keys at all, for a program that only writes and calls [`Store::get_latest`]. This discards
+    /// the prefixes from earlier calls of [`Connector::mirror`].
     pub fn mirror_nothing(mut self) -> Self {
         self.prefixes = Some(Vec::new());
         self
     }
 
-    /// User of the HTTP API, whose roles apply. Without TLS, the password is sent in the clear. Default: none, the
-    /// mirror is a guest.
+    /// Logs in as this user of the HTTP API. The user's roles decide what the mirror may read and write.
+    /// Without TLS, the password is sent in the clear. Default: the mirror connects as a guest.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials.user = Some((name.into(), Redacted(password.into())));
         self
@@ -152,26 +162,27 @@ impl Connector {
         self
     }
 
-    /// Name by which members report this mirror's problems with settings, of at most 256 bytes. Default: the id of
-    /// the process.
+    /// Name that identifies this mirror in reports about typed settings, for example when it refuses an edit.
+    /// At most 256 bytes. Default: `process`, followed by the id of the process.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = Some(name.into());
         self
     }
 
-    /// Path of a file that keeps the last content and the active values of settings, so that the program can start while
-    /// no member answers. Each process needs its own. Default: none.
+    /// Saves the mirrored keys and the active values of typed settings in the file at `path`, so that the
+    /// program can start while the cluster is down. Each process needs its own file. Default: no cache.
     ///
-    /// The file is replaced at most once a second, and only its owner can read it. If it is damaged, or is that of
-    /// another user or other prefixes, it is ignored, and [`Status::warnings`](super::Status::warnings) says so.
-    /// A file that does not begin as a cache is never replaced: that is one of the problems in the status.
+    /// The file is rewritten at most once a second, and only its owner can read it. A cache that is damaged,
+    /// or was written for another user or other prefixes, is ignored and replaced, and
+    /// [`Status::warnings`](super::Status::warnings) says so. If the file is not a cache at all, it is never
+    /// overwritten, and [`Status::problems`](super::Status::problems) names it.
     pub fn cache(mut self, path: impl AsRef<Path>) -> Self {
         self.cache = Some(path.as_ref().to_owned());
         self
     }
 
-    /// Maximum time that [`connect`](Connector::connect), a write or a linearizable read waits for the cluster.
-    /// Default: 5 s.
+    /// Maximum time that [`connect`](Connector::connect), a write or a linearizable read waits for the
+    /// cluster. Default: 5 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -183,14 +194,15 @@ impl Connector {
         self
     }
 
-    /// Maximum size of the history: see [`Builder::history_bytes`](super::Builder::history_bytes). Of a member's longer
-    /// history, the mirror keeps the newest changes.
+    /// Maximum size of the history: see [`Builder::history_bytes`](super::Builder::history_bytes). If the
+    /// member sends a longer history, the mirror keeps only the newest changes.
     pub fn history_bytes(mut self, bytes: usize) -> Self {
         self.config.history.bytes = bytes;
         self
     }
 
-    /// Maximum size of a key: see [`Builder::key_bytes`](super::Builder::key_bytes). The member's limit applies, too.
+    /// Maximum size of a key: see [`Builder::key_bytes`](super::Builder::key_bytes). The member's limit
+    /// applies, too.
     pub fn key_bytes(mut self, bytes: usize) -> Self {
         self.config.key_bytes = bytes;
         self
@@ -203,43 +215,50 @@ impl Connector {
         self
     }
 
-    /// Maximum size of a transaction: see [`Builder::transaction_bytes`](super::Builder::transaction_bytes). The
-    /// member's limit applies, too.
+    /// Maximum size of a transaction: see [`Builder::transaction_bytes`](super::Builder::transaction_bytes).
+    /// The member's limit applies, too.
     pub fn transaction_bytes(mut self, bytes: usize) -> Self {
         self.config.transaction_bytes = bytes;
         self
     }
 
-    /// Maximum memory for the mirrored keys and values: see [`Builder::tree_bytes`](super::Builder::tree_bytes). It
-    /// limits this mirror's writes, and with `history_bytes` the content that it takes from a member at once.
+    /// Maximum memory for the mirrored keys and values: see
+    /// [`Builder::tree_bytes`](super::Builder::tree_bytes). This mirror's own writes are refused beyond the
+    /// limit. Together with `history_bytes`, it also limits the size of a full copy that the mirror accepts
+    /// from a member.
     pub fn tree_bytes(mut self, bytes: usize) -> Self {
         self.config.tree_bytes = bytes;
         self
     }
 
-    /// Maximum size of the submitted writes without a result: see
+    /// Maximum total size of the writes that were submitted but have not completed: see
     /// [`Builder::queue_bytes`](super::Builder::queue_bytes).
     pub fn queue_bytes(mut self, bytes: usize) -> Self {
         self.config.queue_bytes = bytes;
         self
     }
 
-    /// Opens the mirror. Its content is as new as a linearizable read.
+    /// Opens the mirror, and blocks until it contains every write to its prefixes that was acknowledged
+    /// before the call.
     ///
-    /// If no member has a leader within `request_timeout`, the mirror takes a member's old content, or else that of
-    /// the [cache](Connector::cache). [`Status::problems`](super::Status::problems) then says so. An open mirror
-    /// never stops trying to reach a member.
+    /// If no member has a leader within `request_timeout`, the mirror starts with content that may be stale,
+    /// and [`Status::problems`](super::Status::problems) says so. It takes that content from a member, or
+    /// from the [cache](Connector::cache) if the cache is newer or no member answers. Once it is open, a
+    /// mirror never stops trying to reach a member.
     ///
     /// # Errors
     ///
     /// - [`Error::InvalidSetting`] and [`Error::InvalidKey`] for invalid options.
-    /// - [`Error::Unauthorized`] for a wrong password, or a prefix that the user may not read.
-    /// - [`Error::NotUpgraded`] if all members run a version that serves no mirrors.
-    /// - [`Error::NotConnected`], with the result of each address.
+    /// - [`Error::Unauthorized`] for a wrong password, or a prefix that the user may not read, even with a
+    ///   cache.
+    /// - [`Error::NotUpgraded`] if all members run a version that does not support mirrors.
+    /// - [`Error::NotConnected`] if no address works and there is no usable cache. The message gives the
+    ///   reason for each address.
     pub fn connect(self) -> Result<Store, Error> {
         let config = self.check()?;
         let mirror = MirrorEngine::connect(self.config, config)?;
-        let (election_timeout, warning) = (mirror.election_timeout(), mirror.start_warning());
+        let election_timeout = mirror.election_timeout();
+        let warning = mirror.start_warning();
         let engine = Engine::from(mirror).with_warning(warning);
         Ok(match election_timeout {
             Some(timeout) => Store::with_election_timeout(engine, timeout),
@@ -247,9 +266,11 @@ impl Connector {
         })
     }
 
+    /// Validates the options, and converts them to the config of the mirror's engine.
     fn check(&self) -> Result<MirrorConfig, Error> {
         let invalid = |setting, reason: &str| Error::InvalidSetting { setting, reason: reason.to_owned() };
         self.config.check()?;
+
         let addresses = self.addresses.clone().map_err(|reason| invalid("urls", &reason))?;
         if addresses.is_empty() {
             return Err(invalid("urls", "is empty: name the client URL of at least one member"));
@@ -261,9 +282,12 @@ impl Connector {
             ));
         }
         let is_plain = |address: &&Address| matches!(address, Address::Tcp { has_tls: false, .. });
-        if let Some(plain) = addresses.iter().find(is_plain).filter(|_| self.credentials.has_tls()) {
+        if self.credentials.has_tls()
+            && let Some(plain) = addresses.iter().find(is_plain)
+        {
             return Err(invalid("tls", &format!("is set, but {plain} would not use it: write `https://`")));
         }
+
         if self.credentials.user.as_ref().is_some_and(|(name, _)| name.is_empty() || name.contains(':')) {
             return Err(invalid("user", "must have a name, without `:`"));
         }
@@ -276,6 +300,7 @@ impl Connector {
         if self.cache.as_ref().is_some_and(|path| path.file_name().is_none() || path.is_dir()) {
             return Err(invalid("cache", "must be the path of a file, not of a directory"));
         }
+
         let prefixes = match &self.prefixes {
             None => Prefixes::all(),
             Some(texts) if texts.iter().any(|text| text.ends_with("/*")) => {

@@ -39,14 +39,14 @@ impl<'a> Delete<'a> {
         Self { store, key: parse(key), dir: false, recursive: false, condition }
     }
 
-    /// Also deletes an empty directory. If it is not empty, the delete fails with
-    /// [`Error::DirectoryNotEmpty`].
+    /// Allows the node to be an empty directory as well as a file. If the directory is not empty, the delete
+    /// fails with [`Error::DirectoryNotEmpty`].
     pub fn dir(mut self) -> Self {
         self.dir = true;
         self
     }
 
-    /// Also deletes a directory with everything below it.
+    /// Allows the node to be a directory as well as a file. A directory is deleted with everything below it.
     pub fn recursive(mut self) -> Self {
         self.recursive = true;
         self
@@ -65,13 +65,15 @@ impl<'a> Delete<'a> {
         self
     }
 
-    /// Deletes the node and waits until the change is durable and was sent to all watchers.
+    /// Deletes the node, and blocks until the change is durable and has been sent to all watchers.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyNotFound`] if the node does not exist. [`Error::NotAFile`] if it is a directory and
-    /// neither [`dir`](Delete::dir) nor [`recursive`](Delete::recursive) was set. Errors of the conditions.
-    /// Otherwise those of [`Store::set`].
+    /// - [`Error::KeyNotFound`] if the node does not exist.
+    /// - [`Error::NotAFile`] if it is a directory, and neither [`dir`](Delete::dir) nor
+    ///   [`recursive`](Delete::recursive) was set.
+    /// - [`Error::CompareFailed`] if a condition does not hold.
+    /// - Otherwise the errors of [`Store::set`].
     pub fn send(self) -> Result<Arc<Change>, Error> {
         let store = self.store;
         store.engine().write(self.operation()?.into()).map(FromWriteResult::from_write_result)
@@ -86,13 +88,14 @@ impl<'a> Delete<'a> {
         }
     }
 
-    /// Checks the request and returns its operation.
+    /// Validates the key, the sizes and the options, and converts the request to an operation on the tree.
     pub(super) fn operation(self) -> Result<Operation, Error> {
         let Self { store, key, dir, recursive, condition } = self;
         let key = key?;
         store.limits().key_to_remove(&key, &condition)?;
         store.limits().values(&[], Some(&condition))?;
-        let condition = (condition != Condition::default()).then_some(condition);
+
+        let condition = if condition == Condition::default() { None } else { Some(condition) };
         if condition.is_some() && (dir || recursive) {
             return Err(Error::InvalidRequest { reason: "only files can have conditions on value or index" });
         }

@@ -1,7 +1,10 @@
-//! Earlier content: [`Store::edits`], [`Store::history`], [`Store::get_at`] and [`Store::revert`].
+//! Reading and restoring earlier content: [`Store::edits`], [`Store::history`], [`Store::get_at`] and
+//! [`Store::revert`].
 //!
-//! It has two sources. The history of watchers has all recent changes, and the edit log those of keys without a TTL,
-//! much further back. A mirror has only the first, and asks its member for the second.
+//! Earlier content is computed by undoing changes, which come from two sources. The *watch history* contains
+//! all recent changes. The *edit log* contains only the changes of keys without a TTL, but reaches much
+//! further back. A mirror keeps only a watch history, and asks its member for anything that requires the edit
+//! log.
 
 mod revert;
 
@@ -20,19 +23,30 @@ use crate::state::tree::{Command, undo, undo_edits};
 use crate::state::watch::{Filter, Recorded};
 use revert::Revert;
 
-/// Maximum number of tries of [`Store::revert`], if other writers change the directory at the same time.
+/// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
 const TRIES_MAX: usize = 200;
 
-/// Number of tries that are refused if the directory has changed since it was read.
+/// The first attempts of a revert are strict: they fail if the directory has changed since it was read. After
+/// this many attempts, the revert drops that condition, so that it can succeed in a busy directory.
 const STRICT_TRIES: usize = 100;
 
+/// A node as it was at an earlier index.
+struct EarlierNode {
+    /// `None` if the node did not exist at that index.
+    node: Option<Node>,
+    /// False if the node was rebuilt from the edit log, which does not record files with a TTL.
+    includes_ttl_files: bool,
+}
+
 impl Store {
-    /// Returns the kept edits at and below `key`, oldest first: see [`Builder::edits`](crate::Builder::edits). An edit is
-    /// a write or transaction that changes keys without a TTL. Keys are selected as by [`Store::history`].
+    /// Returns the edits at and below `key`, oldest first. An edit is a write or transaction that changes
+    /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. The
+    /// same keys are included as in [`Store::history`].
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`]. A mirror asks its member, and has the errors of [`Store::get_latest`].
+    /// [`Error::InvalidKey`]. A mirror fetches the edits from its member, so it can also fail like
+    /// [`Store::get_latest`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -42,7 +56,8 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn edits(&self, key: impl AsRef<str>) -> Waiter<Vec<Edit>> {
-        let (store, key) = (self.clone(), parse(key.as_ref()));
+        let store = self.clone();
+        let key = parse(key.as_ref());
         Waiter::new(async move {
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
@@ -52,27 +67,32 @@ impl Store {
                 return Ok(edits.into_iter().map(|sent| sent.0).collect());
             }
             let filter = Filter { key: key?, recursive: true, hidden: false };
-            Ok(store.newest_edits(&filter, store.index(), usize::MAX).1.into_iter().rev().collect())
+            let (_, newest_first) = store.newest_edits(&filter, store.index(), usize::MAX);
+            Ok(newest_first.into_iter().rev().collect())
         })
     }
 
-    /// Returns the oldest index that the edits reach, and up to `limit` edits until the index `until`, newest first.
+    /// Looks up at most `limit` edits that match `filter`, going back from the index `until`. Returns the
+    /// oldest index that the edit log covers, and the edits, newest first.
     pub(crate) fn newest_edits(&self, filter: &Filter, until: Index, limit: usize) -> (Index, Vec<Edit>) {
-        // Writes reach the edit log before the history.
+        // Wait until the watch history has caught up with the tree. The edit log is then up to date, too,
+        // because writes reach it first.
         self.view_with_history(Index::new(u64::MAX));
         let log = self.engine().state().edits();
         (log.oldest(), log.edits(until, |change| filter.matches_key(change)).take(limit).collect())
     }
 
-    /// Returns the changes at and below `key` that the store still has, oldest first. As in a recursive watch,
-    /// deletions of directories above `key` are included, renewals of TTLs and hidden keys are not.
+    /// Returns the changes at and below `key` that the store still remembers, oldest first. As in a recursive
+    /// watch, deletions of directories above `key` are included, while renewals of TTLs and hidden keys are
+    /// not.
     ///
-    /// These are the [last changes](crate::Builder::history) of all keys, and before them those of the
-    /// [edits](Store::edits). A mirror waits for its member to send the edits, and leaves them out if that fails.
+    /// The [recent changes](crate::Builder::history) cover all keys. Older changes come from the
+    /// [edits](Store::edits), so they cover only keys without a TTL. A mirror blocks while it fetches the
+    /// edits from its member, and returns only the recent changes if that fails.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`].
+    /// [`Error::InvalidKey`]. On a mirror, [`Error::NotMirrored`] if `key` is outside its prefixes.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -87,11 +107,16 @@ impl Store {
         let key = parse(key.as_ref())?;
         self.engine().check_mirrored(&key)?;
         let recent = self.recorded_changes(&key, true);
-        let edits = self.engine().reaches_edits().then(|| self.edits(&key).wait().unwrap_or_default());
-        Ok(Self::prepend_edits(edits.into_iter().flatten(), recent))
+        let edits = if self.engine().reaches_edits() {
+            self.edits(&key).wait().unwrap_or_default()
+        } else {
+            Vec::new()
+        };
+        Ok(Self::prepend_edits(edits.into_iter(), recent))
     }
 
-    /// Puts the changes of `edits` that are older than the result of [`Store::recorded_changes`] before it.
+    /// Extends the result of [`Store::recorded_changes`] into the past. Returns the changes in `edits` up to
+    /// the index `start`, except for TTL refreshes, followed by `recent`.
     pub(crate) fn prepend_edits(
         edits: impl Iterator<Item = Edit>,
         (start, recent): (Index, Vec<Arc<Change>>),
@@ -101,8 +126,8 @@ impl Store {
         older.chain(recent).collect()
     }
 
-    /// Returns the changes at `key`, and below it if `recursive`. They come with the index of the state before
-    /// the oldest change in the history.
+    /// Looks up the recent changes at `key` in the watch history, and those below it if `recursive` is set.
+    /// Returns the index just before the history begins, and the changes.
     pub(crate) fn recorded_changes(&self, key: &Key, recursive: bool) -> (Index, Vec<Arc<Change>>) {
         let filter = Filter { key: key.clone(), recursive, hidden: false };
         let recorded = self.engine().state().recorded(Index::default());
@@ -110,12 +135,16 @@ impl Store {
         (before(recorded.first), changes.filter(|change| filter.matches(change)).collect())
     }
 
-    /// Returns the node that was at `key` after the change `index`. `None` if there was none.
+    /// Returns the node at `key` as it was right after the change `index`, or `None` if it did not exist
+    /// then.
     ///
-    /// Renewals are not in the history: a node that was renewed since then has its current TTL. A refresh that gives
-    /// a permanent key a TTL is an edit, and is undone like any other. Before the
-    /// [last changes](crate::Builder::history), the result comes from the [edits](Store::edits), and has no files with a
-    /// TTL. A mirror waits for its member then.
+    /// If `index` is older than the [recent changes](crate::Builder::history), the node is rebuilt from the
+    /// [edits](Store::edits), and lacks all files with a TTL. In that case, a mirror blocks while it asks its
+    /// member.
+    ///
+    /// Renewals of TTLs are not recorded, so a node that was renewed since `index` shows its current TTL. But
+    /// a refresh that gave a permanent key a TTL counts as an edit, so the result shows such a key as
+    /// permanent.
     ///
     /// # Errors
     ///
@@ -130,7 +159,9 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn get_at(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Result<Option<Node>, Error> {
-        let (store, key, index) = (self.clone(), parse(key.as_ref())?, index.into());
+        let store = self.clone();
+        let key = parse(key.as_ref())?;
+        let index = index.into();
         Waiter::new(async move { store.node_at(&key, index).await }).wait()
     }
 
@@ -144,38 +175,52 @@ impl Store {
             let reply = mirror.ask(Ask::NodeAt(key.clone(), index)).await?;
             return Ok(if let Reply::Node(node) = reply { Some(node) } else { None });
         }
-        found.map(|(node, _)| node)
+        found.map(|earlier| earlier.node)
     }
 
-    /// Returns the node at `key` after the change `index`, and whether it has the files with a TTL.
-    fn earlier(&self, key: &Key, index: Index) -> Result<(Option<Node>, bool), Error> {
+    /// Rebuilds the node at `key` as it was after the change `index`, by undoing all later changes on a copy
+    /// of the tree. Uses only local data.
+    fn earlier(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
         self.engine().check_mirrored(key)?;
         let (view, recorded) = self.view_with_history(Index::new(index.get().saturating_add(1)));
         if index > view.index() {
             return Err(Error::InvalidRequest { reason: "this member has not reached the index yet" });
         }
-        let recent = match index.next() < recorded.first {
-            true => Err(before(recorded.first)),
-            false => {
-                // Watchers are not told of refreshes, so one that gave a permanent key a TTL is only in the edit log.
-                let mut changes = self.engine().state().edits().refreshes(key, index, view.index());
-                changes.extend(recorded.changes);
-                changes.sort_by_key(|effect| effect.change.index());
-                undo(view.root().clone(), changes.iter().rev())
+
+        // Try the watch history first, because it covers all keys.
+        let oldest_in_history = if index.next() < recorded.first {
+            before(recorded.first)
+        } else {
+            // The watch history omits refreshes. Take those that gave a permanent key a TTL from the edit log.
+            let mut changes = self.engine().state().edits().refreshes(key, index, view.index());
+            changes.extend(recorded.changes);
+            changes.sort_by_key(|effect| effect.change.index());
+            match undo(view.root().clone(), changes.iter().rev()) {
+                Ok(root) => {
+                    return Ok(EarlierNode { node: root.descendant(key).cloned(), includes_ttl_files: true });
+                }
+                Err(oldest) => oldest,
             }
         };
-        recent.map(|root| (root.descendant(key).cloned(), true)).or_else(|oldest| {
-            let edits = self.engine().state().edits().between(key, index, view.index());
-            let node = edits.and_then(|edits| undo_edits(view.root().clone(), &edits, key, index));
-            node.map(|node| (node, false)).map_err(|kept| Error::HistoryGone { oldest: kept.min(oldest) })
-        })
+
+        // The watch history does not reach back far enough, so fall back to the edit log.
+        let edits = self.engine().state().edits().between(key, index, view.index());
+        match edits.and_then(|edits| undo_edits(view.root().clone(), &edits, key, index)) {
+            Ok(node) => Ok(EarlierNode { node, includes_ttl_files: false }),
+            Err(oldest_in_edits) => {
+                Err(Error::HistoryGone { oldest: oldest_in_edits.min(oldest_in_history) })
+            }
+        }
     }
 
-    /// Returns a view, and its changes from the index `from` on, as far as the history has them.
+    /// Returns a view of the current tree, and the changes that led to it from the index `from` on. Changes
+    /// that the watch history has already dropped are missing.
     pub(crate) fn view_with_history(&self, from: Index) -> (View, Recorded) {
-        let (view, state) = (self.view(), self.engine().state());
+        let view = self.view();
+        let state = self.engine().state();
         let mut recorded = state.recorded(from);
-        // A change is applied first, and then published to the history, by the same thread.
+        // A writer applies a change to the tree first, and adds it to the history right afterwards. If the
+        // view was taken in between, wait for that writer.
         while recorded.last < view.index() {
             std::thread::yield_now();
             recorded = state.recorded(from);
@@ -184,24 +229,29 @@ impl Store {
         (view, recorded)
     }
 
-    /// Restores the directory or file `dir` as it was after the change `index`, in one transaction. Keys with a
-    /// TTL get the rest of it, and are deleted if it has ended. [Guards](Store::guard) check the result like any
-    /// other edit. On a mirror, the member runs the revert; the mirror's own guards check it first, and
-    /// need `dir` to be mirrored for that.
+    /// Restores the directory or file `dir` as it was after the change `index`, in one transaction. Returns
+    /// the changes that this made, which are empty if nothing differs.
     ///
-    /// The keys of locks, leases (also of etcd's v3 API) and registrations, and other files whose TTL was renewed, belong to the processes
-    /// that keep them alive. They are not restored, overwritten or deleted, and the directories above them stay.
-    /// Before the [last changes](crate::Builder::history), the same holds for all files that have only had a TTL.
+    /// A key that had a TTL is restored with its original deadline, or deleted if that deadline has passed.
     ///
-    /// If others write to the directory all the time, what they write at the same moment may remain.
+    /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
+    /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not
+    /// restore, overwrite or delete such keys, and keeps the directories above them. If `index` is older than
+    /// the [recent changes](crate::Builder::history), it also leaves alone all files that have always had a
+    /// TTL.
     ///
-    /// Returns the changes. There are none if nothing differs.
+    /// [Guards](Store::guard) check the result like any other edit. A mirror asks its member to run the
+    /// revert. The mirror's own guards check it first, which requires `dir` to be mirrored.
+    ///
+    /// If another client changes the directory during the revert, the revert starts over. If that keeps
+    /// happening, it stops checking, so a concurrent write may survive.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit). [`Error::Busy`] if other
-    /// writers were faster two hundred times. [`Error::NotADirectory`] if a key with a v3 lease is in the place of an
-    /// earlier directory with permanent keys.
+    /// - The errors of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit).
+    /// - [`Error::Busy`] if two hundred attempts conflicted with other writers.
+    /// - [`Error::NotADirectory`] if a directory with permanent keys cannot be restored, because a key with a
+    ///   v3 lease has taken its place.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -229,7 +279,8 @@ impl Store {
         })
     }
 
-    /// Does the same as [`Store::revert`], and submits each try by `submit`.
+    /// Like [`Store::revert`], but the caller decides how to submit: the transaction of each attempt is
+    /// passed to `submit`.
     pub(crate) fn revert_with<F: Future<Output = Result<Vec<Arc<Change>>, Error>> + Send>(
         &self,
         dir: Result<Key, Error>,
@@ -241,20 +292,28 @@ impl Store {
         Waiter::new(async move {
             let dir = dir?;
             store.limits().note(&note)?;
-            // A mirror gets no renewals, so it would take live keys for expired.
+
+            // A mirror leaves the revert to its member. It does not receive renewals of TTLs, so it would
+            // mistake live keys for expired ones.
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
                 store.check_guards_before_revert(&dir, index).await?;
                 return mirror.revert(dir, index, note).await;
             }
-            // Another member may have told the caller the index.
+
+            // Catch up first, because the caller may have learned `index` from a member that is ahead of this
+            // one.
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            let (wanted, restores_ttls) = store.earlier(&dir, index)?;
+            let EarlierNode { node: wanted, includes_ttl_files: restores_ttls } =
+                store.earlier(&dir, index)?;
+
             let mut is_strict = true;
             for tries in 0..TRIES_MAX {
-                is_strict &= tries < STRICT_TRIES;
+                if tries >= STRICT_TRIES {
+                    is_strict = false;
+                }
                 let view = store.view();
                 let mut transaction = store.txn().note(&note);
                 if is_strict {
@@ -266,12 +325,14 @@ impl Store {
                 if !revert.has_changes {
                     return Ok(Vec::new());
                 }
+
                 let result = submit(revert.transaction.into_command()?);
                 match result.await {
                     Err(Error::CompareFailed { .. }) => {}
                     // Another writer has created, deleted or replaced a key since it was read.
                     Err(error) if !is_strict && error.index().is_some() => {}
-                    // Without the condition, the last writer wins.
+                    // A member is too old to support `check_unchanged`. Retry without it, so the last writer
+                    // wins.
                     Err(Error::NotUpgraded { .. }) if is_strict => is_strict = false,
                     result => return result,
                 }
@@ -280,7 +341,8 @@ impl Store {
         })
     }
 
-    /// Lets the guards of a mirror refuse a revert. It also fails if they cannot check it.
+    /// Before a mirror sends a revert to its member, runs the mirror's own guards (validators of writes) on
+    /// the expected result. Fails if a guard refuses, or if the result cannot be computed locally.
     #[cfg(feature = "connect")]
     async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
         if !self.engine().has_guard_near(dir) {
@@ -289,8 +351,10 @@ impl Store {
         self.latest().await?;
         let wanted = self.node_at(dir, index).await?;
         for _ in 0..TRIES_MAX {
-            // Guarded directories have no TTLs.
-            let (view, transaction, now) = (self.view(), self.txn(), self.now());
+            let view = self.view();
+            let transaction = self.txn();
+            let now = self.now();
+            // The value of `restores_ttls` does not matter to guards: guarded directories contain no TTLs.
             let revert =
                 Revert { transaction, now, is_strict: true, restores_ttls: true, has_changes: false };
             let command =
@@ -305,7 +369,7 @@ impl Store {
     }
 }
 
-/// Returns the index before that of the change `first`.
+/// Returns the index that precedes `first`, or 0 if `first` is 0.
 fn before(first: Index) -> Index {
     Index::new(first.get().saturating_sub(1))
 }

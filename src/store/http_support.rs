@@ -1,4 +1,5 @@
-//! Functions that only the HTTP API needs: etcd's commands, reads with their index, and the history.
+//! Crate-private methods of [`Store`] that only the HTTP server needs: submitting raw commands, reading a
+//! node together with the index, paging through the history, and figures for health checks and metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,26 +19,29 @@ use crate::state::tree::{
 };
 use crate::state::watch::{Past, Watch, WatchRequest};
 
-/// Result of a read at one index.
+/// A node, together with the store's index and time when it was read.
 pub(crate) struct ReadResult {
     pub(crate) node: Result<Node, TreeError>,
     /// Index of the newest change.
     pub(crate) index: Index,
-    /// Current log time.
+    /// Current time on the store's clock, from which the remaining TTLs are computed.
     pub(crate) now: Timestamp,
 }
 
 impl Store {
-    /// Returns the node at `key` with the index of the tree. Later changes have a greater index.
+    /// Reads the node at `key` and the tree's index under one lock, so that every change that the node does
+    /// not reflect has a greater index.
     pub(crate) fn read(&self, key: &Key) -> ReadResult {
         let tree = self.engine().tree();
-        let (node, index) = (tree.get(key).cloned(), tree.index());
+        let node = tree.get(key).cloned();
+        let index = tree.index();
         drop(tree);
         ReadResult { node, index, now: self.now() }
     }
 
-    /// Confirms that this member has all data that was committed before the call. The read that follows is
-    /// then linearizable. Returns `None` if the store has no cluster, where all reads are.
+    /// Returns a future that completes when this member has applied everything that was committed before the
+    /// call. A local read after that is linearizable. Returns `None` for a standalone store, which never
+    /// needs to wait.
     pub(crate) fn linearizable_read(&self) -> Option<Pending<()>> {
         self.engine().start_linearizable_read()
     }
@@ -50,8 +54,8 @@ impl Store {
         }
     }
 
-    /// Does the same as [`Store::submit`], from a thread that can block for a sync. The thread writes the
-    /// command itself if that is faster.
+    /// Like [`Store::submit`], but executes the write on the calling thread if that is faster than queueing
+    /// it. The caller must be able to block for one disk sync.
     pub(crate) fn write_or_submit(&self, command: Command) -> Pending<Arc<Change>> {
         match self.limits().command(&command) {
             Ok(()) => self.engine().write_or_submit(command),
@@ -59,39 +63,44 @@ impl Store {
         }
     }
 
-    /// Sets the author of `command`, in place of any that it names, and adds `note`. A write that is no edit gets no
-    /// author, and neither does any write while a member does not know signatures.
+    /// Attaches `author` and `note` to `command`, to be shown in the list of edits. An author that the
+    /// command already names is replaced.
+    ///
+    /// The author is left out if the write touches only keys with a TTL, because such writes are not listed,
+    /// and while any member runs a version that cannot decode authors.
     pub(crate) fn sign(&self, command: Command, author: Option<Author>, note: Option<String>) -> Command {
-        let author = author.filter(|_| command.operations().any(|operation| self.may_edit(operation)));
-        let author = author.filter(|_| self.engine().knows_version(VERSION_WITH_SIGNATURES));
+        let records_author = author.is_some()
+            && command.operations().any(|operation| self.may_edit(operation))
+            && self.engine().knows_version(VERSION_WITH_SIGNATURES);
+        let author = if records_author { author } else { None };
         if author.is_none() && note.is_none() && !matches!(command, Command::Signed(_)) {
             return command;
         }
+
         let signed = Signed::from(command);
         Signed { signature: Signature { author, note: note.or(signed.signature.note) }, ..signed }.into()
     }
 
-    /// Whether `operation` can be an edit, as far as this member's tree tells.
+    /// Whether `operation` may create, change or delete a key without a TTL, which would make it an edit.
+    /// This is a prediction from the local tree, which can change before the operation is applied.
     fn may_edit(&self, operation: OperationRef<'_>) -> bool {
-        let current = self
-            .engine()
-            .tree()
-            .get(operation.key())
-            .ok()
-            .map(|node| (node.is_dir(), node.deadline().is_some()));
+        let tree = self.engine().tree();
+        let current = tree.get(operation.key()).ok();
         match operation {
-            OperationRef::Delete(_) => current != Some((false, true)),
-            // A TTL that long may never end.
+            OperationRef::Delete(_) => current.is_none_or(|node| node.is_dir() || node.deadline().is_none()),
+            // The written key is permanent if it gets no TTL, or one so long that it may never end.
             _ if operation.ttl_ms().is_none_or(|ttl_ms| ttl_ms > u64::MAX / 2) => true,
-            OperationRef::Put(_) => matches!(current, Some((_, false))),
+            OperationRef::Put(_) => current.is_some_and(|node| node.deadline().is_none()),
             OperationRef::CreateInOrder(_) => false,
         }
     }
 
-    /// Returns the changes that the transaction in `command` would make now, if the guards agree.
+    /// Returns the changes that the transaction in `command` would make now, without writing. Fails if the
+    /// transaction would fail, or if a guard would refuse it.
     pub(crate) fn preview_changes(&self, command: Command) -> Result<Vec<Arc<Change>>, Error> {
         self.engine().check(&command)?;
-        let (view, mut changes) = (self.view(), Vec::new());
+        let view = self.view();
+        let mut changes = Vec::new();
         let transaction = Signed::from(command).transaction;
         tree::preview(view.root().clone(), view.index(), self.now(), transaction, |one| {
             changes.push(one.change)
@@ -99,21 +108,27 @@ impl Store {
         Ok(changes)
     }
 
-    /// Returns a view in which `key` has had no edit since the index `since`. `None` if it has, or if that is unknown.
+    /// Returns a view of the current tree, provided that `key` has not been edited since the index `since`.
+    /// Returns `None` if it was edited, or if the edit log does not reach back far enough to tell.
     pub(crate) fn view_without_edits(&self, key: &Key, since: Index) -> Option<View> {
         let (view, _) = self.view_with_history(Index::new(u64::MAX));
         let edits = self.engine().state().edits().between(key, since, view.index());
-        edits.is_ok_and(|edits| edits.is_empty()).then_some(view)
+        if edits.ok()?.is_empty() { Some(view) } else { None }
     }
 
-    /// Checks all limits of a command that another process has built.
+    /// Checks all size limits of a command that another process, such as a mirror, has built. Such a command
+    /// has not passed the checks in this store's request builders.
     pub(crate) fn limit_foreign(&self, command: &Command) -> Result<(), Error> {
         self.limits().operations(command)?;
-        command.transaction().map_or(Ok(()), |_| self.limits().transaction(command))
+        if command.transaction().is_some() {
+            self.limits().transaction(command)?;
+        }
+        Ok(())
     }
 
-    /// Returns the deadline of a request that begins now, as a function of its timeout. The store's own
-    /// `request_timeout` is the maximum.
+    /// Returns a function that converts a request's timeout to its deadline, counted from this call. The
+    /// timeout is capped at the store's `request_timeout`. On a standalone store, the function returns no
+    /// deadline.
     pub(crate) fn deadline_from_now(&self) -> impl Fn(Duration) -> Deadline + use<> {
         #[cfg(feature = "cluster")]
         let limits = self
@@ -125,7 +140,8 @@ impl Store {
         move |timeout| limits.map(|(now, latest)| (now + timeout).min(latest))
     }
 
-    /// Whether this member works and knows a leader, and the version of the protocol that all members know.
+    /// Returns two facts: whether this member is working and knows a leader, and the newest protocol version
+    /// that all members support.
     pub(crate) fn leader_and_version(&self) -> (bool, u16) {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -135,7 +151,8 @@ impl Store {
         (true, VERSION_WITH_SIGNATURES)
     }
 
-    /// Lineage of this member's data. It has none before its first change.
+    /// Returns the lineage of this member's data: the random id that tells its history apart from that of
+    /// another or a restored cluster. `None` before the first change.
     pub(crate) fn served_lineage(&self) -> Option<Lineage> {
         Some(self.engine().state().tree().lineage()).filter(Lineage::is_known)
     }
@@ -154,7 +171,8 @@ impl Store {
         self.engine().state().past(index, count)
     }
 
-    /// Reason why a write that needs space would fail now. This may wait for a sync.
+    /// Returns why a write that adds data would fail now, or `None` if it would be accepted. This can block
+    /// while the log is synced to disk.
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.engine().why_read_only()
     }
@@ -174,7 +192,7 @@ impl Store {
         self.engine().state().expired()
     }
 
-    /// Current term. Without a cluster, the term of the last change.
+    /// Returns the current Raft term. A standalone store returns the term of its last change.
     pub(crate) fn term(&self) -> Term {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -183,7 +201,8 @@ impl Store {
         self.position().1
     }
 
-    /// Reason why the log of this member has no space for data. Other members may have space.
+    /// If this member's own log is out of space, returns the reason. This says nothing about the other
+    /// members.
     pub(crate) fn why_full(&self) -> Option<String> {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -192,7 +211,8 @@ impl Store {
         None
     }
 
-    /// Texts of the problems with the number of voters.
+    /// Returns a message for each problem with the number of voters, and for each peer whose history has
+    /// diverged from this member's.
     pub(crate) fn voter_problems(&self) -> Vec<String> {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -206,7 +226,7 @@ impl Store {
         Vec::new()
     }
 
-    /// Whether this member is a learner, and becomes a voter when it has caught up.
+    /// Whether this member cannot vote yet, but will be promoted to a voter when it has caught up.
     pub(crate) fn awaits_vote(&self) -> bool {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -224,8 +244,8 @@ impl Store {
         1
     }
 
-    /// Durations of syncs, and from the arrival of writes until they are applied. `None` for an in-memory
-    /// store. This may wait for a sync.
+    /// Returns two latency statistics: how long disk syncs take, and how long writes take from their arrival
+    /// until they are applied. `None` for an in-memory store. This can block while the log is synced to disk.
     pub(crate) fn log_times(&self) -> Option<(SyncTimes, SyncTimes)> {
         self.engine().log_status().0.map(|facts| (facts.syncs, facts.commits))
     }
@@ -259,7 +279,8 @@ mod tests {
     use crate::test_sizes::quick_and_long;
 
     fn put() -> Command {
-        let (key, value) = (Key::parse("/a").unwrap(), Value::default());
+        let key = Key::parse("/a").unwrap();
+        let value = Value::default();
         Command::Put(Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false })
     }
 

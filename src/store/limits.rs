@@ -12,7 +12,8 @@ use crate::state::tree::{Command, Condition};
 /// Length that a node created in order adds to the key of its directory: a slash and 20 digits.
 pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
 
-/// Size limits of one store. Each check fails with [`Error::TooLarge`], which names the setting.
+/// Size limits of one store. A request that exceeds one fails with [`Error::TooLarge`], which names the
+/// option to raise.
 #[derive(Clone, Copy)]
 pub(super) struct Limits<'a>(&'a StoreConfig);
 
@@ -23,25 +24,27 @@ impl Store {
 }
 
 impl Limits<'_> {
-    /// Checks the key of a node that may be created.
+    /// Checks the length of a key that a write may create.
     pub(super) fn key(self, key: &Key) -> Result<(), Error> {
         check("key", key.len(), self.0.key_bytes, "key_bytes")
     }
 
-    /// Checks the key that a node gets if it is created in order in `directory`.
+    /// Checks the length of the key that `create_in_order` would generate in `directory`.
     pub(super) fn key_in_order(self, directory: &Key) -> Result<(), Error> {
         check("key", directory.len() + IN_ORDER_NAME_BYTES, self.0.key_bytes, "key_bytes")
     }
 
-    /// Checks the key of a delete. It may be older than the current `key_bytes`, so it only has to fit into a record.
+    /// Checks the length of a key to delete. `key_bytes` does not apply, because the key may have been
+    /// created under a higher limit. The request only has to fit into a log record.
     pub(super) fn key_to_remove(self, key: &Key, condition: &Condition) -> Result<(), Error> {
         let bytes = key.len() + compared_bytes(Some(condition));
         check("key to remove", bytes, self.0.record_bytes_max(), "segment_bytes")
     }
 
-    /// Checks a value, the value of its condition, and both together.
+    /// Checks three sizes: the value to write, the value that the condition compares with, and their sum.
     pub(super) fn values(self, value: &[u8], condition: Option<&Condition>) -> Result<(), Error> {
-        let (written, compared) = (value.len(), compared_bytes(condition));
+        let written = value.len();
+        let compared = compared_bytes(condition);
         check("value", written, self.0.value_bytes, "value_bytes")?;
         check("value to compare with", compared, self.0.value_bytes, "value_bytes")?;
         check(
@@ -52,28 +55,33 @@ impl Limits<'_> {
         )
     }
 
-    /// Checks the note of an edit. Its limit is no setting.
+    /// Checks the length of the note attached to an edit. This limit is fixed, and cannot be configured.
     pub(super) fn note(self, note: &str) -> Result<(), Error> {
         let refusal = Error::InvalidRequest { reason: "a note can have at most 1,024 bytes" };
         if note.len() > NOTE_BYTES_MAX { Err(refusal) } else { Ok(()) }
     }
 
-    /// Checks a transaction as a whole. Its operations are checked when they are added.
+    /// Checks the encoded size of a whole transaction. Its operations were checked one by one when they were
+    /// added.
     pub(super) fn transaction(self, command: &Command) -> Result<(), Error> {
         check("transaction", codec::encoded_len(command), self.0.transaction_bytes, "transaction_bytes")
     }
 
-    /// Checks a write of etcd's v3 API. `key_bytes` limits the path of a key.
+    /// Checks the sizes in a write of etcd's v3 API. `key_bytes` applies to the path under which the tree
+    /// stores a v3 key, not to the key's raw bytes.
     pub(super) fn v3_action(self, action: &Action) -> Result<(), Error> {
         let bytes = codec::encoded_len(action);
         if let Action::Txn(txn) = action {
             for write in txn.writes() {
                 let Write::Put(put) = write else { continue };
-                // The tree refuses a key without a path.
+                // A key that cannot be mapped to a path is skipped here, because the tree refuses it later.
                 v3::path_of(&put.key).iter().try_for_each(|path| self.key(path))?;
-                put.value.iter().try_for_each(|value| self.values(&value.0, None))?;
+                if let Some(value) = &put.value {
+                    self.values(&value.0, None)?;
+                }
             }
-            // A put is a transaction, too, and its value may be larger than that limit.
+            // A single put is also sent as a transaction. Exempt it from `transaction_bytes`, because
+            // `value_bytes` may allow a larger value.
             if txn.compares.len() + txn.writes().count() > 1 {
                 check("transaction", bytes, self.0.transaction_bytes, "transaction_bytes")?;
             }
@@ -81,7 +89,8 @@ impl Limits<'_> {
         check("request", bytes, self.0.record_bytes_max(), "segment_bytes")
     }
 
-    /// Checks a command of the HTTP API. Its transactions are checked while they are built.
+    /// Checks the sizes in a command of the HTTP API. A plain transaction is skipped, because it was checked
+    /// while it was built.
     #[cfg(feature = "http")]
     pub(super) fn command(self, command: &Command) -> Result<(), Error> {
         if matches!(command, Command::Transaction(_)) { Ok(()) } else { self.operations(command) }

@@ -1,4 +1,4 @@
-//! Changes of the cluster that a caller of [`Cluster`] makes: its members, their addresses, and its leader.
+//! The methods of [`Cluster`] that add and remove members, change their addresses, and transfer leadership.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,25 +12,27 @@ use crate::engine::ClusterStatus;
 use crate::error::Error;
 use crate::lineage::StopKind;
 
-/// Maximum time that a fail-fast request waits for a condition that may change.
+/// How long a membership change waits for a leader, or retries a transient refusal, if its caller needs a
+/// quick answer. A leader that leaves the cluster also waits this long for a successor.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Adds a member with these addresses as a learner, and returns its id.
+    /// Adds a member with these peer addresses, and returns its id. It starts as a learner, which receives
+    /// all data but does not vote.
     ///
     /// [`Builder::join`](super::Builder::join) does this itself. Call `add` if you need the id before the
     /// member starts.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidSetting`] if the cluster has 128 members, [`Error::Denied`] if another member has one of the
-    /// addresses, and those of [`Cluster::remove`].
+    /// [`Error::InvalidSetting`] if the cluster already has 128 members, [`Error::Denied`] if another member
+    /// uses one of the addresses, and the errors of [`Cluster::remove`].
     pub fn add(
         &self,
         name: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<MemberId, Error> {
-        if let Some(reason) = self.head().why_no_more_members() {
+        if let Some(reason) = self.engine_status().why_no_more_members() {
             return Err(Error::InvalidSetting {
                 setting: "member",
                 reason: format!("cannot be added: {reason}"),
@@ -47,25 +49,25 @@ impl Cluster {
         }
     }
 
-    /// Gives a learner a vote. It must have caught up.
+    /// Turns a learner into a voter. The learner must have caught up with the leader's log.
     ///
     /// # Errors
     ///
-    /// [`Error::Denied`] if it has not caught up, and those of [`Cluster::remove`].
+    /// [`Error::Denied`] if it has not caught up, and the errors of [`Cluster::remove`].
     pub fn promote(&self, member: MemberId) -> Result<(), Error> {
         self.change(Change::Promote(member)).map(drop)
     }
 
-    /// Makes a voter a learner, which gets all data but has no vote.
+    /// Turns a voter into a learner, which receives all data but does not vote.
     ///
     /// # Errors
     ///
-    /// [`Error::Denied`] if no voter would be left, and those of [`Cluster::remove`].
+    /// [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
     pub fn demote(&self, member: MemberId) -> Result<(), Error> {
         self.change(Change::Demote(member)).map(drop)
     }
 
-    /// Removes a member for good. Its id is never reused.
+    /// Removes a member permanently. Its id is never reused.
     ///
     /// # Errors
     ///
@@ -78,12 +80,16 @@ impl Cluster {
         self.change(Change::Remove(member)).map(drop)
     }
 
-    /// Removes this member for good, after it has handed over its leadership and, with
-    /// [`Builder::voters`](super::Builder::voters), its vote. Without a standby, the cluster has one voter less until
-    /// another member joins. Call this before the store is closed, if its directory does not outlive the process.
+    /// Removes this member from the cluster permanently. Call this before you close the store if its data
+    /// directory will not outlive the process.
     ///
-    /// The hand-over takes up to 4 s by default, and the removal up to [`request_timeout`](super::Builder::request_timeout).
-    /// Afterwards the store can be read, but it gets no more changes. Locks and registrations should be released before.
+    /// If the member is the leader, it first transfers leadership. With
+    /// [`Builder::voters`](super::Builder::voters), it also hands its vote to a standby, a spare member that
+    /// does not vote. If there is no standby, the cluster is one voter short until another member joins.
+    ///
+    /// The hand-over takes up to 4 s by default, and the removal up to
+    /// [`request_timeout`](super::Builder::request_timeout). Afterwards the store can still be read, but
+    /// receives no more changes. Release locks and registrations before you leave.
     ///
     /// ```
     /// # use spinney::Store;
@@ -99,23 +105,29 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Denied`] if this is the last voter, and those of [`Cluster::remove`]. The member then takes part as before.
+    /// [`Error::Denied`] if this is the last voter, and the errors of [`Cluster::remove`]. The member then
+    /// takes part as before.
     pub fn leave(&self) -> Result<(), Error> {
         self.engine.hand_over(Intent::Leave);
         if self.is_removed() {
             return Ok(());
         }
-        if self.is_leader() && self.head().membership.voters.len() > 1 {
-            // A leader can also remove itself, but then writes wait for an election.
+
+        if self.is_leader() && self.engine_status().membership.voters.len() > 1 {
+            // Transfer leadership first. A leader could remove itself, but writes would then stall until an
+            // election.
             let end = self.engine.deadline(FAIL_FAST_TIMEOUT);
             if self.engine.ask_leader(Request::Transfer(None), end).is_ok() {
-                let _ = self.engine.wait_for(self.engine.until(end), |head| head.role != Role::Leader);
+                let _ = self.engine.wait_for(self.engine.until(end), |status| status.role != Role::Leader);
             }
         }
+
         let removed = self.remove(self.member_id());
         if removed.is_ok() || self.is_removed() {
             return Ok(());
         }
+
+        // The removal has failed, so tell the cluster that this member is available as a voter again.
         self.engine.set_intent(Intent::Vote);
         removed
     }
@@ -124,14 +136,14 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Cluster::remove`].
+    /// The errors of [`Cluster::remove`].
     pub fn set_addresses(
         &self,
         member: MemberId,
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<(), Error> {
-        let head = self.head();
-        let mut contact = head.membership.contacts.get(&member).cloned().unwrap_or_default();
+        let status = self.engine_status();
+        let mut contact = status.membership.contacts.get(&member).cloned().unwrap_or_default();
         contact.peer_addresses = addresses.into_iter().map(Into::into).collect();
         self.change(Change::Update(member, contact)).map(drop)
     }
@@ -148,6 +160,7 @@ impl Cluster {
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
+
         let before = self.leader();
         let wanted = match self.engine.ask_leader(Request::Transfer(to), end) {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
@@ -155,21 +168,27 @@ impl Cluster {
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
             Err(error) => return Err(error),
         };
-        self.engine.wait_for(self.engine.until(end), |head| {
-            head.leader.is_some() && (head.leader == wanted || to.is_none() && head.leader != before)
+        self.engine.wait_for(self.engine.until(end), |status| {
+            status.leader.is_some() && (status.leader == wanted || to.is_none() && status.leader != before)
         })
     }
 
-    /// Makes one change. If another change is in progress, waits for its end.
+    /// Asks the leader for one membership change, and waits until it is complete. Retries while the leader
+    /// refuses for a transient reason, such as another change in progress.
     fn change(&self, change: Change) -> Result<LeaderResponse, Error> {
         let end = self.engine.request_deadline();
-        // The last try needs time for its answer. Without that, a refusal would become an unknown outcome.
-        let retries = self.engine.request_timeout() / 5 * 4;
-        let retry_until =
-            self.engine.deadline(if self.fails_fast { retries.min(FAIL_FAST_TIMEOUT) } else { retries });
+        // Stop retrying after four fifths of the timeout, so that the answer to the last attempt can still
+        // arrive. Otherwise the caller would see an unknown outcome instead of a clear refusal.
+        let retry_time = self.engine.request_timeout() / 5 * 4;
+        let retry_until = self.engine.deadline(if self.fails_fast {
+            retry_time.min(FAIL_FAST_TIMEOUT)
+        } else {
+            retry_time
+        });
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
+
         loop {
             let request = Request::Change { changes: vec![change.clone()], expected: None };
             let denied = match self.engine.ask_leader(request, end) {
@@ -177,17 +196,18 @@ impl Cluster {
                 Ok(granted) => return self.wait_until_complete(granted, &change, end),
                 Err(error) => return Err(error),
             };
-            let is_temporary = matches!(
+            let is_transient = matches!(
                 denied,
                 LeaderError::NotNow | LeaderError::NotCaughtUp | LeaderError::WouldLoseQuorum
             );
-            if !is_temporary || !self.engine.pause_before_retry(retry_until) {
+            if !is_transient || !self.engine.pause_before_retry(retry_until) {
                 return Err(Error::Denied { reason: denied });
             }
         }
     }
 
-    /// Waits until a change in the leader's log is committed and complete.
+    /// After the leader has appended a membership change to its log, waits until the change is committed and
+    /// in effect, or until `end`. Returns the leader's response `granted` on success.
     fn wait_until_complete(
         &self,
         granted: LeaderResponse,
@@ -196,21 +216,24 @@ impl Cluster {
     ) -> Result<LeaderResponse, Error> {
         let LeaderResponse::Change { entry, added } = granted else { return Ok(granted) };
         let unknown = |cause| Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) };
+
         // A leader that removes itself may learn of its removal, but not that the change was committed.
-        let is_gone = |head: &ClusterStatus| {
-            *change == Change::Remove(self.engine.identity().member) && head.has_stopped_as(StopKind::Removed)
+        let is_gone = |status: &ClusterStatus| {
+            *change == Change::Remove(self.engine.identity().member)
+                && status.has_stopped_as(StopKind::Removed)
         };
-        let is_complete = |head: &ClusterStatus| {
-            head.membership_index >= entry.index
-                && head.is_membership_committed
-                && !head.membership.is_joint()
-                || is_gone(head)
+        let is_complete = |status: &ClusterStatus| {
+            status.membership_index >= entry.index
+                && status.is_membership_committed
+                && !status.membership.is_joint()
+                || is_gone(status)
         };
         let timeout = self.engine.until(end);
         self.engine.wait_for(timeout, is_complete).map_err(|_| unknown(Error::TimedOut))?;
+
         // Another leader may have replaced the entry, so check that the members have changed.
-        let head = self.head();
-        if is_gone(&head) || is_applied(change, added, &head.membership) {
+        let status = self.engine_status();
+        if is_gone(&status) || is_applied(change, added, &status.membership) {
             Ok(granted)
         } else {
             Err(unknown(Error::NoLeader))
@@ -218,15 +241,17 @@ impl Cluster {
     }
 }
 
-/// Whether `config` is the result of `change`. `added` is the id of a new member.
-fn is_applied(change: &Change, added: Option<MemberId>, config: &Membership) -> bool {
+/// Whether `membership` reflects `change`. If the change adds a member, `added` is the id that the leader
+/// assigned.
+fn is_applied(change: &Change, added: Option<MemberId>, membership: &Membership) -> bool {
     match change {
-        Change::Add(_) => added.is_some_and(|added| config.contains(added)),
-        Change::Promote(member) => config.voters.contains(member),
-        Change::Demote(member) => config.learners.contains(member),
-        Change::Remove(member) => !config.contains(*member),
-        Change::Update(member, wanted) => {
-            config.contacts.get(member).is_some_and(|contact| contact.peer_addresses == wanted.peer_addresses)
-        }
+        Change::Add(_) => added.is_some_and(|added| membership.contains(added)),
+        Change::Promote(member) => membership.voters.contains(member),
+        Change::Demote(member) => membership.learners.contains(member),
+        Change::Remove(member) => !membership.contains(*member),
+        Change::Update(member, wanted) => membership
+            .contacts
+            .get(member)
+            .is_some_and(|contact| contact.peer_addresses == wanted.peer_addresses),
     }
 }

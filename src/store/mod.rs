@@ -1,4 +1,20 @@
-//! [`Store`]: the public handle of a store.
+//! [`Store`], the handle through which programs read, write and watch keys.
+//!
+//! This folder is the public API over the engines. A read takes its result from the tree in memory. A write
+//! is checked against the size limits, turned into a command, and passed to the [`Engine`], which executes
+//! it. There is one engine for a standalone store, one for a *member* of a cluster, and one for a *mirror*: a
+//! store that keeps a copy of a member's keys in memory, and forwards its writes to that member.
+//!
+//! Start with this file, and then follow a write through `put.rs`.
+//!
+//! | topic | files |
+//! | --- | --- |
+//! | opening a store | `builder.rs`; `cluster_builder.rs` for a member, `connect.rs` for a mirror |
+//! | writing | `put.rs`, `delete.rs`, `transaction.rs`, `value.rs`, `limits.rs` |
+//! | reading | `view.rs`, `watch.rs`, `history.rs` |
+//! | administration | `status.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
+//! | waiting, and the lifetime of a handle | `waiter.rs`, `weak.rs`, `service.rs` |
+//! | calls for the HTTP server | `http_support.rs`, `v3/` |
 
 pub mod backup;
 mod builder;
@@ -68,8 +84,9 @@ use crate::base::node::Node;
 use crate::engine::{Engine, StandaloneEngine};
 use crate::error::Error;
 
-/// Election timeout of a cluster with default settings. A store without a cluster has it too, so a program learns that
-/// the TTL of a lock is too short before it gets replicas.
+/// Longest election timeout of a cluster with default settings. The minimum TTL of a lock depends on it. A
+/// standalone store uses this value too, so that a TTL that is too short is refused before the program ever
+/// runs in a cluster.
 const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(600);
 
 /// Handle of a store: a tree of keys with watches, TTLs and a log.
@@ -102,7 +119,8 @@ struct Handle {
     engine: Engine,
     services: Services,
     election_timeout: Duration,
-    /// The same engine, for handles of background threads. `None` in such a handle, which does not close it.
+    /// A clone of `engine`, from which [`WeakStore`] creates handles for the store's own background threads.
+    /// In those handles this field is `None`, so dropping them does not close the engine.
     background: Option<Arc<Engine>>,
 }
 
@@ -117,8 +135,8 @@ impl Drop for Handle {
 impl Store {
     /// Opens the data directory at `path` with default settings. A missing directory is created.
     ///
-    /// The store has all acknowledged writes, even if the last process crashed. Nodes whose TTL has ended
-    /// meanwhile expire now.
+    /// The store contains all acknowledged writes, even if the previous process crashed. Nodes whose TTL
+    /// ended while the store was closed expire now.
     ///
     /// # Errors
     ///
@@ -146,13 +164,13 @@ impl Store {
     /// file system. No other handle may have it open for writing. Writes fail with
     /// [`Error::Unavailable`], whose [`root_cause`](Error::root_cause) is [`Error::ReadOnly`].
     ///
-    /// The directory can belong to a member of a cluster. Changes that may not be committed are omitted, and
-    /// [`Status::warnings`] contains the last index of the data.
+    /// The directory can belong to a member of a cluster. In that case, changes that are not known to be
+    /// committed are left out, and [`Status::warnings`] tells up to which index the data reaches.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::open`], and [`WalError::NoLog`](crate::WalError::NoLog) if the directory contains no
-    /// log.
+    /// The errors of [`Store::open`], and [`WalError::NoLog`](crate::WalError::NoLog) if the directory
+    /// contains no log.
     ///
     /// ```
     /// use spinney::Store;
@@ -199,14 +217,17 @@ impl Store {
         &self.0.engine
     }
 
-    /// Returns the file or directory at `key`, as this member has it.
+    /// Returns the file or directory at `key` from local memory. In a cluster or on a mirror, the result can
+    /// be stale: use [`Store::get_latest`] to see all acknowledged writes.
     ///
     /// A directory includes everything below it: see [`Node::children`].
     ///
     /// # Errors
     ///
-    /// [`Error::KeyNotFound`] with the first missing part of the path. [`Error::NotADirectory`] if the path
-    /// leads through a file. [`Error::InvalidKey`].
+    /// - [`Error::KeyNotFound`], with the first missing part of the path.
+    /// - [`Error::NotADirectory`] if the path leads through a file.
+    /// - [`Error::InvalidKey`] if `key` is not a valid key.
+    /// - [`Error::NotMirrored`] if this store is a mirror, and `key` is outside its prefixes.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -218,24 +239,29 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
-        let (text, tree) = (key.as_ref(), self.engine().tree());
-        // Only files have an entry for the exact text, so most reads need no further check.
+        let text = key.as_ref();
+        let tree = self.engine().tree();
+
+        // Fast path: files can be looked up by their full key. A hit proves that `text` is a valid key in
+        // canonical form, so most reads skip the checks below.
         if let Some(file) = tree.file(text) {
             return Ok(file.clone());
         }
+
         let path = canonical(text)?;
         self.engine().check_mirrored(&path)?;
         Ok(tree.get(&path)?.clone())
     }
 
-    /// Returns the node at `key` with all writes that any member acknowledged before the call (a linearizable
-    /// read). It costs one round trip to a majority, which concurrent calls share.
+    /// Returns the node at `key` by a linearizable read: the result reflects every write that any member
+    /// acknowledged before the call. This blocks for one round trip to a majority, which concurrent calls
+    /// share.
     ///
-    /// Without a cluster, this is the same as [`Store::get`].
+    /// On a standalone store, this is the same as [`Store::get`].
     ///
     /// # Errors
     ///
-    /// Those of [`Store::get`], and [`Error::Unavailable`] if no leader answered.
+    /// The errors of [`Store::get`], and [`Error::Unavailable`] if no leader answered.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -252,9 +278,9 @@ impl Store {
         self.get(key)
     }
 
-    /// Returns a view of all keys with all writes that any member acknowledged before the call (a linearizable
-    /// read). In contrast to [`Store::get_latest`], async tasks can await it, and it shows several keys at one
-    /// index.
+    /// Returns a view of all keys by a linearizable read: the view reflects every write that any member
+    /// acknowledged before the call. Unlike [`Store::get_latest`], this call can be awaited, and lets you
+    /// read several keys at the same index.
     ///
     /// # Errors
     ///
@@ -277,11 +303,12 @@ impl Store {
         })
     }
 
-    /// Returns the children of the directory at `key`, sorted by name and without hidden ones.
+    /// Returns the children of the directory at `key`, sorted by name. Hidden children, whose names start
+    /// with `_`, are left out.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::get`], and [`Error::NotADirectory`] if `key` is a file.
+    /// The errors of [`Store::get`], and [`Error::NotADirectory`] if `key` is a file.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -308,7 +335,8 @@ impl Store {
     /// - [`Error::NotAFile`] if `key` is a directory, [`Error::NotADirectory`] if the path leads through a
     ///   file, and [`Error::RootReadOnly`].
     /// - [`Error::InvalidKey`] and [`Error::TooLarge`] for an invalid request.
-    /// - [`Error::Busy`], [`Error::NoSpace`] and [`Error::Unavailable`] if the store cannot accept the write now.
+    /// - [`Error::Busy`], [`Error::NoSpace`] and [`Error::Unavailable`] if the store cannot accept the write
+    ///   now.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -330,7 +358,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::KeyExists`] if `key` exists. Otherwise those of [`Store::set`].
+    /// [`Error::KeyExists`] if `key` exists. Otherwise the errors of [`Store::set`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -342,12 +370,12 @@ impl Store {
         self.put(key).dir().if_absent().send()
     }
 
-    /// Creates a file in the directory at `key`. Its name is the index of the change with 20 digits, so it
-    /// sorts after all files that were created in this way before.
+    /// Creates a file with a generated name in the directory at `key`. The name is the index of this change,
+    /// padded to 20 digits, so files created in this way sort in the order of their creation.
     ///
     /// # Errors
     ///
-    /// [`Error::NotADirectory`] if `key` is a file. Otherwise those of [`Store::set`].
+    /// [`Error::NotADirectory`] if `key` is a file. Otherwise the errors of [`Store::set`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -366,7 +394,7 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::KeyNotFound`] if it does not exist. [`Error::NotAFile`] for a directory: use
-    /// [`Store::remove`]. Otherwise those of [`Store::set`].
+    /// [`Store::remove`]. Otherwise the errors of [`Store::set`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -414,11 +442,13 @@ impl Store {
         let tree = self.engine().tree();
         let view = View::new(tree.root().clone(), tree.index(), tree.time());
         #[cfg(feature = "connect")]
-        let view = view.within(self.engine().mirror().map(|mirror| Arc::clone(&mirror.config.prefixes)));
+        let view =
+            view.with_prefixes(self.engine().mirror().map(|mirror| Arc::clone(&mirror.config.prefixes)));
         view
     }
 
-    /// Index of the newest change. etcd calls it `X-Etcd-Index`.
+    /// Returns the index of the newest change. The index is a counter that grows with each change to the
+    /// tree. etcd calls it `X-Etcd-Index`.
     ///
     /// To miss no change after a read, start a watch from the next index.
     #[must_use]
@@ -426,7 +456,8 @@ impl Store {
         self.engine().tree().index()
     }
 
-    /// Current log time, in which deadlines are given: see [`Node::ttl_at`].
+    /// Returns the current time on the store's own clock, called log time. The deadlines of TTLs refer to
+    /// this clock: see [`Node::ttl_at`].
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.engine().now()
@@ -438,8 +469,8 @@ impl Store {
         Status::of(self.engine())
     }
 
-    /// Takes a snapshot, so that the log starts again, and waits until it is on disk. Reads and writes
-    /// continue meanwhile.
+    /// Takes a snapshot, which replaces the log written so far, and waits until it is on disk. Reads and
+    /// writes continue meanwhile.
     ///
     /// The store does this itself when the log reaches [`Builder::log_bytes`]. For an in-memory store, it
     /// does nothing.
@@ -465,8 +496,9 @@ impl Store {
     /// Closes the store for all its handles, as dropping the last one does: releases locks, leases and
     /// registrations, completes submitted writes, ends all watches, and closes the directory.
     ///
-    /// Use this to stop threads that wait while they hold a handle. Their calls return, and further writes fail
-    /// with [`Error::Closed`]. The key of a lock that was just being acquired can remain until its TTL ends.
+    /// A thread that waits on the store usually holds a handle, so dropping yours would not close the store.
+    /// After `close`, the waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was
+    /// just being acquired, its key can remain until its TTL ends.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -488,12 +520,12 @@ impl Store {
     }
 }
 
-/// Parses a key of any size.
+/// Parses a key. The store's limit on the size of keys is not checked here.
 pub(crate) fn parse(text: &str) -> Result<Key, Error> {
     Key::parse(text).map_err(|reason| Error::InvalidKey { text: text.to_owned(), reason })
 }
 
-/// Returns `text` in the form that the tree uses.
+/// Validates a key and normalizes its slashes: for example, `a/b/` becomes `/a/b`.
 fn canonical(text: &str) -> Result<Cow<'_, str>, Error> {
     key::canonical(text).map_err(|reason| Error::InvalidKey { text: text.to_owned(), reason })
 }
@@ -504,6 +536,7 @@ impl fmt::Debug for Store {
     }
 }
 
+// Checks at compile time that threads can share a store.
 const _: () = {
     const fn shared<T: Clone + Send + Sync + 'static>() {}
     shared::<Store>();

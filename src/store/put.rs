@@ -52,15 +52,15 @@ impl<'a> Put<'a> {
         Self { store, key: parse(key), options: Options::default() }
     }
 
-    /// Value of the file. Default: empty, even if the file had a value before. To keep that value and change the
-    /// TTL, use [`refresh`](Put::refresh).
+    /// Sets the value to write. Without this call, the file becomes empty, even if it had a value before. To
+    /// keep the old value and change only the TTL, use [`refresh`](Put::refresh).
     pub fn value(mut self, from: impl IntoValue) -> Self {
         self.options.value = Some(value(from));
         self
     }
 
-    /// Time to live of the node, from the time of the write. It is rounded up to milliseconds. Default: none,
-    /// even if the node had a TTL before.
+    /// Sets the time to live: the node is deleted this long after the write. The time is rounded up to
+    /// milliseconds. Without this call, the node becomes permanent, even if it had a TTL before.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = Some(ttl);
         self
@@ -68,8 +68,8 @@ impl<'a> Put<'a> {
 
     /// Creates a directory instead of a file. It has no value. As in etcd, it replaces an existing file.
     ///
-    /// With [`if_exists`](Put::if_exists), it sets the TTL of an existing directory. An existing file stays a
-    /// file, with an empty value.
+    /// Together with [`if_exists`](Put::if_exists), the write sets the TTL of an existing directory instead.
+    /// If the existing node is a file, it stays a file, and its value becomes empty.
     pub fn dir(mut self) -> Self {
         self.options.dir = true;
         self
@@ -83,7 +83,8 @@ impl<'a> Put<'a> {
         self
     }
 
-    /// Creates the node in the directory at the key, as [`Store::create_in_order`] does.
+    /// Treats the key as a directory, and creates the node inside it with a generated, ascending name. See
+    /// [`Store::create_in_order`].
     pub fn in_order(mut self) -> Self {
         self.options.in_order = true;
         self
@@ -116,19 +117,19 @@ impl<'a> Put<'a> {
         self
     }
 
-    /// Writes the node and waits until the change is durable and was sent to all watchers.
+    /// Writes the node, and blocks until the change is durable and has been sent to all watchers.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::set`] and of the conditions. [`Error::InvalidRequest`] if options contradict each
-    /// other.
+    /// The errors of [`Store::set`] and of the conditions. [`Error::InvalidRequest`] if options contradict
+    /// each other.
     pub fn send(self) -> Result<Arc<Change>, Error> {
         let store = self.store;
         store.engine().write(self.operation()?.into()).map(FromWriteResult::from_write_result)
     }
 
-    /// Submits the write and returns at once. So one thread can have hundreds of durable writes in progress.
-    /// Writes of one thread are applied in the order in which they were submitted.
+    /// Submits the write and returns at once, so that one thread can keep hundreds of durable writes in
+    /// flight. The writes of one thread are applied in the order in which they were submitted.
     ///
     /// [`Pending::wait`] returns all errors, including [`Error::Busy`] if too many writes are waiting.
     pub fn submit(self) -> Pending<Arc<Change>> {
@@ -139,7 +140,7 @@ impl<'a> Put<'a> {
         }
     }
 
-    /// Checks the request and returns its operation.
+    /// Validates the key, the sizes and the options, and converts the request to an operation on the tree.
     pub(super) fn operation(self) -> Result<Operation, Error> {
         let Self { store, key, options } = self;
         let key = key?;
@@ -149,6 +150,7 @@ impl<'a> Put<'a> {
         if let Some(reason) = options.contradiction() {
             return Err(Error::InvalidRequest { reason });
         }
+
         let Options { value, ttl, dir, refresh, in_order, exists, condition } = options;
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(ttl_millis);
@@ -156,9 +158,11 @@ impl<'a> Put<'a> {
             limits.key_in_order(&key)?;
             return Ok(Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir }));
         }
+
         let mode = match exists {
             _ if condition != Condition::default() => PutMode::Swap(condition),
-            // A refresh requires an existing node. An update renews directories, too, and keeps `created`.
+            // A refresh requires an existing node. Unlike `Set`, `Update` also works on a directory, and
+            // keeps the node's `created` index.
             None if refresh => PutMode::Update,
             None => PutMode::Set,
             Some(true) => PutMode::Update,

@@ -11,33 +11,35 @@ use crate::consensus::wal::Disk;
 use crate::engine;
 use crate::error::Error;
 
-/// Data directory of a member whose cluster is lost, from [`Store::recover_cluster`]. The directory is locked
-/// while this value exists. Nothing in it has been changed yet.
+/// Prepared recovery of a cluster from one surviving member, from [`Store::recover_cluster`]. The fields show
+/// what would be kept and lost. The member's data directory is locked while this value exists, and is not
+/// changed until you call [`recover`](Self::recover).
 #[non_exhaustive]
 pub struct ClusterRecovery {
     /// Id of the lost cluster.
     pub cluster: ClusterId,
-    /// Id of this member. It stays the same.
+    /// Id of the surviving member. The recovery does not change it.
     pub member: MemberId,
     /// Name of this member.
     pub name: String,
     /// The other members, sorted by id. The recovered cluster does not contain them and rejects their
     /// connections.
     pub lost: Vec<LostMember>,
-    /// Index of the newest change on this member. Later changes of the other members are lost.
+    /// Index of the newest change on the surviving member. Later changes that only other members received are
+    /// lost.
     pub index: Index,
-    /// Number of files.
+    /// Number of files in the tree, that is, keys that hold a value.
     pub files: usize,
-    /// Maximum number of entries at the end of the log that may not be committed. They are kept, because the
-    /// other members may have committed and acknowledged them.
+    /// Upper bound on the number of uncommitted entries at the end of the log. The recovery keeps these
+    /// entries, because the other members may have committed and acknowledged them.
     pub unconfirmed: u64,
-    /// Whether this member lacks changes that it had acknowledged before it lost its disk. If another member
-    /// is left, recover from that one instead.
+    /// Whether this member once lost its disk, and still lacks changes that it had acknowledged before. If
+    /// so, recover from another member if one is left.
     pub is_incomplete: bool,
     directory: engine::RecoverableDirectory,
 }
 
-/// Member that is lost when a cluster is recovered.
+/// Member of the old cluster that the recovered cluster no longer includes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostMember {
@@ -47,21 +49,21 @@ pub struct LostMember {
     pub name: String,
     /// Addresses for connections from other members.
     pub peer_addresses: Vec<String>,
-    /// Whether it had a vote.
+    /// Whether the member was a voter in the old cluster.
     pub is_voter: bool,
 }
 
 impl Store {
-    /// Opens the data directory at `path`, of a member whose cluster has permanently lost its majority. Nothing
-    /// is changed before [`ClusterRecovery::recover`].
+    /// Prepares to recover a cluster that has permanently lost its majority. `path` is the data directory of
+    /// a surviving member. Nothing is changed until you call [`ClusterRecovery::recover`].
     ///
     /// If several members are left, choose the one with the greatest [`index`](ClusterRecovery::index). Empty
     /// the directories of the others and let them join again.
     ///
     /// # Errors
     ///
-    /// [`Error::NothingToRecover`] if the cluster has only one member, or if this member has never got data
-    /// from its cluster. Otherwise those of [`Store::open`].
+    /// [`Error::NothingToRecover`] if the cluster has only one member, or if this member has never received
+    /// data from its cluster. Otherwise the errors of [`Store::open`].
     ///
     /// ```no_run
     /// use spinney::Store;
@@ -102,16 +104,16 @@ impl ClusterRecovery {
         }
     }
 
-    /// Returns the addresses that the cluster has for this member.
+    /// Returns this member's peer addresses, as recorded in the cluster's membership.
     #[cfg(feature = "cli")]
     pub(crate) fn peer_addresses(&self) -> Vec<String> {
         let own = self.directory.membership().contacts.get(&self.member);
         own.map(|own| own.peer_addresses.clone()).unwrap_or_default()
     }
 
-    /// Turns the directory into that of a new cluster with one member. Lost members that return are rejected,
-    /// because the cluster has a new id. The index jumps beyond all that clients have seen: see
-    /// [`RESTORE_INDEX_JUMP`](crate::RESTORE_INDEX_JUMP).
+    /// Rewrites the data directory, so that this member is the only member of a new cluster. The old members
+    /// are rejected if they return, because the cluster id changes. The index jumps beyond any that clients
+    /// have seen: see [`RESTORE_INDEX_JUMP`](crate::RESTORE_INDEX_JUMP).
     ///
     /// Open the directory as before. With [`Builder::listen`](crate::Builder), other members can join,
     /// including lost ones whose directories were emptied.
@@ -144,7 +146,7 @@ impl fmt::Debug for ClusterRecovery {
 ///
 /// # Errors
 ///
-/// Those of [`Store::recover_cluster`].
+/// The errors of [`Store::recover_cluster`].
 pub fn recover_cluster_on(disk: Arc<dyn Disk>) -> Result<ClusterRecovery, Error> {
     Ok(ClusterRecovery::new(engine::RecoverableDirectory::read_from(disk)?))
 }

@@ -1,4 +1,5 @@
-//! [`Service`]: state that a layer above keeps in a store, such as the thread that renews leases.
+//! [`Service`]: lets a higher layer attach its state to a store, as `locks` does with the thread that renews
+//! leases.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -8,35 +9,39 @@ use parking_lot::Mutex;
 use super::Store;
 use crate::error::Error;
 
-/// State that all handles of a store share. It starts on first use, and is dropped after the engine has closed.
+/// State that a higher layer attaches to a store, such as the thread that renews leases. All handles of the
+/// store share it. A service starts on first use, and is dropped after the engine has closed.
 pub(crate) trait Service: Any + Send + Sync {
-    /// Submits the last writes. [`Store::close`] calls this before it closes the engine.
+    /// Gives the service a chance to submit its last writes, such as releasing locks. [`Store::close`] calls
+    /// this before it closes the engine.
     fn close(&self);
 }
 
 /// Services of one store, at most one of each type.
 #[derive(Default)]
-pub(super) struct Services(Mutex<State>);
+pub(super) struct Services(Mutex<ServiceRegistry>);
 
 #[derive(Default)]
-struct State {
+struct ServiceRegistry {
     running: Vec<Arc<dyn Service>>,
     is_closed: bool,
 }
 
 impl Services {
-    /// Closes all services, also those that start later.
+    /// Closes all running services. A service that starts after this call is closed at once.
     pub(super) fn close(&self) {
         let mut state = self.0.lock();
         state.is_closed = true;
         let running = state.running.clone();
-        // A service wakes tasks, which may use the store.
+        // Unlock first: closing a service wakes tasks, which may call the store and need this lock.
         drop(state);
-        running.iter().for_each(|service| service.close());
+        for service in &running {
+            service.close();
+        }
     }
 }
 
-impl State {
+impl ServiceRegistry {
     fn find<S: Service>(&self) -> Option<Arc<S>> {
         self.running
             .iter()
@@ -45,7 +50,8 @@ impl State {
 }
 
 impl Store {
-    /// Returns the service of type `S`. The first call runs `start`, which must not ask for a service.
+    /// Returns the store's service of type `S`, and creates it with `start` on the first call. `start` runs
+    /// while the list of services is locked, so it would deadlock if it asked for a service itself.
     pub(crate) fn service<S: Service>(
         &self,
         start: impl FnOnce() -> Result<S, Error>,

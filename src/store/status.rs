@@ -20,7 +20,7 @@ use crate::state::watch::WatchStats;
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Status {
-    /// Id of the cluster. A store without a cluster has an id of its own.
+    /// Id of the cluster. A standalone store counts as a cluster of one, so it also has an id.
     #[serde(serialize_with = "as_text")]
     pub cluster: ClusterId,
     /// Id of this member.
@@ -28,7 +28,7 @@ pub struct Status {
     pub member: MemberId,
     /// Index of the newest change.
     pub index: Index,
-    /// Number of files.
+    /// Number of files in the tree, that is, keys that hold a value.
     pub files: usize,
     /// Number of nodes with a TTL.
     pub timers: usize,
@@ -36,7 +36,7 @@ pub struct Status {
     pub tree_bytes: usize,
     /// Statistics of the watches.
     pub watches: WatchStats,
-    /// Number of submitted writes that are waiting.
+    /// Number of writes that were submitted but have not completed.
     pub waiting: usize,
     /// Status of the log; `None` for an in-memory store.
     pub log: Option<LogStatus>,
@@ -44,16 +44,16 @@ pub struct Status {
     #[cfg(feature = "connect")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<super::MirrorStatus>,
-    /// Current problems, as texts for people. For a member of a cluster, this includes a missing leader,
-    /// members that are unreachable or far behind, a slow or full disk, and a clock that differs from the
-    /// leader's by a second or more.
+    /// Current problems, as human-readable messages. For a member of a cluster, this includes a missing
+    /// leader, members that are unreachable or far behind, a slow or full disk, and a clock that differs from
+    /// the leader's by a second or more.
     pub problems: Vec<String>,
-    /// Settings that an administrator should change although the store works, as texts. Example: other users
-    /// can read the data directory.
+    /// Messages about things that an administrator should fix although the store works: for example, that
+    /// other users can read the data directory.
     pub warnings: Vec<String>,
 }
 
-/// Serializes an id as its text, because not all formats and readers have such large numbers.
+/// Serializes an id as a string, because some formats and parsers cannot represent such large integers.
 pub(super) fn as_text<S: serde::Serializer>(
     id: &impl std::fmt::Display,
     serializer: S,
@@ -65,7 +65,8 @@ pub(super) fn as_text<S: serde::Serializer>(
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct LogStatus {
-    /// Size on disk in bytes, without snapshots and spare segments.
+    /// Size of the log on disk in bytes, not counting snapshots and spare log files that are kept for later
+    /// use.
     pub bytes: u64,
     /// Position of the last entry that was applied.
     pub applied: LogIndex,
@@ -77,13 +78,18 @@ pub struct LogStatus {
 
 impl Status {
     pub(super) fn of(engine: &Engine) -> Self {
-        let Identity { cluster, member: id } = engine.identity();
+        let Identity { cluster, member } = engine.identity();
         let (log, problems) = engine.log_status();
+
         let tree = engine.tree();
-        let (index, files, timers, tree_bytes) =
-            (tree.index(), tree.file_count(), tree.timer_count(), tree.bytes());
+        let index = tree.index();
+        let files = tree.file_count();
+        let timers = tree.timer_count();
+        let tree_bytes = tree.bytes();
         drop(tree);
-        let (watches, waiting) = (engine.state().watch_stats(), engine.pending_requests());
+
+        let watches = engine.state().watch_stats();
+        let waiting = engine.pending_requests();
         let warnings = engine.warning().map(str::to_owned).into_iter().collect();
         let log = log.map(|status| LogStatus {
             bytes: status.bytes,
@@ -93,7 +99,7 @@ impl Status {
         });
         Self {
             cluster,
-            member: id,
+            member,
             index,
             files,
             timers,

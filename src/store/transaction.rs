@@ -36,9 +36,10 @@ use crate::state::tree::{
 #[must_use = "call `commit` or `submit`, or await it"]
 pub struct Transaction<'a> {
     store: &'a Store,
-    /// The request so far, or its first error.
+    /// The conditions and operations added so far, or the first error, which is reported when the transaction
+    /// runs.
     command: Result<TransactionCommand, Error>,
-    /// Minimum index after the last operation, if one was set.
+    /// If set, the store's index is raised to at least this value after the last operation.
     advance_to: Option<Index>,
     note: Option<String>,
 }
@@ -65,7 +66,8 @@ impl<'a> CheckBuilder<'a> {
         self.expect(Expect::Value(value(expected)))
     }
 
-    /// Requires that the node's `modified` index is this one. It is 0 for a missing node and for the root.
+    /// Requires that the node was last modified at `index`. A missing node and the root count as modified at
+    /// 0.
     pub fn at(self, index: impl Into<Index>) -> Transaction<'a> {
         self.expect(Expect::Index(index.into()))
     }
@@ -92,7 +94,8 @@ impl<'a> CheckBuilder<'a> {
 }
 
 impl Store {
-    /// Checks that this store has all the nodes that [`Transaction::check_unchanged`] counts in `dir`.
+    /// Checks that [`Transaction::check_unchanged`] can be used for `dir`. That condition counts the nodes in
+    /// `dir`, so it fails on a mirror that lacks some of them. No mirror receives everything below the root.
     pub(crate) fn check_countable(&self, dir: &Key) -> Result<(), Error> {
         if dir.is_root() && self.engine().is_mirror() {
             let reason =
@@ -116,9 +119,9 @@ impl<'a> Transaction<'a> {
     /// Requires that nothing at or below `dir` has changed since `view`. The directory can be missing in the
     /// view; then it must still be missing.
     ///
-    /// A new TTL of a directory does not count as a change. That of a file does, and a mirror does not see it: take
-    /// its view from [`Store::latest`] if `dir` has leased keys. In a cluster, all members must support this: see
-    /// [`Error::NotUpgraded`].
+    /// Renewing the TTL of a file counts as a change, while a new TTL on a directory does not. A mirror does
+    /// not receive renewals, so take the view from [`Store::latest`] there if `dir` contains keys of locks or
+    /// leases. In a cluster, all members must support this condition: see [`Error::NotUpgraded`].
     ///
     /// ```
     /// use spinney::Error;
@@ -135,10 +138,15 @@ impl<'a> Transaction<'a> {
     /// # Ok::<(), Error>(())
     /// ```
     pub fn check_unchanged(self, dir: impl AsRef<str>, view: &View) -> Self {
-        let key = match parse(dir.as_ref()).and_then(|key| self.store.check_countable(&key).map(|()| key)) {
+        let key = match parse(dir.as_ref()) {
             Ok(key) => key,
             Err(error) => return self.fail(error),
         };
+        if let Err(error) = self.store.check_countable(&key) {
+            return self.fail(error);
+        }
+
+        // A write shows as a newer index, but a delete shows only as a smaller number of nodes.
         let node = find(view.root(), &key, view.index()).ok();
         let (_, nodes) = node.map_or_else(Default::default, newest_and_count);
         self.check(dir).expect(Expect::Unchanged { since: view.index(), nodes })
@@ -149,7 +157,7 @@ impl<'a> Transaction<'a> {
         self.put(key, |put| put.value(value))
     }
 
-    /// Writes a node with options, as [`Store::put`] does. `options` sets them.
+    /// Writes a node with options, as [`Store::put`] does. The closure `options` configures the write.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -167,7 +175,7 @@ impl<'a> Transaction<'a> {
         self.remove(key, |delete| delete)
     }
 
-    /// Deletes a node with options, as [`Store::remove`] does. `options` sets them.
+    /// Deletes a node with options, as [`Store::remove`] does. The closure `options` configures the delete.
     pub fn remove(self, key: impl AsRef<str>, options: impl FnOnce(Delete<'a>) -> Delete<'a>) -> Self {
         let delete = options(Delete::new(self.store, key.as_ref()));
         self.operation(delete.operation())
@@ -178,8 +186,10 @@ impl<'a> Transaction<'a> {
     ///
     /// - New keys that are created in order sort after the imported ones.
     /// - A watcher that has seen all changes of the other store can continue here. A watcher that has missed
-    ///   some gets a [`Resync`](crate::Resync), and so do all if this store's index is the greater one.
-    /// - The history of watchers ends here in any case. The [edits](Store::edits) stay.
+    ///   some receives a [`Resync`](crate::Resync). If this store's index is already greater than `index`,
+    ///   all of these watchers receive one.
+    /// - In either case, watches can no longer replay changes from before this point. The
+    ///   [edits](Store::edits) are kept.
     ///
     /// In a cluster, all members must support this: see [`Error::NotUpgraded`].
     ///
@@ -199,14 +209,16 @@ impl<'a> Transaction<'a> {
         self
     }
 
-    /// Adds a note, which [`Store::edits`] shows with the changes. It has at most
-    /// [`NOTE_BYTES_MAX`](crate::NOTE_BYTES_MAX) bytes, and an empty one counts as none.
+    /// Adds a note, like a commit message, which [`Store::edits`] shows with the changes. It is limited to
+    /// [`NOTE_BYTES_MAX`](crate::NOTE_BYTES_MAX) bytes, and an empty note is the same as none.
     ///
     /// In a cluster, all members must support this: see [`Error::NotUpgraded`].
     pub fn note(mut self, note: impl Into<String>) -> Self {
         let note = note.into();
-        self.command = self.command.and_then(|command| self.store.limits().note(&note).map(|()| command));
-        self.note = Some(note).filter(|note| !note.is_empty());
+        if let Err(error) = self.store.limits().note(&note) {
+            return self.fail(error);
+        }
+        self.note = if note.is_empty() { None } else { Some(note) };
         self
     }
 
@@ -223,22 +235,27 @@ impl<'a> Transaction<'a> {
     ///
     /// # Errors
     ///
-    /// [`Error::CompareFailed`] if a condition does not hold. The first error of an operation.
-    /// [`Error::TooLarge`] if the transaction exceeds
-    /// [`Builder::transaction_bytes`](crate::Builder::transaction_bytes).
+    /// - [`Error::CompareFailed`] if a condition does not hold.
+    /// - The error of the first operation that fails.
+    /// - [`Error::TooLarge`] if the transaction exceeds
+    ///   [`Builder::transaction_bytes`](crate::Builder::transaction_bytes).
     pub fn commit(self) -> Result<Vec<Arc<Change>>, Error> {
-        self.run(|store, command| store.engine().write(command).map(FromWriteResult::from_write_result))
+        let store = self.store;
+        store.engine().write(self.into_command()?).map(FromWriteResult::from_write_result)
     }
 
     /// Submits the transaction and returns at once. See [`Put::submit`].
     pub fn submit(self) -> Pending<Vec<Arc<Change>>> {
-        self.run(|store, command| Ok(store.engine().submit(command)))
-            .unwrap_or_else(|error| Pending::ready(Err(error)))
+        let store = self.store;
+        match self.into_command() {
+            Ok(command) => store.engine().submit(command),
+            Err(error) => Pending::ready(Err(error)),
+        }
     }
 
     /// Checks the transaction without writing: returns the error that [`commit`](Transaction::commit) would
-    /// return now, from a condition, an operation or a [guard](Store::guard). An editor can use it to show a problem
-    /// before anything is written.
+    /// return now, from a condition, an operation or a [guard](Store::guard). An editor can use it to show a
+    /// problem before anything is written.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -252,24 +269,29 @@ impl<'a> Transaction<'a> {
         check(store, self.into_command())
     }
 
-    /// Does the same as [`Transaction::dry_run`] for operations that several transactions will apply, so their
-    /// size has no limit.
+    /// Like [`Transaction::dry_run`], but without the limit on the size of a transaction. This is for
+    /// operations that will later be split over several transactions.
     #[cfg(feature = "http")]
     pub(crate) fn dry_run_of_any_size(self) -> Waiter<()> {
         check(self.store.clone(), self.command.map(Command::Transaction))
     }
 
-    /// Returns the command for [`Engine::submit_prepared`](crate::engine::Engine::submit_prepared).
+    /// Converts the transaction to a command for the engine. Fails if one of its parts was invalid, or if it
+    /// is too large.
     pub(crate) fn into_command(self) -> Result<Command, Error> {
-        self.run(|_, command| Ok(command))
+        let signature = Signature { author: None, note: self.note };
+        let command = Signed { transaction: self.command?, advance_to: self.advance_to, signature }.into();
+        self.store.limits().transaction(&command)?;
+        Ok(command)
     }
 
-    /// Returns the current view, and the root that the operations so far would leave there. Conditions are ignored.
+    /// Applies the operations added so far to a copy of the tree, ignoring the transaction's conditions.
+    /// Returns a view of the tree before the operations, and the root directory after them.
     pub(crate) fn preview_operations(&self) -> Result<(View, Node), Error> {
         let engine = self.store.engine();
         let operations = match &self.command {
             Ok(command) => command.operations.clone(),
-            // `fail` keeps the first error.
+            // The transaction keeps its error and reports it when it runs, so it need not be returned here.
             Err(_) => Vec::new(),
         };
         let preview =
@@ -277,7 +299,7 @@ impl<'a> Transaction<'a> {
         Ok((View::new(preview.before, preview.index, self.store.now()), preview.after))
     }
 
-    /// Lets the transaction fail with `error`, unless it has an error already.
+    /// Makes the transaction fail with `error` when it runs. An earlier error takes precedence.
     pub(crate) fn fail(mut self, error: Error) -> Self {
         self.command = self.command.and(Err(error));
         self
@@ -286,16 +308,10 @@ impl<'a> Transaction<'a> {
     pub(crate) fn store(&self) -> &'a Store {
         self.store
     }
-
-    fn run<T>(self, run: impl FnOnce(&Store, Command) -> Result<T, Error>) -> Result<T, Error> {
-        let signature = Signature { author: None, note: self.note };
-        let command = Signed { transaction: self.command?, advance_to: self.advance_to, signature }.into();
-        self.store.limits().transaction(&command)?;
-        run(self.store, command)
-    }
 }
 
-/// Awaiting calls [`submit`](Transaction::submit). From then on, dropping the future does not cancel the write.
+/// Awaiting calls [`submit`](Transaction::submit). From then on, dropping the future does not cancel the
+/// write.
 impl IntoFuture for Transaction<'_> {
     type Output = Result<Vec<Arc<Change>>, Error>;
     type IntoFuture = Pending<Vec<Arc<Change>>>;
@@ -305,7 +321,7 @@ impl IntoFuture for Transaction<'_> {
     }
 }
 
-/// Shows the keys, but no values: [`Transaction::write`] adds those of secrets.
+/// Shows the keys but not the values, because values added by [`Transaction::write`] can be secrets.
 impl fmt::Debug for Transaction<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("Transaction");
@@ -326,7 +342,7 @@ impl fmt::Debug for Transaction<'_> {
     }
 }
 
-/// Returns the error that `command` would have now.
+/// Catches up with the cluster, and then checks whether `command` would succeed, without writing it.
 fn check(store: Store, command: Result<Command, Error>) -> Waiter<()> {
     Waiter::new(async move {
         let command = command?;

@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use crate::base::model::ids::Index;
 use crate::state::tree::Value;
 
-/// Type that can be written as the value of a file. Text and bytes are written unchanged, and numbers,
-/// booleans, addresses, durations and indexes as text, as [`Node::deserialize`](crate::Node::deserialize) reads
-/// them.
+/// Type that can be written as the value of a file. Text and bytes are stored unchanged. Numbers, booleans,
+/// addresses, durations and indexes are stored as text, in the form that
+/// [`Node::deserialize`](crate::Node::deserialize) reads.
 ///
 /// ```
 /// # use std::time::Duration;

@@ -11,10 +11,10 @@ use crate::base::node::Node;
 use crate::engine::mirror::protocol::Prefixes;
 use crate::error::Error;
 
-/// All keys at one index, from [`Store::view`](super::Store::view). Later writes do not change a view, and
-/// cloning it is cheap.
+/// Consistent, read-only picture of all keys at one index, from [`Store::view`](super::Store::view). Later
+/// writes do not change a view, and cloning it is cheap.
 ///
-/// A watch that starts at the index after the view's gets exactly the changes that follow.
+/// A watch that starts at `view.index().next()` receives exactly the changes that the view does not contain.
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
@@ -32,7 +32,8 @@ pub struct View {
     root: Node,
     index: Index,
     time: Timestamp,
-    /// Prefixes, in the view of a mirror.
+    /// If the view comes from a mirror, the parts of the tree that the mirror copies. Reading any other key
+    /// is an error.
     #[cfg(feature = "connect")]
     prefixes: Option<Arc<Prefixes>>,
 }
@@ -45,8 +46,8 @@ pub enum Difference {
     Added(Node),
     /// The node exists only in the earlier view.
     Removed(Node),
-    /// The node has changed: the value, index or deadline of a file, the deadline of a directory, or its
-    /// type.
+    /// The node exists in both views, but differs: a file in its value, index or deadline, a directory in its
+    /// deadline, or because a file became a directory or the reverse.
     Changed {
         /// Node in the earlier view.
         before: Node,
@@ -77,7 +78,7 @@ impl View {
     }
 
     #[cfg(feature = "connect")]
-    pub(super) fn within(self, prefixes: Option<Arc<Prefixes>>) -> Self {
+    pub(super) fn with_prefixes(self, prefixes: Option<Arc<Prefixes>>) -> Self {
         Self { prefixes, ..self }
     }
 
@@ -87,14 +88,14 @@ impl View {
         self.index
     }
 
-    /// Log time of the newest entry in the view.
+    /// Timestamp of the newest log entry in the view, on the clock of [`Store::now`](super::Store::now).
     #[must_use]
     pub fn time(&self) -> Timestamp {
         self.time
     }
 
-    /// Root directory with everything below it. On a mirror, the directories above the prefixes have only the mirrored
-    /// children.
+    /// Returns the root directory with everything below it. On a mirror, the tree contains only the mirrored
+    /// prefixes and the directories that lead to them.
     #[must_use]
     pub fn root(&self) -> &Node {
         &self.root
@@ -104,19 +105,22 @@ impl View {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::get`](super::Store::get).
+    /// The errors of [`Store::get`](super::Store::get).
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
         let path = canonical(key.as_ref())?;
         #[cfg(feature = "connect")]
-        self.prefixes.iter().try_for_each(|prefixes| prefixes.check(&path))?;
+        if let Some(prefixes) = &self.prefixes {
+            prefixes.check(&path)?;
+        }
         Ok(crate::state::tree::find(&self.root, &path, self.index)?.clone())
     }
 
-    /// Returns the children of the directory at `key`, sorted by name and without hidden ones.
+    /// Returns the children of the directory at `key`, sorted by name. Hidden children, whose names start
+    /// with `_`, are left out.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::list`](super::Store::list).
+    /// The errors of [`Store::list`](super::Store::list).
     pub fn list(&self, key: impl AsRef<str>) -> Result<Vec<Node>, Error> {
         let node = self.get(key)?;
         if !node.is_dir() {
@@ -144,34 +148,34 @@ impl View {
     #[must_use]
     pub fn diff(&self, later: &Self) -> Vec<Difference> {
         let mut differences = Vec::new();
-        below(Some(&self.root), Some(&later.root), &mut differences);
+        compare_children(Some(&self.root), Some(&later.root), &mut differences);
         differences
     }
 }
 
-/// Adds the difference between two nodes with the same key, and the differences below them.
+/// Compares two versions of a node and of everything below it, and appends the results to `differences`.
+/// `None` stands for a node that does not exist.
 fn compare(before: Option<&Node>, after: Option<&Node>, differences: &mut Vec<Difference>) {
-    let difference = match (before, after) {
+    match (before, after) {
+        // Both views share this subtree, so nothing below it can differ.
         (Some(before), Some(after)) if before.is_same(after) => return,
-        (Some(before), Some(after)) => (!looks_same(before, after)).then(|| Difference::Changed {
-            before: before.without_children(),
-            after: after.without_children(),
-        }),
-        (Some(before), None) => Some(Difference::Removed(before.without_children())),
-        (None, Some(after)) => Some(Difference::Added(after.without_children())),
-        (None, None) => None,
-    };
-    differences.extend(difference);
-    below(before, after, differences);
+        (Some(before), Some(after)) => {
+            let before = before.without_children();
+            let after = after.without_children();
+            if before != after {
+                differences.push(Difference::Changed { before, after });
+            }
+        }
+        (Some(before), None) => differences.push(Difference::Removed(before.without_children())),
+        (None, Some(after)) => differences.push(Difference::Added(after.without_children())),
+        (None, None) => {}
+    }
+    compare_children(before, after, differences);
 }
 
-/// Whether the nodes are equal except for their children.
-fn looks_same(before: &Node, after: &Node) -> bool {
-    before.without_children() == after.without_children()
-}
-
-/// Compares the children. The recursion is limited by `KEY_PARTS_MAX`.
-fn below(before: Option<&Node>, after: Option<&Node>, differences: &mut Vec<Difference>) {
+/// Compares the children of two versions of a node. The depth of the recursion is bounded, because a key
+/// consists of at most `KEY_PARTS_MAX` parts.
+fn compare_children(before: Option<&Node>, after: Option<&Node>, differences: &mut Vec<Difference>) {
     match (before.and_then(Node::entries), after.and_then(Node::entries)) {
         (Some(before), Some(after)) => {
             for (before, after) in before.differences(after) {

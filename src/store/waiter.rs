@@ -34,27 +34,28 @@ use crate::error::Error;
 pub struct Waiter<T>(Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>);
 
 impl<T> Waiter<T> {
-    /// Wraps `call`. It must not block, because it may run on a thread of an async runtime. When it is
-    /// dropped, it must undo what it has begun.
+    /// Wraps the future `call`. The future must not block, because it may run on a thread of an async
+    /// runtime. If it is dropped before it completes, it must clean up what it has begun.
     pub(crate) fn new(call: impl Future<Output = Result<T, Error>> + Send + 'static) -> Self {
         Self(Box::pin(call))
     }
 
-    /// Waits for the result.
+    /// Blocks this thread until the call completes, and returns its result.
     ///
     /// # Errors
     ///
-    /// Those of the call.
+    /// The errors of the method that returned this waiter.
     pub fn wait(self) -> Result<T, Error> {
         let mut call = self.0;
         block_on(|context| call.as_mut().poll(context))
     }
 
-    /// Waits for the result, but no longer than `limit`. Then the call is cancelled, and `None` returned.
+    /// Blocks this thread until the call completes. If that takes longer than `limit`, cancels the call and
+    /// returns `Ok(None)`.
     ///
     /// # Errors
     ///
-    /// Those of the call.
+    /// The errors of the method that returned this waiter.
     pub fn wait_timeout(self, limit: Duration) -> Result<Option<T>, Error> {
         let mut call = self.0;
         block_for(limit, |context| call.as_mut().poll(context)).transpose()
@@ -66,7 +67,7 @@ pub(crate) fn block_on<T>(poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
     block_until(None, poll).expect("without a deadline, only a result ends the wait")
 }
 
-/// Polls on this thread until there is a result, but no longer than `limit`.
+/// Polls on this thread until there is a result. Returns `None` if there is none within `limit`.
 pub(crate) fn block_for<T>(limit: Duration, poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
     block_until(Some(Clock::deadline(limit)), poll)
 }
@@ -87,7 +88,7 @@ fn block_until<T>(deadline: Option<Instant>, mut poll: impl FnMut(&mut Context<'
     }
 }
 
-/// Waker of a thread.
+/// Waker that unparks a thread.
 pub(crate) struct Unpark(pub(crate) Thread);
 
 impl Wake for Unpark {

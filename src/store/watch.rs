@@ -47,17 +47,18 @@ impl<'a> WatchBuilder<'a> {
         self.set(|request| request.recursive = true)
     }
 
-    /// Includes hidden nodes: those with a part of their path below the key that starts with `_`. Default:
-    /// not included.
+    /// Also reports changes of hidden nodes. A node is hidden if a part of its path below the watched key
+    /// starts with `_`. Default: they are not reported.
     pub fn hidden(self) -> Self {
         self.set(|request| request.hidden = true)
     }
 
     /// Index of the first change to deliver. Default: changes from now on.
     ///
-    /// Past changes come from the history. If it does not reach back far enough, the first event is a
-    /// [`Resync`](crate::Resync). It comes a moment after the start, so wait for it with
-    /// [`recv`](Watch::recv) instead of [`try_recv`](Watch::try_recv).
+    /// Past changes come from the store's history of recent changes. If the history does not reach back far
+    /// enough, the first event is a [`Resync`](crate::Resync) with the current content. That event arrives a
+    /// moment after the watch starts, so wait for it with [`recv`](Watch::recv) instead of
+    /// [`try_recv`](Watch::try_recv).
     pub fn since(self, index: impl Into<Index>) -> Self {
         let index = index.into();
         self.set(|request| request.since = Some(index))
@@ -65,8 +66,8 @@ impl<'a> WatchBuilder<'a> {
 
     /// Size of the watch's buffer in events, from 1 to 65,536. Default: 128. Its memory is allocated at once.
     ///
-    /// If the buffer is full, later events come from the history, so none is lost while the history has them.
-    /// Writers never wait.
+    /// Writers never wait for a watch. If its buffer is full, the watch later catches up from the store's
+    /// history of recent changes, so it loses no event that the history still contains.
     pub fn buffer(self, events: usize) -> Self {
         self.set(|request| request.capacity = events.clamp(1, BUFFER_MAX))
     }
@@ -75,7 +76,8 @@ impl<'a> WatchBuilder<'a> {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`] if the key is invalid. [`Error::NotMirrored`] if a mirror lacks it.
+    /// [`Error::InvalidKey`] if the key is invalid. [`Error::NotMirrored`] if this store is a mirror, and the
+    /// key is outside its prefixes.
     pub fn start(self) -> Result<Watch, Error> {
         let request = self.request?;
         self.store.engine().check_mirrored(&request.key)?;

@@ -36,13 +36,20 @@ impl WeakStore {
         self.handle.upgrade().map(Store)
     }
 
-    /// Returns a handle for a background thread of the store itself. Dropping the last other handle closes the
-    /// store even if this one is in use. Then its reads still work, and writes fail with
-    /// [`Error::Closed`](crate::Error::Closed). Such a handle cannot start a lease.
+    /// Returns a handle for one of the store's own background threads, or `None` if the store is gone.
+    ///
+    /// This handle does not keep the store open. After the program has dropped its last handle, reads through
+    /// this one still work, but writes fail with [`Error::Closed`](crate::Error::Closed). It cannot be used
+    /// to start a lease.
     pub(crate) fn upgrade_in_background(&self) -> Option<Store> {
         let engine = self.engine.upgrade()?.as_ref().clone();
-        let (services, election_timeout) = (Services::default(), Duration::ZERO);
-        Some(Store(Arc::new(Handle { engine, services, election_timeout, background: None })))
+        let handle = Handle {
+            engine,
+            services: Services::default(),
+            election_timeout: Duration::ZERO,
+            background: None,
+        };
+        Some(Store(Arc::new(handle)))
     }
 }
 

@@ -1,4 +1,10 @@
-//! Operations that turn the current content of a directory into an earlier one.
+//! Builds the transaction that turns the current content of a directory into an earlier one.
+//!
+//! The current tree and the wanted tree are walked side by side. *Leased* keys, which a process keeps alive
+//! for a lock, a lease or a registration, are left alone.
+//!
+//! In etcd's v3 API, a key can hold a value and also have keys below it. The tree then stores it as a
+//! directory, with the value in a hidden file named [`OWN_VALUE`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,95 +17,138 @@ use crate::engine::OWN_DIRECTORY;
 use crate::state::tree::v3::OWN_VALUE;
 use crate::store::Transaction;
 
-/// Maximum difference between equal deadlines. A revert restores a TTL, which counts from its own time.
+/// Two deadlines count as equal if they differ by at most this much. A revert cannot restore a deadline
+/// exactly: it writes the remaining TTL, which starts to run only when the write is applied.
 const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// Transaction of a revert, while it is built.
+/// Collects the writes and deletes that restore a directory's earlier content into one transaction.
 pub(super) struct Revert<'a> {
     pub(super) transaction: Transaction<'a>,
     pub(super) now: Timestamp,
-    /// Whether the transaction requires that the directory is unchanged. Otherwise a leased key can appear before it
-    /// is applied, so it deletes no directory recursively.
+    /// Whether the transaction fails if the directory has changed since it was read. If not, it must avoid
+    /// recursive deletes, because they could remove a key that a lock or lease has created in the meantime.
     pub(super) is_strict: bool,
-    /// Whether the earlier content has its files with a TTL. Otherwise the current ones stay.
+    /// Whether files with a TTL are restored. False if the record of the earlier content lacks such files, in
+    /// which case the current ones are kept.
     pub(super) restores_ttls: bool,
     pub(super) has_changes: bool,
 }
 
-/// Work that is left. A key can have a thousand parts, which is too deep for recursion.
-enum Step<'a> {
+/// Pending work in the walk over the tree. The walk uses an explicit stack, because a key can consist of a
+/// thousand parts, which is too deep for recursion.
+enum RevertStep<'a> {
     Restore { current: Option<&'a Node>, wanted: Option<&'a Node> },
     Delete { node: &'a Node, is_recursive: bool },
 }
 
 impl Revert<'_> {
-    /// Adds the operations that turn the node `current` into `wanted`, except for leased keys.
+    /// Adds the operations that turn the node `current` into `wanted`. `None` stands for a node that does not
+    /// exist. Keys that belong to locks or leases are left alone.
     pub(super) fn restore(mut self, current: Option<&Node>, wanted: Option<&Node>) -> Self {
-        let mut stack = vec![Step::Restore { current, wanted }];
+        let mut stack = vec![RevertStep::Restore { current, wanted }];
         while let Some(step) = stack.pop() {
-            let below = stack.len();
+            let first_new = stack.len();
             self = match step {
-                Step::Restore { current, wanted } => self.restore_node(current, wanted, &mut stack),
-                Step::Delete { node, is_recursive } => self.delete(node, is_recursive),
+                RevertStep::Restore { current, wanted } => self.restore_node(current, wanted, &mut stack),
+                RevertStep::Delete { node, is_recursive } => self.delete(node, is_recursive),
             };
-            stack[below..].reverse();
+            // Reverse the new steps, so that they are popped in the order in which they were added.
+            stack[first_new..].reverse();
         }
         self
     }
 
-    /// Restores one node, and adds the steps that follow from it to `next`, in their order.
+    /// Adds the operations for one node, without descending into it. The remaining work, such as restoring
+    /// its children, is appended to `next` in the order in which it must run.
     fn restore_node<'n>(
         mut self,
         current: Option<&'n Node>,
         wanted: Option<&'n Node>,
-        next: &mut Vec<Step<'n>>,
+        next: &mut Vec<RevertStep<'n>>,
     ) -> Self {
-        let is_unknown = |node: &Node| !self.restores_ttls && !node.is_dir() && node.deadline().is_some();
-        let is_kept = |node| {
-            (is_leased(node) && !was_permanent(node, wanted)) || (is_unknown(node) && wanted.is_none())
-        };
-        if current.is_some_and(is_kept) {
-            // The earlier keys below a leased v3 key are not left out silently: the tree refuses them, and names it.
-            let earlier =
-                wanted.filter(|_| current.and_then(Node::lease).is_some()).into_iter().flat_map(children);
-            let below = earlier.filter(|child| child.name() != OWN_VALUE);
-            next.extend(below.map(|child| Step::Restore { current: None, wanted: Some(child) }));
+        if let Some(node) = current
+            && self.must_keep(node, wanted)
+        {
+            // A key with a v3 lease may have replaced a directory. Try to restore that directory's children
+            // anyway, so that the revert fails with an error that names the key, and does not skip them silently.
+            if node.lease().is_some()
+                && let Some(wanted) = wanted
+            {
+                for child in children(wanted).filter(|child| child.name() != OWN_VALUE) {
+                    next.push(RevertStep::Restore { current: None, wanted: Some(child) });
+                }
+            }
             return self;
         }
+
+        // Do not bring back a node that has expired by now, or that existed only for a lock or a lease.
         let wanted = wanted.filter(|wanted| {
             let stays_dir = wanted.is_dir() && current.is_some_and(Node::is_dir);
             wanted.ttl_at(self.now) != Some(Duration::ZERO) && (stays_dir || !has_only_leased_keys(wanted))
         });
-        if let Some(node) = current.filter(|node| Some(node.is_dir()) != wanted.map(Node::is_dir)) {
-            // The leased keys below the node stay, and so do the directories above those.
-            let stays = node.descendants_with_hidden().any(|node| is_leased(node) || is_unknown(node));
-            let is_recursive = self.is_strict && !stays;
-            if !is_recursive {
-                // A v3 key that has got keys below it is now a file in the directory.
-                let moved = |child: &Node| wanted.filter(|_| stays && child.name() == OWN_VALUE);
-                next.extend(
-                    children(node).map(|child| Step::Restore { current: Some(child), wanted: moved(child) }),
-                );
-            }
-            if let Some(file) = wanted.filter(|_| lacks_own_value(node)) {
-                self = self.put(&format!("{}/{OWN_VALUE}", node.key()), file, false);
-            }
-            if !stays {
-                next.extend([Step::Delete { node, is_recursive }, Step::Restore { current: None, wanted }]);
-            }
-            return self;
+
+        if let Some(node) = current
+            && wanted.is_none_or(|wanted| wanted.is_dir() != node.is_dir())
+        {
+            return self.remove_or_replace(node, wanted, next);
         }
+
         let Some(wanted) = wanted else { return self };
         if current.is_none_or(|node| node.value() != wanted.value() || !has_equal_deadline(node, wanted)) {
             self = self.put(current.unwrap_or(wanted).key(), wanted, current.is_some());
         }
+
+        // Visit the children of both versions, except for the directory with the store's internal data.
         let keys: BTreeSet<&Key> =
             current.into_iter().chain([wanted]).flat_map(children).map(Node::key).collect();
-        next.extend(keys.into_iter().filter(|key| **key != OWN_DIRECTORY).map(|key| Step::Restore {
+        next.extend(keys.into_iter().filter(|key| **key != OWN_DIRECTORY).map(|key| RevertStep::Restore {
             current: current.and_then(|node| node.child(key.name())),
             wanted: wanted.child(key.name()),
         }));
         self
+    }
+
+    /// Deletes `node`, because it did not exist earlier, or because `wanted` is of the other kind (file or
+    /// directory) and takes its place. The remaining work is appended to `next`.
+    fn remove_or_replace<'n>(
+        mut self,
+        node: &'n Node,
+        wanted: Option<&'n Node>,
+        next: &mut Vec<RevertStep<'n>>,
+    ) -> Self {
+        // A directory must stay if it contains keys that the revert leaves alone.
+        let stays = node.descendants_with_hidden().any(|node| is_leased(node) || self.is_unrecorded(node));
+        let is_recursive = self.is_strict && !stays;
+        if !is_recursive {
+            for child in children(node) {
+                // If a v3 key has become a directory that must stay, restore its value in the hidden file.
+                let wanted = if stays && child.name() == OWN_VALUE { wanted } else { None };
+                next.push(RevertStep::Restore { current: Some(child), wanted });
+            }
+        }
+
+        if let Some(file) = wanted
+            && lacks_own_value(node)
+        {
+            self = self.put(&format!("{}/{OWN_VALUE}", node.key()), file, false);
+        }
+        if !stays {
+            next.push(RevertStep::Delete { node, is_recursive });
+            next.push(RevertStep::Restore { current: None, wanted });
+        }
+        self
+    }
+
+    /// Whether the revert must leave the node `current` as it is. `wanted` is its earlier version, if any.
+    fn must_keep(&self, current: &Node, wanted: Option<&Node>) -> bool {
+        let belongs_to_lease = is_leased(current) && !was_permanent(current, wanted);
+        belongs_to_lease || (self.is_unrecorded(current) && wanted.is_none())
+    }
+
+    /// Whether the past of `node` is unknown: it is a file with a TTL, and the record of the earlier content
+    /// lacks such files.
+    fn is_unrecorded(&self, node: &Node) -> bool {
+        !self.restores_ttls && !node.is_dir() && node.deadline().is_some()
     }
 
     fn delete(mut self, node: &Node, is_recursive: bool) -> Self {
@@ -110,9 +159,11 @@ impl Revert<'_> {
         self
     }
 
-    /// Writes `node` without its children at `key`. `exists` tells whether a node of the same kind is there.
+    /// Adds a write of `node` at `key`, without its children. `exists` is true if a node of the same kind
+    /// (file or directory) is already at `key`.
     fn put(mut self, key: &str, node: &Node, exists: bool) -> Self {
-        let (ttl, is_strict) = (node.ttl_at(self.now), self.is_strict);
+        let ttl = node.ttl_at(self.now);
+        let is_strict = self.is_strict;
         self.transaction = self.transaction.put(key, |put| {
             let put = if node.is_dir() { put.dir() } else { put.value(node.value()) };
             let put = match exists {
@@ -121,7 +172,10 @@ impl Revert<'_> {
                 false if !is_strict => put.if_absent(),
                 _ => put,
             };
-            ttl.into_iter().fold(put, |put, ttl| put.ttl(ttl))
+            match ttl {
+                Some(ttl) => put.ttl(ttl),
+                None => put,
+            }
         });
         self.has_changes = true;
         self
@@ -133,20 +187,25 @@ fn children(node: &Node) -> impl Iterator<Item = &Node> {
     node.entries().into_iter().flat_map(|children| children.iter())
 }
 
-/// Whether `directory` has leased v3 keys, but no file for its own key.
+/// Whether `directory` contains keys with a lease of etcd's v3 API, but lacks the hidden file in which v3
+/// stores a value for the directory's own key.
 fn lacks_own_value(directory: &Node) -> bool {
     directory.child(OWN_VALUE).is_none()
         && directory.descendants_with_hidden().any(|node| node.lease().is_some())
 }
 
-/// Whether `current` is the node `earlier`, which had no TTL. An update has added one then: a lease creates its keys.
-/// A lease of etcd's v3 API can take over any key.
+/// Whether `current` is the same node as `earlier`, and had no TTL back then.
+///
+/// Such a node received its TTL from an ordinary update, because the library's leases always create their
+/// keys. A lease of etcd's v3 API can take over an existing key, so the result is false for a key with such a
+/// lease.
 fn was_permanent(current: &Node, earlier: Option<&Node>) -> bool {
     current.lease().is_none()
         && earlier.is_some_and(|node| node.created() == current.created() && node.deadline().is_none())
 }
 
-/// Whether `node` is a leased key, or a directory that exists only for such keys.
+/// Whether `node` belongs to a lock or lease, or is a directory in which every leaf does. False for an empty
+/// directory.
 fn has_only_leased_keys(node: &Node) -> bool {
     let mut stack = vec![node];
     while let Some(node) = stack.pop() {
@@ -160,7 +219,7 @@ fn has_only_leased_keys(node: &Node) -> bool {
     true
 }
 
-/// Whether two nodes expire at the same time, or never.
+/// Whether two nodes expire at about the same time, or are both permanent.
 fn has_equal_deadline(one: &Node, other: &Node) -> bool {
     match (one.deadline(), other.deadline()) {
         (Some(one), Some(other)) => one.since(other).max(other.since(one)) <= DEADLINE_TOLERANCE,

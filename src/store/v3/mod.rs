@@ -1,4 +1,8 @@
-//! etcd's v3 API in a store: [`Store::enable_v3`], and the writes and views with which a server answers its requests.
+//! The store's side of etcd's v3 API: [`Store::enable_v3`], and the writes and reads that the HTTP server
+//! uses to answer v3 requests.
+//!
+//! v3 numbers its writes with a counter of its own, the *revision*, which is 0 until v3 is enabled. This file
+//! handles writes and current reads, and `history.rs` handles reads at earlier revisions.
 
 #[cfg(feature = "v3")]
 mod history;
@@ -12,10 +16,11 @@ use crate::error::Error;
 use crate::state::tree::Command;
 use crate::state::tree::v3::{self, Action};
 
-/// Result of a v3 write. The outer error is that of any write, the inner one a refusal by the tree.
+/// Result of a v3 write. The outer error is a general failure, such as a missing leader. The inner error
+/// means that the request was evaluated and refused under the rules of v3.
 pub type PendingV3 = Pending<Result<v3::Reply, v3::Error>>;
 
-/// All keys at one revision.
+/// Consistent, read-only picture of all keys at one revision of etcd's v3 API.
 #[cfg(feature = "v3")]
 #[derive(Clone, Debug)]
 pub(crate) struct V3View {
@@ -24,16 +29,17 @@ pub(crate) struct V3View {
 }
 
 impl Store {
-    /// Lets this store serve etcd's v3 API, on all members. An HTTP server with the feature `v3` then answers today's
-    /// `etcdctl` and client libraries, with the same keys as the library has. Further calls do nothing.
+    /// Enables etcd's v3 API on all members of this store's cluster. An HTTP server with the feature `v3`
+    /// then answers today's `etcdctl` and client libraries, which see the same keys as this library. Further
+    /// calls do nothing.
     ///
-    /// This cannot be undone. Versions before 0.3 can then neither open the data, nor restore a backup of it, nor be
-    /// members of the cluster.
+    /// This cannot be undone. Versions before 0.3 can then neither open the data, nor restore a backup of it,
+    /// nor be members of the cluster.
     ///
     /// # Errors
     ///
-    /// [`Error::NotUpgraded`] while a member runs an earlier version, or has not been reached since this one started.
-    /// [`Error::InvalidRequest`] on a mirror. Otherwise those of [`Store::set`].
+    /// [`Error::NotUpgraded`] while a member runs an earlier version, or has not been reached since this one
+    /// started. [`Error::InvalidRequest`] on a mirror. Otherwise the errors of [`Store::set`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -43,20 +49,21 @@ impl Store {
     /// ```
     pub fn enable_v3(&self) -> Result<(), Error> {
         if !self.is_v3_enabled() {
-            // Another member may have enabled it. Then it does not matter which members are down now.
+            // Catch up first, because another member may have enabled v3 already. Enabling it again could
+            // fail needlessly while a member is down.
             self.engine().wait_for_linearizable_read()?;
         }
         if self.is_v3_enabled() { Ok(()) } else { self.submit_v3(Action::Enable, None).wait().map(drop) }
     }
 
-    /// Whether [`Store::enable_v3`] has taken effect on this member. Always `false` on a mirror, which has no
-    /// revisions.
+    /// Whether [`Store::enable_v3`] has taken effect on this member. Always `false` on a mirror, which does
+    /// not track v3's revisions.
     #[must_use]
     pub fn is_v3_enabled(&self) -> bool {
         !self.engine().is_mirror() && self.engine().tree().revision() != 0
     }
 
-    /// Checks the limits and submits a write. `author` is the user, if there is one.
+    /// Checks the size limits and submits a v3 write. `author` identifies the user who sent it, if known.
     pub(crate) fn submit_v3(&self, action: Action, author: Option<Author>) -> PendingV3 {
         match self.v3_command(action, author) {
             Ok(command) => self.engine().submit(command),
@@ -64,8 +71,8 @@ impl Store {
         }
     }
 
-    /// Does the same as [`Store::submit_v3`], from a thread that can block for a sync. The thread writes the command
-    /// itself if that is faster.
+    /// Like [`Store::submit_v3`], but executes the write on the calling thread if that is faster than
+    /// queueing it. The caller must be able to block for one disk sync.
     #[cfg(feature = "v3")]
     pub(crate) fn write_or_submit_v3(&self, action: Action, author: Option<Author>) -> PendingV3 {
         match self.v3_command(action, author) {
@@ -84,12 +91,16 @@ impl Store {
         Ok(Command::V3(Box::new(v3::Command { author, ..action.into() })))
     }
 
-    /// Returns this member's current keys: a serializable read. `None` while v3 is not enabled.
+    /// Returns a view of this member's local keys, which may be stale. etcd calls this a serializable read.
+    /// Returns `None` while v3 is not enabled.
     #[cfg(feature = "v3")]
     pub(crate) fn v3_view(&self) -> Option<V3View> {
         let root = self.engine().tree().root().clone();
         let revision = v3::revision(&root);
-        (revision != 0 && !self.engine().is_mirror()).then_some(V3View { root, revision })
+        if revision == 0 || self.engine().is_mirror() {
+            return None;
+        }
+        Some(V3View { root, revision })
     }
 
     /// Returns the keys that are attached to a lease on this member, in byte order.
@@ -98,7 +109,8 @@ impl Store {
         self.engine().tree().lease_keys(id)
     }
 
-    /// Returns a view with all writes that were committed before the call: a linearizable read.
+    /// Returns a view that reflects all writes committed before the call (a linearizable read), or `None`
+    /// while v3 is not enabled.
     #[cfg(feature = "v3")]
     pub(crate) async fn latest_v3_view(&self) -> Result<Option<V3View>, Error> {
         if let Some(read) = self.linearizable_read() {
