@@ -1,21 +1,24 @@
-//! [`ErrorKind`]: the group of each error.
+//! [`ErrorKind`]: groups the errors by what a caller should do about them.
 
 #[cfg(feature = "cluster")]
 use super::NetError;
 use super::{Error, Loss};
 
-/// Group of errors with the same remedy, from [`Error::kind`]. Later versions add errors to these groups.
+/// Group of errors that a caller handles in the same way, from [`Error::kind`]. Later versions may add errors
+/// to these groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// The key does not exist.
     NotFound,
-    /// The tree differs from what the request needs: a condition does not hold, the key exists, a node has the wrong
-    /// type, or a directory is not empty. Read it, and decide again.
+    /// The stored keys are not what the request expects: a condition does not hold, the key already exists, a
+    /// node is of the wrong type, or a directory is not empty. Read the current state before you try again.
     Conflict,
-    /// A request, a setting or a stored value is invalid, or a guard has refused it. The same call fails again.
+    /// A request, an option or a stored value is invalid, or a [guard](crate::Store::guard) has refused the
+    /// write. Retrying the same call does not help.
     Invalid,
-    /// A member has refused the user of this mirror. Check its password and its roles.
+    /// The server has refused the user that this store (a mirror) connects as. Check the user's password and
+    /// roles.
     PermissionDenied,
     /// A lease or a lock has ended. Stop the work that it protected, and acquire a new one.
     LeaseLost,
@@ -27,12 +30,14 @@ pub enum ErrorKind {
     Stopped,
     /// The data directory, a snapshot or a backup cannot be used.
     Storage,
-    /// Another failure, such as a thread or socket that the operating system has refused. The message has the cause.
+    /// Any other failure, for example because the operating system could not create a thread or a socket. The
+    /// message explains the cause.
     Other,
 }
 
 impl Error {
-    /// Group of this error. For [`Error::Unavailable`], it is that of the [`root_cause`](Error::root_cause).
+    /// Returns the group that this error belongs to. An [`Error::Unavailable`] belongs to the group of its
+    /// [`root_cause`](Error::root_cause).
     ///
     /// ```
     /// use spinney::error::ErrorKind;

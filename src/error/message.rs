@@ -1,11 +1,11 @@
-//! Messages of errors, and their causes.
+//! How an [`Error`] is displayed, and how it exposes its underlying causes.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use super::Error;
 
-/// Maximum number of characters of a value in a message.
+/// Error messages quote at most this many characters of a key or value.
 const EXCERPT_CHARS_MAX: usize = 200;
 
 impl fmt::Display for Error {
@@ -103,14 +103,15 @@ impl std::error::Error for Error {
             #[cfg(feature = "cluster")]
             Self::Net(error) => error.source(),
             Self::Backup { source: Some(source), .. } => Some(source),
-            // The message contains that of the cause.
+            // Skip `cause` itself, because this error's message already includes its text.
             Self::Unavailable { cause, .. } => cause.source(),
             _ => None,
         }
     }
 }
 
-/// Returns `text`, or its beginning if it is long. A value can have megabytes, and messages go to logs.
+/// Returns `text`, truncated if it is long. Error messages end up in logs, so they must not quote values that
+/// are megabytes in size.
 pub(crate) fn excerpt(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(EXCERPT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
@@ -118,7 +119,7 @@ pub(crate) fn excerpt(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the message of an error, followed by those of its causes.
+/// Joins the message of `error` and the messages of all its underlying causes with colons.
 pub(crate) fn explain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,7 +1,7 @@
 //! Errors, and how to handle them.
 //!
-//! Calls of a store return an [`Error`]. Its variants have the details, such as the key or the current node. Most
-//! programs need only three questions:
+//! The methods of a store fail with an [`Error`]. Its variants contain the details, such as the key or the
+//! current node. Most programs need not match on them, and only ask three questions:
 //!
 //! | question | method |
 //! | --- | --- |
@@ -30,7 +30,8 @@
 //!
 //! Messages are for people, and can change. Log them as `{error:#}`, which adds the causes.
 //!
-//! The other types here are details inside an [`Error`], and the errors of the channel in a [`Watch`](crate::Watch).
+//! The other types in this module either appear inside an [`Error`], or are returned when you receive from a
+//! [`Watch`](crate::Watch).
 
 mod kind;
 mod message;
@@ -54,13 +55,13 @@ use crate::state::tree::TreeError;
 pub use kind::ErrorKind;
 pub(crate) use message::{excerpt, explain};
 
-/// Error of a call.
+/// Error that the methods of a store return.
 ///
-/// [`kind`](Error::kind) sorts the variants by their remedy. The tree gives the same errors on all members, and
-/// [`code`](Error::code) returns etcd's number for them.
+/// [`kind`](Error::kind) groups the variants by what the caller should do. Errors about the stored keys, such
+/// as a missing key, are the same on all members, and [`code`](Error::code) returns etcd's number for them.
 ///
-/// The format `{error:#}` adds the causes, such as `Permission denied` of the operating system. For `{error}`,
-/// they are in [`source`](std::error::Error::source).
+/// The format `{error:#}` appends the underlying causes, such as the operating system's `Permission denied`.
+/// The format `{error}` leaves them out, and you can get them from [`source`](std::error::Error::source).
 ///
 /// ```
 /// use spinney::Error;
@@ -77,46 +78,46 @@ pub(crate) use message::{excerpt, explain};
 pub enum Error {
     /// The node at `key` does not exist.
     KeyNotFound {
-        /// First missing part of the path.
+        /// The path up to its first missing part: `/a` for a read of `/a/b/c` in an empty store.
         key: Key,
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
     /// A condition does not hold. The error contains the current node, so a retry need not read it.
     CompareFailed {
-        /// Key with the condition.
+        /// Key whose condition does not hold.
         key: Key,
         /// Expected and actual state in etcd's form, such as `[one != two]`.
         cause: String,
         /// Current node; `None` if it does not exist.
         current: Option<Node>,
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
     /// The node at `key` is a directory, but the call needs a file.
     NotAFile {
         /// Key of the directory.
         key: Key,
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
     /// The node at `key` is a file, but the call needs a directory.
     NotADirectory {
         /// Key of the file.
         key: Key,
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
     /// The node at `key` exists already.
     KeyExists {
         /// Key of the existing node.
         key: Key,
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
     /// The root cannot be changed.
     RootReadOnly {
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
     /// The directory at `key` has children. Use [`Delete::recursive`](crate::Delete::recursive) to delete
@@ -124,7 +125,7 @@ pub enum Error {
     DirectoryNotEmpty {
         /// Key of the directory.
         key: Key,
-        /// Index of the tree.
+        /// The store's index (its change counter) when the request failed.
         index: Index,
     },
 
@@ -137,18 +138,18 @@ pub enum Error {
     },
     /// A key, value or transaction exceeds a limit.
     TooLarge {
-        /// Kind of data, such as `value`.
+        /// What was too large, such as `key` or `value`.
         what: &'static str,
         /// Size in bytes.
         actual: usize,
         /// Maximum size in bytes.
         limit: usize,
-        /// Setting of [`Builder`](crate::Builder) that contains the limit.
+        /// Name of the [`Builder`](crate::Builder) method that sets the limit.
         setting: &'static str,
     },
-    /// Options of a request contradict each other.
+    /// The request cannot be executed as given, for example because its options contradict each other.
     InvalidRequest {
-        /// Description of the contradiction.
+        /// What is wrong with the request.
         reason: &'static str,
     },
     /// The history does not reach back to the requested index.
@@ -156,40 +157,44 @@ pub enum Error {
         /// Oldest index that can be read.
         oldest: Index,
     },
-    /// A check refused the content that the write would have led to. Nothing was changed.
+    /// A validator, such as a [guard](crate::Store::guard), has refused the content that the write would have
+    /// produced. Nothing was changed.
     Refused {
-        /// Key that does not fit, or the directory that was checked.
+        /// Key whose value is invalid, or the directory that was checked.
         key: Key,
-        /// Reason of the check.
+        /// Why the validator refused the write.
         reason: String,
     },
-    /// The content of the store does not fit the type that the caller reads.
+    /// The stored keys cannot be deserialized into the Rust type that the caller asked for.
     Unreadable {
-        /// Key that does not fit, or is missing.
+        /// Key that is missing, or whose value does not match the type.
         key: Key,
         /// Description of the problem.
         reason: String,
     },
-    /// A lock or lease cannot be used in this way. Nothing was changed.
+    /// A request for a lock or lease is invalid, for example because its TTL is too short. Nothing was
+    /// changed.
     InvalidLock {
         /// Key of the lock; `None` for a lease.
         key: Option<Key>,
         /// Description of the problem.
         reason: String,
     },
-    /// A setting is invalid.
+    /// An option for opening the store is invalid.
     InvalidSetting {
         /// Name of the setting in [`Builder`](crate::Builder).
         setting: &'static str,
         /// Description of the problem.
         reason: String,
     },
-    /// This store is a mirror, and `key` is outside its prefixes. The key may well exist.
+    /// This store is a mirror, which copies only some prefixes of the tree, and `key` is outside them. The
+    /// key may still exist in the cluster.
     NotMirrored {
         /// Key that was asked for.
         key: Key,
     },
-    /// A member has refused the credentials of this mirror, or its user lacks a right. Nothing was changed.
+    /// The server has refused the credentials of this store (a mirror), or the user lacks a permission.
+    /// Nothing was changed.
     Unauthorized {
         /// Description of the problem.
         reason: String,
@@ -200,17 +205,17 @@ pub enum Error {
     /// There is no space for more data. Nothing was changed. Reads and deletes still work; writes work again
     /// when there is space.
     NoSpace {
-        /// File or limit that is full.
+        /// Describes the file or the limit that has run out of space.
         what: String,
     },
     /// The write or linearizable read could not be completed. Unless `may_have_applied` is true, nothing was
     /// changed. [`Error::root_cause`] returns the reason.
     Unavailable {
-        /// Whether the write may have been applied. If it has not been applied within `request_timeout`, it
-        /// never will be, with one exception: the write was in progress when the leader and a majority
-        /// stopped.
+        /// True if the outcome of the write is unknown. A write that has not been applied within
+        /// `request_timeout` never will be, unless the leader and a majority of the members stopped while it
+        /// was in progress.
         may_have_applied: bool,
-        /// Reason of the failure.
+        /// The underlying failure, such as [`Error::NoLeader`].
         cause: Arc<Error>,
     },
     /// The store is closed.
@@ -223,46 +228,49 @@ pub enum Error {
     /// This process is a fork of the one that opened the store. Only the original process can write. Nothing
     /// was changed.
     ///
-    /// Reads in a fork can block forever, on a lock that another thread held at the moment of the fork. Open the
-    /// store after the fork.
+    /// Reads in a fork can block forever, on a lock that another thread held at the moment of the fork. Open
+    /// the store after the fork.
     Forked,
     /// The cluster has no leader, or this member does not know it: too few members can reach each other.
     /// Nothing was changed.
     NoLeader,
     /// The cluster did not answer within `request_timeout`.
     TimedOut,
-    /// This mirror has no connection to a member. It keeps trying.
+    /// This store is a mirror, and is not connected to any member of the cluster. An open mirror keeps trying
+    /// to reconnect.
     NotConnected {
-        /// Result of the last attempts.
+        /// Why the latest attempts to connect have failed.
         why: String,
     },
-    /// The member of this mirror has answered with an error that has no variant here.
+    /// This store is a mirror, and the member that it forwarded the request to has answered with an error
+    /// that matches no other variant.
     Remote {
         /// etcd's error code, if the error has one.
         code: Option<u16>,
-        /// Message of the member.
+        /// Error message that the member sent.
         message: String,
     },
-    /// The lease has ended, or a contender has lost its place in the queue of a lock. Start again with a new
-    /// one.
+    /// A lease has ended, or a caller that was waiting for a lock has lost its place in the queue. Create a
+    /// new lease, or acquire the lock again.
     LeaseLost {
-        /// Key of the lease or contender.
+        /// Key of the lease, or of the caller's entry in the lock's queue.
         key: Key,
-        /// Reason.
+        /// Why the lease or the place in the queue was lost.
         loss: Loss,
     },
-    /// A member may not support the command: it runs an earlier version, or this member has not reached it
-    /// since it was started. Nothing was changed.
+    /// The request requires a feature that all members must support, but one member runs an earlier version.
+    /// This is also returned if a member's version is unknown, because it has not been reached since this
+    /// member started. Nothing was changed.
     NotUpgraded {
-        /// Name of that member.
+        /// Name of the member whose version is too old or unknown.
         member: String,
     },
     /// The leader refused to change the members or to transfer leadership. Nothing was changed.
     Denied {
-        /// Reason of the leader.
+        /// Why the leader refused.
         reason: LeaderError,
     },
-    /// No member of the cluster has accepted this one.
+    /// This member tried to join a cluster, but no existing member has accepted it.
     NotJoined {
         /// Answer of the last member that was asked.
         why: String,
@@ -270,27 +278,28 @@ pub enum Error {
     /// This member has joined the cluster, but no leader has sent it data within `request_timeout`. Open it
     /// again to continue.
     NoDataYet {
-        /// Addresses at which other members try to reach this one. The likely reason is that they cannot.
+        /// Addresses that this member advertises to its peers. Most likely, the leader cannot reach them.
         peer_addresses: Vec<String>,
     },
-    /// This initial member has an empty directory, but another member reports that it was a member before, or
-    /// that the members have changed since. It has lost its data and its votes, so it must not continue under
-    /// its old identity.
+    /// This member was started with an empty directory to form a new cluster, but a peer reports that it was
+    /// a member before, or that the membership has changed since. It no longer knows what it stored or how it
+    /// voted, so it must not continue under its old identity.
     ///
     /// Empty the directory and join as a new member, with `Builder::join`. If the other members cannot be
     /// reached at once, the member waits for their answers instead: see `Builder::peers`.
     Forgotten {
         /// Name of this member.
         member: String,
-        /// Address of the member that reported this.
+        /// Address of the peer that knows the existing cluster.
         known_at: String,
     },
     /// This member has stopped permanently: its disk has failed, its data is lost, or it was removed from the
     /// cluster. Nothing was changed.
     ///
-    /// A mirror returns this while its cluster has lost data, and continues if that data is restored.
+    /// A mirror returns this error while its servers lack data that it has already seen. It resumes if that
+    /// data is restored.
     Stopped {
-        /// Reason.
+        /// Why the member has stopped.
         why: String,
     },
     /// The store is not a member of a cluster.
@@ -300,7 +309,7 @@ pub enum Error {
     Net(NetError),
     /// A snapshot could not be written. The log is unchanged, so no data is lost.
     NotSaved {
-        /// Reason of the failure.
+        /// Why the snapshot failed.
         why: String,
     },
 
@@ -311,11 +320,13 @@ pub enum Error {
     },
     /// The data directory cannot be used.
     Log(WalError),
-    /// The data directory contains no lost cluster to recover. Nothing was changed.
+    /// A recovery was requested, but the data directory does not belong to a cluster that could have lost its
+    /// majority. Nothing was changed.
     NothingToRecover {
         /// Data directory.
         path: PathBuf,
-        /// Whether it is a cluster of one member already. Otherwise, it has never got data from its cluster.
+        /// True if the member is already the only one in its cluster. False if it has never received data
+        /// from its cluster.
         is_alone: bool,
     },
     /// A backup cannot be written, read or restored.
@@ -328,8 +339,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the outcome of the write is unknown. Read the key before you repeat such a write, or give the write a
-    /// condition. After any other error, a put, delete or transaction has changed nothing.
+    /// Whether the outcome of the write is unknown. Read the key before you repeat such a write, or give the
+    /// write a condition. After any other error, a put, delete or transaction has changed nothing.
     #[must_use]
     pub fn may_have_applied(&self) -> bool {
         matches!(self, Self::Unavailable { may_have_applied: true, .. })
@@ -344,12 +355,13 @@ impl Error {
         }
     }
 
-    /// etcd's message for the code, such as `Key not found`.
+    /// etcd's standard message for this error, such as `Key not found`. `None` if etcd has no such error.
     #[must_use]
     pub fn message(&self) -> Option<&'static str> {
         self.etcd().map(|(_, message)| message)
     }
 
+    /// Returns the code and the message that etcd's v2 API uses for this error, if there are any.
     fn etcd(&self) -> Option<(u16, &'static str)> {
         Some(match self {
             Self::KeyNotFound { .. } => (100, "Key not found"),
@@ -370,12 +382,13 @@ impl Error {
         })
     }
 
-    /// etcd's cause of the error, usually the key. Empty if there is none.
+    /// Returns the `cause` field that etcd's v2 API reports for this error, which is usually the key. Empty
+    /// if there is none.
     #[must_use]
     pub fn cause(&self) -> &str {
         match self {
-            // As in v2, the cause is empty for a compare-and-delete of the root. No other request leads here
-            // with the root.
+            // Only a compare-and-delete of the root produces this error for the root. etcd v2 reports an
+            // empty cause for it.
             Self::NotAFile { key, .. } if key.is_root() => "",
             Self::KeyNotFound { key, .. }
             | Self::NotAFile { key, .. }
@@ -388,7 +401,8 @@ impl Error {
         }
     }
 
-    /// Index of the tree at the time of the error. `None` if the error is not from the tree.
+    /// Returns the store's index at the time of the error. `None` unless the error is about the stored keys,
+    /// such as a missing key or a failed condition.
     #[must_use]
     pub fn index(&self) -> Option<Index> {
         match self {
@@ -436,9 +450,11 @@ impl Error {
         }
     }
 
-    /// Reason for an [`Error::Unavailable`], and [`Error::Closed`] for a lease that was lost because the store is
-    /// closed; any other error itself. Match on it to handle a failure by its kind, such as [`Error::Closed`],
-    /// [`Error::NoSpace`] or [`Error::NoLeader`].
+    /// Returns the error that caused this one, so that you can match on failures such as [`Error::Closed`],
+    /// [`Error::NoSpace`] or [`Error::NoLeader`] however they are wrapped.
+    ///
+    /// For [`Error::Unavailable`], this is the innermost `cause`. For a lease that was lost because the store
+    /// closed, it is [`Error::Closed`]. Any other error returns itself.
     ///
     /// ```
     /// # use spinney::{Error, Store};
@@ -481,7 +497,7 @@ impl From<TreeError> for Error {
     }
 }
 
-/// For calls of [`Key::parse`] and [`Key::join`] beside those of a store.
+/// Allows `?` on [`Key::parse`] and [`Key::join`] in a function that returns the store's [`Error`].
 impl From<KeyError> for Error {
     fn from(reason: KeyError) -> Self {
         Self::InvalidKey { text: String::new(), reason }
@@ -498,7 +514,7 @@ impl From<WalError> for Error {
     }
 }
 
-/// The channel of a watch ends with its store.
+/// Receiving from a watch fails when its store has closed, so this becomes [`Error::Closed`].
 impl From<RecvError> for Error {
     fn from(_: RecvError) -> Self {
         Self::Closed
@@ -512,6 +528,7 @@ impl From<NetError> for Error {
     }
 }
 
+// Checks at compile time that errors can be passed between threads.
 const _: () = {
     const fn thread_safe<T: Send + Sync + 'static>() {}
     thread_safe::<Error>();
@@ -521,9 +538,9 @@ const _: () = {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
-    /// It could not be renewed in time.
+    /// The lease could not be renewed before its TTL ended.
     Expired,
-    /// Its key was deleted or replaced by another client.
+    /// Another client has deleted or replaced the key of the lease.
     Deleted {
         /// Key of the lease or of the lock's holder.
         key: Key,
@@ -532,7 +549,7 @@ pub enum Loss {
     },
     /// The store is closed, or this member has stopped.
     Closed,
-    /// This process has released it.
+    /// This process has released the lease, lock or registration itself.
     Released,
 }
 
