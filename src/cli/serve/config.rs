@@ -1,4 +1,4 @@
-//! Checked settings of `serve`.
+//! Validates the flags of `serve`, and combines them into a [`ServeConfig`].
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::http::{Cors, HostWhitelist};
 use crate::store::Store;
 
-/// Settings of a server, from its flags. They are complete and checked before the server opens files or
+/// Validated configuration of a server. It is built from the flags before the server creates files or binds
 /// sockets.
 pub(super) struct ServeConfig {
     pub(super) name: String,
@@ -26,24 +26,26 @@ pub(super) struct ServeConfig {
     pub(super) force_new_cluster: bool,
     pub(super) cors: Cors,
     pub(super) hosts: HostWhitelist,
-    pub(super) tls: Option<Tls>,
+    pub(super) tls: Option<TlsFiles>,
     /// Warnings about settings that work, but are probably mistakes.
     pub(super) warnings: Vec<String>,
 }
 
 /// Certificate files for https:// URLs.
 #[derive(Clone, Debug)]
-pub(super) struct Tls {
+pub(super) struct TlsFiles {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
     /// CAs for client certificates. `None` if clients need no certificate.
     pub(super) client_ca_file: Option<PathBuf>,
-    /// Whether the common name of a client's certificate is its user. As in etcd, only --client-cert-auth says that.
+    /// Whether a client is logged in as the user named by its certificate's common name. As in etcd, only
+    /// --client-cert-auth enables this.
     pub(super) names_users: bool,
 }
 
-impl Tls {
-    /// Returns the files that the flags name: certificate, key, and CAs. `prefix` is that of the flags.
+impl TlsFiles {
+    /// Validates one group of TLS flags, and returns `None` if none is set. `files` are the certificate, the
+    /// key and the trusted CAs. `prefix` starts the names of the flags in error messages: `peer-`, or empty.
     pub(super) fn from_flags(
         prefix: &str,
         files: [&Option<PathBuf>; 3],
@@ -51,7 +53,8 @@ impl Tls {
     ) -> Result<Option<Self>, String> {
         let needs = |flag: &str, others: &str| Err(format!("--{prefix}{flag} needs {others}"));
         let [certificate, key, client_ca_file] = files.map(non_empty);
-        // As in etcd, clients need a certificate with --trusted-ca-file alone, too.
+        // --client-cert-auth requires a CA file, but not the reverse: as in etcd, --trusted-ca-file alone
+        // also makes client certificates mandatory.
         if client_cert_auth && client_ca_file.is_none() {
             return needs("client-cert-auth", &format!("--{prefix}trusted-ca-file"));
         }
@@ -70,7 +73,7 @@ impl Tls {
 }
 
 impl ServeConfig {
-    /// Checks the flags.
+    /// Validates the flags of `serve`. The error is a message for the user.
     pub(super) fn from_flags(serve: &Serve) -> Result<Self, String> {
         let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
         let advertise = serve.advertise_client_urls.as_deref();
@@ -88,6 +91,7 @@ impl ServeConfig {
                  --advertise-client-urls"
             ));
         }
+
         let name = serve.name.clone();
         let data_dir = non_empty(&serve.data_dir).unwrap_or_else(|| PathBuf::from(format!("{name}.spinney")));
         for (flag, text) in [("name", &*name), ("data-dir", &*data_dir.to_string_lossy())] {
@@ -97,6 +101,7 @@ impl ServeConfig {
                 ));
             }
         }
+
         let peers = Peers::from_flags(serve, || belongs_to_member(&data_dir))?;
         let durability = match serve.durability {
             DurabilityFlag::Disk => Durability::Disk,
@@ -109,6 +114,7 @@ impl ServeConfig {
             DurabilityFlag::Process => Durability::Process,
         };
         serve.limits.check()?;
+
         let (tls, mut warnings) = tls(&serve.tls, &listen)?;
         let listen_metrics = match serve.listen_metrics_urls.as_deref() {
             None | Some("") => Vec::new(),
@@ -121,6 +127,7 @@ impl ServeConfig {
             let path = data_dir.display();
             warnings.push(format!("ignored, because {path} already belongs to a member: {why}"));
         }
+
         Ok(Self {
             data_dir,
             name,
@@ -160,9 +167,9 @@ pub(super) fn urls(flag: &str, text: &str) -> Result<Vec<Url>, String> {
 }
 
 /// Returns the certificate files, if the flags name any, and warnings about listeners without TLS.
-pub(super) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<Tls>, Vec<String>), String> {
+pub(super) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<TlsFiles>, Vec<String>), String> {
     let has_tls_urls = listen.iter().any(Url::is_tls);
-    let tls = Tls::from_flags(
+    let tls = TlsFiles::from_flags(
         "",
         [&flags.cert_file, &flags.key_file, &flags.trusted_ca_file],
         flags.client_cert_auth,
@@ -174,7 +181,7 @@ pub(super) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<Tls>, Vec
         (Url::Tcp { is_tls: false, .. }, _) => {
             Some(format!("{url} is served without TLS; use https:// for TLS"))
         }
-        (Url::Unix(_), Tls { client_ca_file: Some(_), .. }) => {
+        (Url::Unix(_), TlsFiles { client_ca_file: Some(_), .. }) => {
             Some(format!("clients at {url} need no certificate; restrict the permissions of the file"))
         }
         _ => None,

@@ -9,11 +9,11 @@ use crate::cli::args::TextFormat;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::formats::{decode, read};
 
-/// Sections of the file, with the prefix of their flags.
+/// The nested sections of etcd's config file, each with the prefix that turns its keys into names of flags.
 const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
 
-/// Returns the flags for the settings in the file at `path`, and a note for each setting without a flag.
-/// `find` returns the flag with a name.
+/// Reads the config file at `path`. Returns the equivalent command-line arguments, and a note to log for each
+/// setting that matches no flag. `find` looks up a flag by its name.
 pub(crate) fn flags<'a>(
     path: &Path,
     find: impl Fn(&str) -> Option<&'a Arg>,
@@ -25,7 +25,9 @@ pub(crate) fn flags<'a>(
     let Some(Document::Directory(settings)) = content.document else { return Ok((Vec::new(), Vec::new())) };
     let mut settings = flatten(settings);
     settings.retain(|(_, value)| !value.is_empty());
-    let (mut flags, mut notes) = (Vec::new(), Vec::new());
+
+    let mut flags = Vec::new();
+    let mut notes = Vec::new();
     for (name, value) in settings {
         let Some(flag) = find(&name) else {
             notes.push(format!("{name} in {} is ignored: there is no such flag", path.display()));
@@ -38,7 +40,8 @@ pub(crate) fn flags<'a>(
     Ok((flags, notes))
 }
 
-/// Returns a boolean of YAML 1.1, which etcd reads, in the form of flags.
+/// Converts the booleans of YAML 1.1 that etcd accepts, such as `yes` and `off`, to `true` or `false`. Other
+/// text is returned unchanged.
 fn boolean(text: &str) -> &str {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => "true",
@@ -47,7 +50,7 @@ fn boolean(text: &str) -> &str {
     }
 }
 
-/// Returns all settings with the names of their flags.
+/// Flattens the config file, including its nested sections, into pairs of flag name and value.
 fn flatten(settings: Children) -> Vec<(String, String)> {
     let mut flat = Vec::new();
     for (name, setting) in settings {
@@ -63,7 +66,7 @@ fn flatten(settings: Children) -> Vec<(String, String)> {
     flat
 }
 
-/// Formats a setting for a flag: a list gets commas, and `null` is empty.
+/// Formats a YAML value as the value of a flag. A list is joined with commas, and `null` becomes empty.
 fn text(setting: &Document) -> String {
     match setting {
         Document::Value(value) => match &*String::from_utf8_lossy(value) {

@@ -1,4 +1,5 @@
-//! Limit of file descriptors. Each client needs one, and so does each file of the log.
+//! Divides the process's file descriptors between client connections and the store, so that many clients
+//! cannot prevent the store from opening its files.
 
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -8,7 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::base::problem::{Problem, ProblemKind};
 use crate::http::Limits;
 
-/// Number of descriptors reserved for the log, other members and snapshots.
+/// Number of file descriptors reserved for log files, snapshots and connections to other members.
 const RESERVE: usize = 256;
 
 /// Number of file descriptors that this process may use.
@@ -20,7 +21,8 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// Raises the soft limit to the hard limit, which service managers leave to the program.
+    /// Raises the process's soft limit on open files to the hard limit. Service managers such as systemd
+    /// expect a program to do this itself.
     pub(super) fn raise() -> Self {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let raised =
@@ -30,25 +32,33 @@ impl Descriptors {
         Self { limit, for_clients: limit - RESERVE.min(limit / 4) }
     }
 
-    /// Lowers the maximum number of connections to what the descriptors allow.
-    pub(super) fn bound(&mut self, mut limits: Limits, descriptors_per_connection: usize) -> Limits {
+    /// Returns `limits` with the maximum number of connections lowered to what the available file descriptors
+    /// allow.
+    pub(super) fn limit_connections(
+        &mut self,
+        mut limits: Limits,
+        descriptors_per_connection: usize,
+    ) -> Limits {
         limits.connections = limits.connections.min(self.for_clients / descriptors_per_connection).max(1);
         self.for_clients = limits.connections * descriptors_per_connection;
         limits
     }
 
-    /// Describes the problem if no descriptor is left for another client.
+    /// Returns a problem to log if no file descriptor is left for another client.
     pub(super) fn problem(self) -> Option<Problem> {
-        // The system assigns the lowest free number.
+        // The system always assigns the lowest free number. So duplicating stderr shows that all descriptors
+        // below the new one are in use.
         let next = io::stderr().as_fd().try_clone_to_owned().map(|copy| copy.as_raw_fd());
-        let is_full = next.is_ok_and(|next| usize::try_from(next).is_ok_and(|next| next < self.for_clients));
-        (!is_full).then(|| {
-            let text = format!(
-                "new clients may have to wait, because {} of {} file descriptors are in use; raise the limit with LimitNOFILE= \
-                 in the systemd unit, or with `ulimit -n`",
-                self.for_clients, self.limit
-            );
-Problem::new(ProblemKind::NoDescriptors, text)
-        })
+        let has_room = next.is_ok_and(|next| usize::try_from(next).is_ok_and(|next| next < self.for_clients));
+        if has_room {
+            return None;
+        }
+
+        let text = format!(
+            "new clients may have to wait, because {} of {} file descriptors are in use; raise the limit with LimitNOFILE= \
+             in the systemd unit, or with `ulimit -n`",
+            self.for_clients, self.limit
+        );
+        Some(Problem::new(ProblemKind::NoDescriptors, text))
     }
 }

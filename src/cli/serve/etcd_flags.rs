@@ -1,17 +1,20 @@
-//! Flags of etcd that this server does not have: each is ignored or rejected.
+//! Flags of etcd that this server does not implement. They are still recognized, so that an operator who
+//! reuses an etcd configuration learns why each one is ignored or rejected.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::cli::args::switch;
 use crate::cli::failure::Failure;
 
-/// Treatment of a flag, with the reason for the user.
+/// What the server does when it is given an unsupported flag of etcd. Each variant contains the explanation
+/// for the user.
 enum EtcdFlag {
     /// The server starts, and logs a note.
     Ignored(&'static str),
     /// The server does not start.
     Refused(&'static str),
-    /// As `Refused`, except for this value, which is etcd's default.
+    /// The server does not start unless the flag's value equals the first field, which is etcd's default. The
+    /// second field is the explanation.
     RefusedUnless(&'static str, &'static str),
 }
 
@@ -31,7 +34,7 @@ const OLD_CA_FLAG: &str = "use --trusted-ca-file and --client-cert-auth";
 /// Name of a flag, whether it takes a value, and its treatment.
 type Flag = (&'static str, bool, EtcdFlag);
 
-/// Flags of etcd 3.4.
+/// The flags of etcd 3.4 that this server does not implement.
 const FLAGS: &[Flag] = &[
     ("enable-v2", false, Ignored("the v2 API is always served")),
     ("snapshot-count", true, Ignored(SNAPSHOTS)),
@@ -113,8 +116,8 @@ const FLAGS: &[Flag] = &[
     ("gateway", true, Refused("the server has no gateway; use `spinney proxy`")),
 ];
 
-/// Flags of etcd 2.3 that 3.4 does not have. Their environment variables are ignored with a note, as by earlier
-/// versions of this program.
+/// Flags of etcd 2.3 that no longer exist in 3.4. Unlike the newer flags, they are not read from environment
+/// variables. Such a variable only causes a note in the log, as it did in earlier versions of this program.
 const OLD_FLAGS: &[Flag] = &[
     ("addr", true, Refused("use --advertise-client-urls")),
     ("bind-addr", true, Refused("use --listen-client-urls")),
@@ -141,7 +144,8 @@ const OLD_FLAGS: &[Flag] = &[
     ("vv", false, Ignored(OLD)),
 ];
 
-/// Adds the flags to `serve` as hidden arguments.
+/// Adds etcd's unsupported flags to the subcommand `serve` as hidden arguments, so that the parser accepts
+/// them.
 pub(crate) fn define(program: Command) -> Command {
     program.mut_subcommand("serve", |serve| {
         let argument = |(name, has_value, _): &Flag| {
@@ -157,7 +161,8 @@ pub(crate) fn define(program: Command) -> Command {
     })
 }
 
-/// Returns a note for each given flag that is ignored. Fails for a flag that is rejected.
+/// Looks for unsupported flags of etcd on the command line. Returns a note to log for each flag that is
+/// ignored, or fails if one prevents the start.
 pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
     for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS) {
@@ -166,7 +171,7 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, Failure> {
         } else {
             serve.get_flag(name).then_some("true")
         };
-        // An empty value counts as none, as in etcd.
+        // As in etcd, a flag with an empty value counts as not set.
         let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
         match treatment {
             Ignored(why) => notes.push(format!("--{name} is ignored: {why}")),
@@ -182,28 +187,29 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, Failure> {
 /// Prefix of the environment variables for flags of `serve`.
 const PREFIX: &str = "ETCD_";
 
-/// Returns the environment variable of a flag.
+/// Returns the environment variable that sets a flag, such as `ETCD_DATA_DIR` for `data-dir`.
 fn variable(flag: &str) -> String {
     format!("{PREFIX}{}", flag.replace('-', "_").to_uppercase())
 }
 
-/// Prefix of the variables that `exec-watch` sets for the program that it runs. They are no flags of `serve`.
+/// Prefix of the variables that the command `exec-watch` sets for its child process. They also start with
+/// `ETCD_`, but must not be reported as unknown flags.
 const WATCH_PREFIX: &str = "ETCD_WATCH_";
 
-/// Returns a note for each environment variable with the prefix of `serve` that belongs to no flag.
+/// Returns a note to log for each `ETCD_*` environment variable that matches no flag of `serve`.
 pub(crate) fn unknown_variables(serve: &Command) -> Vec<String> {
     let is_old = |flag: &&str| OLD_FLAGS.iter().any(|(name, ..)| name == flag);
     let flags = serve.get_arguments().filter_map(Arg::get_long).filter(|flag| !is_old(flag));
     let known: Vec<_> = flags.map(variable).collect();
-    let names = std::env::vars_os().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name);
-    let mut unknown: Vec<_> = names
-        .filter(|name| {
-            let text = name.to_string_lossy();
-            text.starts_with(PREFIX) && !text.starts_with(WATCH_PREFIX)
-        })
-        .filter(|name| !known.iter().any(|known| *name == **known))
-        .map(|name| format!("{} is ignored: there is no such flag", name.to_string_lossy()))
-        .collect();
+
+    let mut unknown = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_string_lossy().into_owned();
+        let is_for_serve = name.starts_with(PREFIX) && !name.starts_with(WATCH_PREFIX);
+        if is_for_serve && !value.is_empty() && !known.contains(&name) {
+            unknown.push(format!("{name} is ignored: there is no such flag"));
+        }
+    }
     unknown.sort();
     unknown
 }

@@ -1,13 +1,15 @@
-//! `--force-new-cluster`: recovers the data directory before the start, unless other members still run.
+//! `--force-new-cluster`: after a cluster has lost its majority, turns this member's data directory into a
+//! new cluster of one before the server starts. This is refused while other members still run.
 //!
-//! The flag is easily left in a unit file. A second recovery would split the cluster that has grown since, so a file in
-//! the directory records that the flag has done its work. A start without the flag removes that file.
+//! Operators easily forget the flag in a unit file. If members have joined since, a second recovery would
+//! split the cluster. So a marker file in the data directory records that the recovery is done. A start
+//! without the flag removes the marker.
 
 use std::fs;
 use std::path::Path;
 
 use super::log;
-use super::peers::Membership;
+use super::peers::MemberFlags;
 use crate::base::model::codec;
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::ClusterId;
@@ -22,8 +24,9 @@ use crate::store::{ClusterRecovery, LostMember, Store};
 
 const FLAG: &str = "--force-new-cluster";
 
-/// Recovers the data directory at `path`, unless an earlier start with the flag has done so.
-pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> {
+/// Turns the data directory at `path` into a new cluster of one member, unless an earlier start with
+/// `--force-new-cluster` has already done so.
+pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure> {
     if path.join(FORCED_FILE).exists() {
         log(&format!(
             "note: {FLAG} is ignored: it has recovered {0} at an earlier start; remove the flag; to recover again, run \
@@ -33,7 +36,8 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
         return Ok(());
     }
     if path.join(STOP_FILE).exists() {
-        // A recovery would stop the cluster that this member has given way to. The start goes on to fail with the reason.
+        // This member has stopped permanently, possibly in favour of another cluster, which a recovery would
+        // stop in turn. Skip the recovery. Opening the store then fails with the stored reason.
         log(&format!(
             "note: {FLAG} is ignored: this member has stopped for good, and only `spinney recover` overrides that"
         ));
@@ -41,7 +45,8 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     }
     recover(path, membership)?;
 
-    // After a crash at this point, the next start finds a cluster of one, and only creates the file.
+    // Create the marker file that prevents a second recovery. A crash before this is harmless: the next start
+    // finds a cluster of one, skips the recovery, and creates the marker.
     let disk = FileDisk::open(path, false)
         .map_err(|error| Failure::plain(format_args!("{FLAG}: {}", explain(&error))))?;
     let created =
@@ -51,15 +56,17 @@ pub(super) fn run(path: &Path, membership: Option<&Membership>) -> Result<(), Fa
     })
 }
 
-/// Lets the flag recover again when the operator adds it the next time.
+/// Removes the marker of an earlier recovery after a start without `--force-new-cluster`, so that the flag
+/// works again the next time it is given.
 pub(super) fn note_flag_removed(path: &Path) {
-    // Usually there is no such file. If it cannot be removed, the flag stays without effect, and says so.
+    // Ignore errors, because usually the marker does not exist. If it cannot be removed, the next start with
+    // the flag logs that the flag is ignored.
     let _ = fs::remove_file(path.join(FORCED_FILE));
 }
 
-/// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if another
-/// member answers.
-fn recover(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> {
+/// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if
+/// another member answers.
+fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure> {
     let failed = |error: &Error| Failure::plain(format_args!("{FLAG}: {}", explain(error)));
     let recovery = match Store::recover_cluster(path) {
         Ok(recovery) => recovery,
@@ -72,8 +79,12 @@ fn recover(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> 
             return Err(Failure::plain(format_args!("{FLAG}: {}; {way_out}", explain(&error))));
         }
     };
-    let (secret, tls) =
-        membership.map(Membership::credentials).transpose().map_err(Failure::plain)?.unwrap_or_default();
+
+    // Make sure that none of the other members is still running.
+    let (secret, tls) = match membership {
+        Some(flags) => flags.credentials().map_err(Failure::plain)?,
+        None => (None, None),
+    };
     let config = net::NetConfig { tls, ..net::NetConfig::new(Clock::instant) };
     let mut running = Vec::new();
     for member in &recovery.lost {
@@ -97,15 +108,20 @@ fn recover(path: &Path, membership: Option<&Membership>) -> Result<(), Failure> 
             running.join(", ")
         )));
     }
-    describe(&recovery).iter().for_each(|line| log(&format!("{FLAG}: {line}")));
+
+    for line in describe(&recovery) {
+        log(&format!("{FLAG}: {line}"));
+    }
     recovery.recover().map_err(|error| failed(&error))?;
     log(&format!("{FLAG}: done; further starts with the flag do not recover again"));
     Ok(())
 }
 
-/// Returns the cluster of `member`, if it answers and has data: that of `recovery`, or one that has replaced it.
+/// Asks a supposedly lost `member` which cluster it belongs to: the one being recovered, or one that has
+/// replaced it. Returns `None` if the member does not answer, or stores no data.
 ///
-/// The question is that of the bootstrap: it changes nothing, and all versions know it.
+/// This reuses the request that members send each other when they form a cluster, because it changes nothing
+/// and all versions understand it.
 fn cluster_of(
     recovery: &ClusterRecovery,
     member: &LostMember,

@@ -1,4 +1,4 @@
-//! Listeners for clients.
+//! Parses the URLs on which a server listens for clients, and binds their sockets.
 
 use std::fmt;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use socket2::{Domain, Socket, Type};
 
-use super::config::Tls;
+use super::config::TlsFiles;
 use super::log;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::{UrlParts, join_port, split_port, unix_path};
@@ -23,19 +23,20 @@ pub(super) enum Url {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HostAndPort {
-    /// Without brackets.
+    /// Host name or IP address. An IPv6 address is stored without its brackets.
     host: String,
     port: u16,
 }
 
 /// Socket that listens for clients.
 pub(super) struct Listener {
-    /// URLs of the socket, with its actual port. A TCP socket may have `http://` and `https://`.
+    /// URLs that this socket serves, with the port that was actually bound. One TCP socket can serve both an
+    /// `http://` and an `https://` URL.
     pub(super) urls: Vec<Url>,
-    socket: Bound,
+    socket: BoundSocket,
 }
 
-enum Bound {
+enum BoundSocket {
     Tcp { requested: SocketAddr, socket: TcpListener },
     Unix(http::Listener),
 }
@@ -67,9 +68,11 @@ impl Url {
         matches!(self, Self::Unix(_))
     }
 
-    /// Returns whether the host stands for all addresses of the machine.
+    /// Whether the host is a wildcard address, such as `0.0.0.0`, which stands for all addresses of the
+    /// machine.
     pub(super) fn is_unspecified(&self) -> bool {
-        matches!(self, Self::Tcp { address, .. } if address.host.parse().is_ok_and(|host: IpAddr| host.is_unspecified()))
+        let Self::Tcp { address, .. } = self else { return false };
+        address.host.parse().is_ok_and(|host: IpAddr| host.is_unspecified())
     }
 }
 
@@ -84,7 +87,8 @@ impl fmt::Display for Url {
 }
 
 impl HostAndPort {
-    /// Checks all parts of a URL but the scheme.
+    /// Takes the host and the port from a URL. Fails if either is missing, or if the URL contains a user or a
+    /// path. The caller checks the scheme.
     pub(super) fn of(parts: UrlParts<'_>) -> Result<Self, String> {
         if parts.may_have_user() {
             return Err("should have no user and no password".to_owned());
@@ -108,7 +112,7 @@ impl HostAndPort {
         let addresses: Vec<_> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
         let first = addresses.iter().find(|address| address.is_ipv4()).or_else(|| addresses.first());
         let first = first.copied().unwrap_or_else(|| (Ipv4Addr::LOCALHOST, self.port).into());
-        // As in Go, an unspecified address stands for IPv4 and IPv6.
+        // As in Go, and therefore in etcd, a wildcard address such as `0.0.0.0` covers both IPv4 and IPv6.
         Ok(if first.ip().is_unspecified() { (Ipv6Addr::UNSPECIFIED, self.port).into() } else { first })
     }
 }
@@ -119,12 +123,18 @@ impl fmt::Display for HostAndPort {
     }
 }
 
-/// Listens for clients: see [`bind_flag`].
+/// Returns the URLs of all `listeners`.
+pub(super) fn urls_of(listeners: &[Listener]) -> Vec<Url> {
+    listeners.iter().flat_map(|listener| listener.urls.clone()).collect()
+}
+
+/// Binds the sockets for the URLs in `--listen-client-urls`.
 pub(super) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
     bind_flag("listen-client-urls", urls)
 }
 
-/// Listens on all `urls`, the value of `flag`. URLs that differ only in their scheme share a socket.
+/// Binds a socket for each of `urls`. URLs that differ only in their scheme share a socket. `flag` names the
+/// flag that the URLs came from, for error messages.
 pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, String> {
     let mut listeners = Vec::new();
     for url in urls {
@@ -144,15 +154,18 @@ fn add_listener(listeners: &mut Vec<Listener>, url: &Url) -> io::Result<()> {
     match url {
         Url::Unix(_) if listeners.iter().any(|listener| listener.urls.contains(url)) => {}
         Url::Unix(path) => {
-            listeners
-                .push(Listener { urls: vec![url.clone()], socket: Bound::Unix(http::Listener::unix(path)?) });
+            listeners.push(Listener {
+                urls: vec![url.clone()],
+                socket: BoundSocket::Unix(http::Listener::unix(path)?),
+            });
         }
         Url::Tcp { is_tls, address } => {
             let wanted = address.resolve()?;
-            let is_same = |listener: &&mut Listener| matches!(listener.socket, Bound::Tcp { requested, .. } if requested == wanted);
-            match listeners.iter_mut().find(is_same).filter(|_| wanted.port() > 0) {
-                Some(listener) => listener.urls.push(url.clone()),
-                None => listeners.push(Listener::tcp(*is_tls, &address.host, wanted)?),
+            let is_same = |listener: &&mut Listener| matches!(listener.socket, BoundSocket::Tcp { requested, .. } if requested == wanted);
+            // Port 0 asks for any free port, so two such URLs never share a socket.
+            match listeners.iter_mut().find(is_same) {
+                Some(listener) if wanted.port() > 0 => listener.urls.push(url.clone()),
+                _ => listeners.push(Listener::tcp(*is_tls, &address.host, wanted)?),
             }
         }
     }
@@ -168,16 +181,19 @@ impl Listener {
         };
         http::widen_backlog(&socket);
         let address = HostAndPort { host: host.to_owned(), port: socket.local_addr()?.port() };
-        Ok(Self { urls: vec![Url::Tcp { is_tls, address }], socket: Bound::Tcp { requested, socket } })
+        Ok(Self { urls: vec![Url::Tcp { is_tls, address }], socket: BoundSocket::Tcp { requested, socket } })
     }
 
     /// Converts to a listener of the HTTP server. `tls` is used if the listener has an `https://` URL.
-    pub(super) fn into_http(self, tls: Option<&Tls>) -> io::Result<http::Listener> {
+    pub(super) fn into_http(self, tls: Option<&TlsFiles>) -> io::Result<http::Listener> {
         let socket = match self.socket {
-            Bound::Tcp { socket, .. } => socket,
-            Bound::Unix(listener) => return Ok(listener),
+            BoundSocket::Tcp { socket, .. } => socket,
+            BoundSocket::Unix(listener) => return Ok(listener),
         };
-        let tls = tls.filter(|_| self.urls.iter().any(Url::is_tls)).map(Tls::read).transpose()?;
+        let tls = match tls {
+            Some(files) if self.urls.iter().any(Url::is_tls) => Some(files.read()?),
+            _ => None,
+        };
         let protocol = match tls {
             None => http::Protocol::Plain,
             Some(tls) if self.urls.iter().all(Url::is_tls) => http::Protocol::Tls(tls),
@@ -203,7 +219,7 @@ fn bind_unspecified(port: u16) -> io::Result<TcpListener> {
     })
 }
 
-impl Tls {
+impl TlsFiles {
     /// Reads the certificate files.
     fn read(&self) -> io::Result<http::Tls> {
         let Self { certificate, key, client_ca_file, names_users } = self;

@@ -1,4 +1,19 @@
-//! `serve`: serves a data directory over etcd's APIs, until a signal stops it.
+//! The command `spinney serve`, which serves a data directory over etcd's APIs until a signal stops it.
+//!
+//! Start reading at [`run`], which takes these steps:
+//!
+//! | step | files |
+//! | --- | --- |
+//! | validate the flags | `config.rs`, `peers.rs`, `store_limits.rs` |
+//! | bind the sockets for clients | `listen.rs`, `descriptors.rs` |
+//! | open the store | `force_new_cluster.rs`, `own_address.rs` |
+//! | wait until clients can be served | `ready.rs`, `wait_log.rs`, `v3.rs` |
+//! | serve, and report to the log and to systemd | `problem_log.rs`, `service_manager.rs` |
+//!
+//! A server uses two kinds of addresses: *client URLs* for the HTTP API, and *peer URLs* for the other
+//! members of its cluster. `etcd_flags.rs` and `config_file.rs` let the parser of the command line accept an
+//! existing configuration of etcd. `proxy.rs` is the command `spinney proxy`, which shares the listeners and
+//! the log.
 
 mod config;
 pub(super) mod config_file;
@@ -47,20 +62,23 @@ use crate::store::{Cluster, Status, Store};
 use config::ServeConfig;
 use descriptors::Descriptors;
 use listen::{Listener, Url};
-use service_manager::MoreTime;
+use service_manager::StartTimeoutExtension;
 use wait_log::WaitLog;
 
-/// Runs the server until SIGTERM or SIGINT. Returns after the requests in progress. `notes` are logged first.
+/// Runs the server until SIGTERM or SIGINT, and returns when the requests in progress have finished. `notes`
+/// are remarks from parsing the command line, such as ignored flags, and are logged first.
 pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     signals::handle(|signal| {
         log(&format!("{}: stopped before clients were served", signal.name()));
         service_manager::stopping();
-        // The next start completes the recovery of the log.
+        // Exiting while the store is opening is safe, because the next start completes the recovery of the
+        // log.
         process::exit(0);
     })?;
     ignore_file_size_signal()?;
-    let more_time = MoreTime::request();
+    let timeout_extension = StartTimeoutExtension::request();
     let mut descriptors = Descriptors::raise();
+
     for note in notes {
         log(&format!("note: {note}"));
     }
@@ -68,22 +86,27 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     for warning in &config.warnings {
         log(&format!("warning: {warning}"));
     }
+
     let listeners = listen::bind(&config.listen).map_err(Failure::plain)?;
     let for_metrics =
         listen::bind_flag("listen-metrics-urls", &config.listen_metrics).map_err(Failure::plain)?;
     let client_urls = config.advertised(&listeners);
-    let urls = |listeners: &[Listener]| listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
-    let (urls, metrics_urls): (Vec<_>, Vec<_>) = (urls(&listeners), urls(&for_metrics));
+    let urls = listen::urls_of(&listeners);
+    let metrics_urls = listen::urls_of(&for_metrics);
+
     // Read the certificates before the data directory is created, so that an invalid file leaves nothing
     // behind.
     let with_certificates = |listeners: Vec<Listener>| {
         let listeners = listeners.into_iter().map(|listener| listener.into_http(config.tls.as_ref()));
         listeners.collect::<io::Result<Vec<_>>>().map_err(|error| cannot_serve(&error))
     };
-    let (listeners, for_metrics) = (with_certificates(listeners)?, with_certificates(for_metrics)?);
+    let listeners = with_certificates(listeners)?;
+    let for_metrics = with_certificates(for_metrics)?;
     let tls = listeners.iter().chain(&for_metrics).filter_map(|listener| listener.protocol.tls().cloned());
     let tls: Vec<_> = tls.collect();
-    let mut limits = descriptors.bound(Limits::default(), 1);
+
+    // Start the HTTP server before the store opens, so that `/health` can say what the member is waiting for.
+    let mut limits = descriptors.limit_connections(Limits::default(), 1);
     limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
     limits.buffer_bytes = usize::try_from(serve.limits.buffer_bytes).unwrap_or(usize::MAX);
     let startup = Startup::begin(listeners, for_metrics, config.hosts.clone(), limits.clone());
@@ -91,33 +114,17 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     for url in metrics_urls {
         log(&format!("member {} serves /health and /metrics on {url}", config.name));
     }
+
     let wait_log = Arc::new(WaitLog::new(startup.not_ready_reason()));
     let store = open(serve, &config, &client_urls, Arc::clone(&wait_log))?;
-    let Status { index, files, warnings, .. } = store.status();
-    for warning in warnings {
-        log(&format!("warning: {warning}"));
-    }
-    let keys = count(files, "key", "keys");
-    log(&format!("{} is open: {keys}, index {}", config.data_dir.display(), index.get()));
-    if let Some(cluster) = store.cluster() {
-        let (id, member, address) = (cluster.id(), cluster.member_id(), cluster.address());
-        log(&format!(
-            "member {} has id {member} in cluster {id}, and serves members on {address}",
-            config.name
-        ));
-        let differing =
-            config.peers.membership.as_ref().and_then(|flags| flags.differing(member, &cluster.members()));
-        if let Some(current) = differing {
-            log(&format!(
-                "note: --initial-cluster is ignored after the first start; the members are {current}"
-            ));
-        }
-    }
+    log_opened(&store, &config);
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone()).log(log);
     let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags).ui(serve.ui);
     startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
-    // The server's own threads handle connections. This thread waits for the end.
+
+    // The HTTP server handles connections on its own threads. This thread only monitors the member, and waits
+    // for a reason to shut down.
     let runtime = runtime(Builder::new_current_thread())?;
     let signal = runtime.block_on(async { until_signal() })?;
     {
@@ -132,6 +139,9 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
                 }
             }
         });
+
+        // Wait until the member is ready, and briefly for v3 to be enabled. `has_enabled` tells whether that
+        // attempt has finished, and is `None` if the server must shut down first.
         let mut enabling = pin!(v3::enable(&store, serve));
         let ready = async {
             ready::until_ready(store.cluster(), &wait_log).await;
@@ -143,10 +153,11 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
                 has_enabled = ready => Some(has_enabled),
             }
         });
+
         if let Some(has_enabled) = has_enabled {
             log_addresses(&format!("member {}", config.name), &urls, serve.ui);
             startup.ready();
-            drop(more_time);
+            drop(timeout_extension);
             service_manager::ready();
             runtime.block_on(async {
                 tokio::select! {
@@ -156,31 +167,68 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
             });
         }
     }
+
     drop(startup);
-    let (index, exit_reason) = (store.index(), store.cluster().and_then(|cluster| exit_reason(&cluster)));
-    let (_, problems) = store.engine().log_status();
-    if let Some(cluster) = store.cluster().filter(|_| serve.leave_on_stop && exit_reason.is_none()) {
-        match cluster.leave() {
-            Ok(()) => log(&format!("member {} has left the cluster", config.name)),
-            Err(Error::Denied { reason: crate::consensus::raft::LeaderError::Pointless }) => {
-                log(&format!("warning: member {} stays in the cluster: it is the last voter", config.name));
-            }
-            Err(error) if error.may_have_applied() => log(&format!(
-                "warning: member {0} may still be in the cluster: {1}; if `spinney member list` has it, run `spinney member remove {0}`",
-                config.name,
-                explain(&error)
-            )),
-            Err(error) => {
-                log(&format!("warning: member {} stays in the cluster: {}", config.name, explain(&error)))
-            }
+    shut_down(store, &config, serve.leave_on_stop)
+}
+
+/// Logs the warnings and the size of a store that has just opened, and its identity in the cluster.
+fn log_opened(store: &Store, config: &ServeConfig) {
+    let Status { index, files, warnings, .. } = store.status();
+    for warning in warnings {
+        log(&format!("warning: {warning}"));
+    }
+    let keys = count(files, "key", "keys");
+    log(&format!("{} is open: {keys}, index {}", config.data_dir.display(), index.get()));
+
+    let Some(cluster) = store.cluster() else { return };
+    let id = cluster.id();
+    let member = cluster.member_id();
+    let address = cluster.address();
+    log(&format!("member {} has id {member} in cluster {id}, and serves members on {address}", config.name));
+    if let Some(flags) = &config.peers.membership
+        && let Some(current) = flags.describe_changed_members(member, &cluster.members())
+    {
+        log(&format!("note: --initial-cluster is ignored after the first start; the members are {current}"));
+    }
+}
+
+/// Removes this member, called `name`, from its cluster for `--leave-on-stop`, and logs the outcome.
+fn leave_cluster(cluster: &Cluster, name: &str) {
+    match cluster.leave() {
+        Ok(()) => log(&format!("member {name} has left the cluster")),
+        Err(Error::Denied { reason: crate::consensus::raft::LeaderError::Pointless }) => {
+            log(&format!("warning: member {name} stays in the cluster: it is the last voter"));
         }
+        Err(error) if error.may_have_applied() => log(&format!(
+            "warning: member {name} may still be in the cluster: {}; if `spinney member list` has it, run `spinney member remove {name}`",
+            explain(&error)
+        )),
+        Err(error) => log(&format!("warning: member {name} stays in the cluster: {}", explain(&error))),
+    }
+}
+
+/// Closes the store after the HTTP server has stopped. Returns an error, which the program exits with, if the
+/// member had to stop taking part in its cluster, or if writing its log has failed.
+fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), Failure> {
+    let index = store.index();
+    let exit_reason = store.cluster().and_then(|cluster| exit_reason(&cluster));
+    let (_, problems) = store.engine().log_status();
+    if leave_on_stop
+        && exit_reason.is_none()
+        && let Some(cluster) = store.cluster()
+    {
+        leave_cluster(&cluster, &config.name);
     }
     drop(store);
+
     if let Some(reason) = exit_reason {
         return Err(Failure::plain(store_limits::with_flags(&reason.to_string())));
     }
     if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
-        let (index, path, failure) = (index.get(), config.data_dir.display(), &problem.text);
+        let index = index.get();
+        let path = config.data_dir.display();
+        let failure = &problem.text;
         return Err(Failure::plain(format_args!(
             "stopped at index {index}, but {path} may lack the newest writes: {failure}"
         )));
@@ -193,16 +241,19 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Logs the address of the web page, then the URLs at which `server` serves clients: scripts wait for those lines.
+/// Logs the address of the web page, and then the URLs at which `server` serves clients. The URLs come last,
+/// because scripts take those lines as the sign that the server has started.
 fn log_addresses(server: &str, urls: &[Url], has_ui: bool) {
-    if let Some(url) = urls.iter().find(|url| has_ui && matches!(url, Url::Tcp { .. })) {
+    if has_ui && let Some(url) = urls.iter().find(|url| matches!(url, Url::Tcp { .. })) {
         log(&format!("the web page is at {url}/ui/"));
     }
-    urls.iter().for_each(|url| log(&format!("{server} serves clients on {url}")));
+    for url in urls {
+        log(&format!("{server} serves clients on {url}"));
+    }
 }
 
-/// Makes writes beyond the system's limit for the size of a file (`ulimit -f`) fail like those on a full disk.
-/// Without a handler, the signal SIGXFSZ would end the process without a message.
+/// Makes writes beyond the system's limit for the size of a file (`ulimit -f`) fail like those on a full
+/// disk. Without a handler, the signal SIGXFSZ would end the process without a message.
 fn ignore_file_size_signal() -> Result<(), Failure> {
     let registered = signal_hook::flag::register(SIGXFSZ, Arc::new(AtomicBool::new(false)));
     registered.map(drop).map_err(|error| Failure::plain(format_args!("cannot handle signals: {error}")))
@@ -218,11 +269,11 @@ pub(super) fn runtime(mut kind: Builder) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::plain(format_args!("cannot start: {error}")))
 }
 
-/// Returns a future that completes at the next SIGTERM or SIGINT. Until then, it notifies the service
-/// manager's watchdog.
+/// Returns a future that completes at the next SIGTERM or SIGINT. While it waits, it regularly tells
+/// systemd's watchdog that the process is alive.
 pub(super) fn until_signal() -> Result<impl Future<Output = ()>, Failure> {
     let (sender, mut requested) = oneshot::channel();
-    // There is no receiver if the program is already stopping for another reason.
+    // Ignore a failed send: the receiver is gone if the program is already stopping for another reason.
     signals::handle(|signal| _ = sender.send(signal))?;
     Ok(async move {
         let interval = service_manager::watchdog_interval().unwrap_or(Duration::MAX);
@@ -242,18 +293,21 @@ pub(super) fn until_signal() -> Result<impl Future<Output = ()>, Failure> {
 /// Interval between checks of the membership and of rejected connections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns why the server has to exit. After a failure of its disk it stays, because it can still answer reads.
+/// Returns why the server has to exit, or `None` if it can keep running. A failed disk is no reason to exit,
+/// because the member can still answer reads from memory.
 fn exit_reason(cluster: &Cluster) -> Option<StopReason> {
     cluster.stop_reason().filter(|reason| reason.kind() != StopKind::DiskFailed)
 }
 
-/// Completes when this member has to leave its cluster. Until then, it logs rejected connections and changes of the voters.
+/// Completes when this member has stopped taking part in its cluster, so that the server must exit. Never
+/// completes for a standalone server. While it waits, it logs rejected peer connections, and changes of the
+/// voters if `logs_voters` is set.
 async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopReason {
     let Some(cluster) = cluster else { return std::future::pending().await };
     let mut logged = 0;
-    let mut voters_log = logs_voters.then(|| VotersLog { id: cluster.member_id(), line: String::new() });
+    let mut voters_log = VotersLog { id: cluster.member_id(), line: String::new() };
     loop {
-        if let Some(voters_log) = &mut voters_log {
+        if logs_voters {
             voters_log.update(&cluster);
         }
         let rejected = cluster.rejected_connections();
@@ -266,23 +320,28 @@ async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopR
     }
 }
 
-/// Logs what a cluster with `--voters` changes by itself.
+/// Logs the automatic membership changes of a cluster with `--voters`: a new set of voters, or this member
+/// rejoining after it was removed.
 struct VotersLog {
+    /// This member's id at the last check. The id changes when the member rejoins.
     id: MemberId,
-    /// Last line about the voters.
+    /// The line that was last logged about the voters, kept so that it is not repeated.
     line: String,
 }
 
 impl VotersLog {
     fn update(&mut self, cluster: &Cluster) {
         let id = cluster.member_id();
-        if std::mem::replace(&mut self.id, id) != id {
+        if self.id != id {
+            self.id = id;
             log(&format!("this member was removed, and has joined anew with id {id}"));
         }
+
         let members = cluster.members();
-        let Some(own) = members.iter().find(|member| member.id == id && cluster.is_caught_up()) else {
+        let Some(own) = members.iter().find(|member| member.id == id) else { return };
+        if !cluster.is_caught_up() {
             return;
-        };
+        }
         let voters: Vec<_> =
             members.iter().filter(|member| member.is_voter).map(|member| member.name.as_str()).collect();
         let line = format!(
@@ -297,12 +356,13 @@ impl VotersLog {
     }
 }
 
-/// Logs the first rejected connection or message for a reason.
+/// Logs that a peer's connection or message was rejected. This is called only for the first rejection with
+/// each reason.
 fn log_rejection(rejected: &RejectedConnections) {
     let first = &rejected.first;
     match rejected.rejection {
-        // Two members that connect to each other at the same time keep one of the connections, and a member that
-        // stops closes all. /metrics has their number.
+        // These are normal, so they are only counted in /metrics: two members that connect to each other at
+        // the same time drop one connection, and a member that stops closes all of its connections.
         Rejection::Refused(Refusal::OldSession) | Rejection::Disconnected => {}
         Rejection::Nonsense => {
             log(&format!(
@@ -315,6 +375,7 @@ fn log_rejection(rejected: &RejectedConnections) {
     }
 }
 
+/// Opens the store as the flags describe, without waiting until it has caught up with its cluster.
 fn open(
     serve: &Serve,
     config: &ServeConfig,
@@ -325,6 +386,7 @@ fn open(
     if config.force_new_cluster {
         force_new_cluster::run(&config.data_dir, config.peers.membership.as_ref())?;
     }
+
     let mut builder =
         Store::builder().dir(&config.data_dir).member(&config.name).durability(config.durability);
     builder = serve.limits.apply(builder, config.peers.membership.is_some());
@@ -332,6 +394,7 @@ fn open(
         builder = membership.build(builder, &config.data_dir, client_urls).map_err(Failure::plain)?;
     }
     builder = builder.on_wait(move |reason| wait_log.report(Some(reason)));
+
     let store = builder.start().map_err(|error| Failure::plain(open_error(&config.data_dir, &error)))?;
     if !config.force_new_cluster {
         force_new_cluster::note_flag_removed(&config.data_dir);
@@ -339,7 +402,8 @@ fn open(
     Ok(store)
 }
 
-/// Describes an error of the store with the names of the flags, and adds a hint.
+/// Returns the message for a failure to open the store. It names the flags of `serve` instead of the
+/// library's options, and adds a hint for common mistakes.
 fn open_error(path: &Path, error: &Error) -> String {
     if let Error::InvalidSetting { setting, reason } = error {
         let reason = store_limits::with_flags(reason);
@@ -347,11 +411,12 @@ fn open_error(path: &Path, error: &Error) -> String {
             return stop_reason.to_owned();
         }
         return match *setting {
-            // The path may be the default, without a flag.
+            // Show the path instead of `--data-dir`, because the user may not have given that flag.
             "dir" => format!("{} {reason}", path.display()),
             _ => format!("--{} {reason}", store_limits::flag(setting)),
         };
     }
+
     let hint = match error {
         Error::Net(NetError::Insecure { .. }) => {
             "; for certificates, use --peer-trusted-ca-file; if only members can reach the port, use --allow-insecure-peers"
@@ -366,23 +431,25 @@ fn open_error(path: &Path, error: &Error) -> String {
         }
         _ => "",
     };
+
     let reason = store_limits::with_flags(&explain(error));
     match error {
-        // These name their action, as in `cannot create DIR: Permission denied`.
+        // These need no prefix, because they already say what failed, as in
+        // `cannot create DIR: Permission denied`.
         Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })
         | Error::Net(NetError::Io { .. })
         | Error::NoThread { .. } => reason,
-        // The same text as when the member stopped.
+        // Add no prefix, so that the operator sees the same message as when the member stopped.
         Error::Stopped { .. } => reason,
         _ => format!("cannot open {}: {reason}{hint}", path.display()),
     }
 }
 
-/// Maximum time for which the server waits until its log can take another line.
+/// Maximum time that the server waits for stderr to become writable before it drops a log line.
 const LOG_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
 
-/// Writes a line to the log, which is stderr. The line is lost if the log is a pipe that is full, or a terminal
-/// that is stopped: the server has to notice signals all the same.
+/// Writes a log line to stderr. If stderr is blocked, as a full pipe or a paused terminal is, the line is
+/// dropped after a short wait. Otherwise the server could hang here, and never react to a signal.
 pub(super) fn log(line: &str) {
     let stderr = io::stderr();
     let is_writable =

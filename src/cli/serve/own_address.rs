@@ -1,52 +1,65 @@
-//! Address of a member that has no `--initial-advertise-peer-urls`.
+//! Chooses the peer address that a member advertises if `--initial-advertise-peer-urls` is not set.
 //!
-//! It is the one in `--initial-cluster`, which may differ from `--listen-peer-urls`, as behind a port forwarding.
-//! But a replacement on another machine finds the address of the lost one there, and has to advertise its own.
+//! Normally this is the member's entry in `--initial-cluster`. That entry may differ from
+//! `--listen-peer-urls`, for example behind a forwarded port. But if the member replaces a lost one on
+//! another machine, the entry still points to the lost machine. The member must then advertise the address
+//! that it listens on.
 
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
 use super::log;
-use super::peers::Address;
+use super::peers::PeerAddress;
 use crate::store::Store;
 
-/// A lost machine does not refuse connections, so the start waits so long for each of its addresses.
+/// Timeout for testing whether an address in `--initial-cluster` accepts connections. A machine that is gone
+/// does not answer at all, so each of its addresses delays the start by this long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the addresses to advertise: `listed`, those in `--initial-cluster`, or `listen`.
+/// Returns the peer addresses that this member advertises. Normally these are `listed`, its entries in
+/// `--initial-cluster`. If the member turns out to have moved, they are `listen`, the addresses that it
+/// listens on. `may_join` tells whether the flags allow it to join an existing cluster.
 pub(super) fn choose<'a>(
-    listed: &'a [Address],
-    listen: &'a [Address],
+    listed: &'a [PeerAddress],
+    listen: &'a [PeerAddress],
     data_dir: &Path,
     may_join: bool,
-) -> &'a [Address] {
+) -> &'a [PeerAddress] {
     if listed.is_empty() || listed.iter().any(|address| listen.contains(address)) {
         return listed;
     }
+
+    // A wildcard address or port 0 cannot be advertised, because it does not tell peers where to connect.
     let sockets = resolve(listen);
     let is_specific = sockets.iter().all(|socket| !socket.ip().is_unspecified() && socket.port() != 0);
     if !is_specific && !may_join {
         return listed;
     }
+
     let targets = resolve(listed);
-    // Other machines cannot reach loopback, unless a tunnel leads there.
+    // Other machines cannot reach a loopback address, so advertise one only if the listed addresses are
+    // loopback, too. Otherwise the listed address may be a tunnel that leads here.
     let is_loopback = |sockets: &[SocketAddr]| sockets.iter().all(|socket| socket.ip().is_loopback());
     let may_advertise =
         is_specific && (!is_loopback(&sockets) || !targets.is_empty() && is_loopback(&targets));
     if targets.iter().any(|target| sockets.contains(target)) || !may_advertise && has_files(data_dir) {
         return listed;
     }
+
     let is_elsewhere = match published(data_dir) {
-        // The first start has decided.
-        Some(published) => published.iter().eq(listen.iter().map(Address::as_str)),
+        // The member has run before, so keep the choice that it made at its first start.
+        Some(published) => published.iter().eq(listen.iter().map(PeerAddress::as_str)),
         None => may_join && leads_nowhere(&targets, &sockets),
     };
     if !is_elsewhere {
         return listed;
     }
-    let [old, new] =
-        [listed, listen].map(|all| all.iter().map(Address::as_str).collect::<Vec<_>>().join(","));
+
+    let join =
+        |addresses: &[PeerAddress]| addresses.iter().map(PeerAddress::as_str).collect::<Vec<_>>().join(",");
+    let old = join(listed);
+    let new = join(listen);
     if !may_advertise {
         log(&format!(
             "warning: this member advertises {old}, its address in --initial-cluster, but cannot connect to itself \
@@ -60,7 +73,7 @@ pub(super) fn choose<'a>(
     listen
 }
 
-fn resolve(addresses: &[Address]) -> Vec<SocketAddr> {
+fn resolve(addresses: &[PeerAddress]) -> Vec<SocketAddr> {
     addresses.iter().filter_map(|address| address.as_str().to_socket_addrs().ok()).flatten().collect()
 }
 
@@ -68,17 +81,21 @@ pub(super) fn has_files(data_dir: &Path) -> bool {
     data_dir.read_dir().is_ok_and(|mut files| files.next().is_some())
 }
 
-/// Returns the addresses that the cluster has for the member in `data_dir`, if it has run with others before.
+/// Returns this member's peer addresses from the membership stored in `data_dir`. Returns `None` unless it
+/// has run in a cluster with other members before.
 fn published(data_dir: &Path) -> Option<Vec<String>> {
-    has_files(data_dir)
-        .then(|| Store::recover_cluster(data_dir).ok())
-        .flatten()
-        .map(|member| member.peer_addresses())
+    if !has_files(data_dir) {
+        return None;
+    }
+    // Preparing a recovery only reads the directory.
+    let recovery = Store::recover_cluster(data_dir).ok()?;
+    Some(recovery.peer_addresses())
 }
 
-/// Whether no connection to `targets` succeeds while this process listens at `sockets`.
+/// Listens on `sockets` for a moment, and tries to connect to each of `targets`. Returns true if all attempts
+/// fail, which shows that no target is forwarded to this process.
 fn leads_nowhere(targets: &[SocketAddr], sockets: &[SocketAddr]) -> bool {
-    // The store reports an address where it cannot listen.
+    // Ignore addresses that cannot be bound. The store reports that error when it opens.
     let listeners: Vec<_> = sockets.iter().filter_map(|socket| TcpListener::bind(socket).ok()).collect();
     !listeners.is_empty()
         && targets.iter().all(|target| TcpStream::connect_timeout(target, CONNECT_TIMEOUT).is_err())

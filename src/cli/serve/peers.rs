@@ -1,11 +1,11 @@
-//! Settings of a cluster, from the flags of `serve`.
+//! Validates the flags of `serve` that concern the cluster, and turns them into options of the store.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::config::Tls;
+use super::config::TlsFiles;
 use super::listen::HostAndPort;
 use super::{log, own_address};
 use crate::base::model::ids::MemberId;
@@ -15,27 +15,29 @@ use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::consensus::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo};
 
-/// Peer URLs of this member, and its settings as a member of a cluster.
+/// Result of validating the flags of `serve` that concern the cluster.
 pub(super) struct Peers {
-    /// Peer URLs that the list of members shows. Empty in a cluster, which has its own list.
+    /// Peer URLs that a standalone server reports for itself when a client lists the members. Empty in a
+    /// cluster, where the list comes from the stored membership.
     pub(super) urls: Vec<String>,
-    /// `None` for a server without a cluster, which does not listen for peers.
-    pub(super) membership: Option<Membership>,
-    /// The reason why the flags for the first start are invalid. They are ignored, since the member has run
-    /// before.
+    /// How to run as a member of a cluster. `None` for a standalone server, which does not listen for peers.
+    pub(super) membership: Option<MemberFlags>,
+    /// If the `--initial-*` flags are invalid, but were ignored because the member has run before, this says
+    /// what is wrong with them.
     pub(super) ignored: Option<String>,
 }
 
-/// Settings of a member of a cluster.
-pub(super) struct Membership {
+/// Validated flags of a server that runs as a member of a cluster.
+pub(super) struct MemberFlags {
     name: String,
-    /// Never empty.
-    listen: Vec<Address>,
-    advertise: Vec<Address>,
+    /// Addresses on which to listen for other members. There is at least one.
+    listen: Vec<PeerAddress>,
+    advertise: Vec<PeerAddress>,
     /// Whether `advertise` comes from `--initial-advertise-peer-urls`, and not from `--initial-cluster`.
     is_advertise_given: bool,
     first_start: FirstStart,
-    /// Whether an initial member waits for all others, and joins their cluster if they have one.
+    /// Set by `--initial-cluster-state auto`: a member with an empty directory joins its peers if they
+    /// already form a cluster, and otherwise waits for all of them before it forms one.
     waits_for_peers: bool,
     token: String,
     voters: Option<usize>,
@@ -52,25 +54,25 @@ pub(super) struct Membership {
 #[derive(Clone, Debug)]
 enum Encryption {
     Off,
-    /// TLS with a new key for each start.
+    /// TLS without certificate files (`--peer-auto-tls`). A new key is generated at each start.
     Automatic,
-    /// TLS with certificates.
-    Files(Tls),
+    /// TLS with certificates from files.
+    Files(TlsFiles),
 }
 
 impl Encryption {
     fn from_flags(flags: &MemberTls) -> Result<Self, String> {
         let files = [&flags.peer_cert_file, &flags.peer_key_file, &flags.peer_trusted_ca_file];
-        let files = Tls::from_flags("peer-", files, flags.peer_client_cert_auth)?;
+        let files = TlsFiles::from_flags("peer-", files, flags.peer_client_cert_auth)?;
         Ok(match files {
-            // As in etcd, the files count if --peer-auto-tls is set, too.
+            // As in etcd, certificate files take precedence over --peer-auto-tls.
             Some(files) => Self::Files(files),
             None if flags.peer_auto_tls => Self::Automatic,
             None => Self::Off,
         })
     }
 
-    fn url(&self, address: &Address) -> String {
+    fn url(&self, address: &PeerAddress) -> String {
         let scheme = if matches!(self, Self::Off) { "http" } else { "https" };
         format!("{scheme}://{address}")
     }
@@ -80,10 +82,10 @@ impl Encryption {
         let tls = match self {
             Self::Off => return Ok(None),
             Self::Automatic => PeerTls::without_files(),
-            Self::Files(Tls { certificate, key, client_ca_file: Some(ca_file), .. }) => {
+            Self::Files(TlsFiles { certificate, key, client_ca_file: Some(ca_file), .. }) => {
                 PeerTls::new(certificate, key, ca_file)
             }
-            Self::Files(Tls { certificate, key, client_ca_file: None, .. }) => {
+            Self::Files(TlsFiles { certificate, key, client_ca_file: None, .. }) => {
                 PeerTls::with_system_cas(certificate, key)
             }
         };
@@ -91,22 +93,24 @@ impl Encryption {
     }
 }
 
-/// Action of a member with an empty data directory. Later starts ignore it.
+/// What a member does when it starts with an empty data directory. Later starts use the stored membership
+/// instead.
 enum FirstStart {
     /// Form a cluster of one member, which others can join.
     FormAlone,
     /// Form a cluster with these initial members, which include this one.
-    Bootstrap(Vec<(String, Address)>),
+    Bootstrap(Vec<(String, PeerAddress)>),
     /// Join an existing cluster through one of these members.
-    Join(Vec<(String, Address)>),
+    Join(Vec<(String, PeerAddress)>),
 }
 
-/// Address of a member for its peers: host and port.
+/// Address at which other members reach a member, as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Address(String);
+pub(super) struct PeerAddress(String);
 
-impl Address {
-    /// Parses a URL, or host and port. All members use TLS, or none.
+impl PeerAddress {
+    /// Parses a URL or `host:port`. The scheme of a URL must agree with `encryption`, because either all
+    /// members use TLS or none does.
     fn parse(text: &str, encryption: &Encryption) -> Result<Self, String> {
         let parts = UrlParts::of(text);
         let why = match (parts.scheme, encryption) {
@@ -130,21 +134,23 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
 /// Default of `--listen-peer-urls`, as in etcd.
-const DEFAULT: &str = "localhost:2380";
+const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
 
 impl Peers {
-    /// Checks the flags. `has_run` returns whether the data directory belongs to a member that has run
-    /// before: then invalid flags for the first start are no error, but ignored.
+    /// Validates the flags that concern the cluster. `has_run` tells whether the data directory belongs to a
+    /// member that has run before. If so, invalid `--initial-*` flags are ignored, because only the first
+    /// start needs them.
     pub(super) fn from_flags(serve: &Serve, has_run: impl FnOnce() -> bool) -> Result<Self, String> {
         let is_existing = serve.initial_cluster_state == ClusterState::Existing;
         let encryption = Encryption::from_flags(&serve.peer_tls)?;
+
         let check_first_start = || {
             let initial = initial_members(serve, &encryption)?;
             check_names(serve, &initial)?;
@@ -158,29 +164,29 @@ impl Peers {
         let (initial, own, ignored) = match check_first_start() {
             Ok((initial, own)) => (initial, own, None),
             Err(why) if has_run() => {
-                let own = serve.initial_advertise_peer_urls.as_deref().unwrap_or_default();
-                (
-                    Vec::new(),
-                    addresses("initial-advertise-peer-urls", own, &encryption).unwrap_or_default(),
-                    Some(why),
-                )
+                let urls = serve.initial_advertise_peer_urls.as_deref().unwrap_or_default();
+                let own = addresses("initial-advertise-peer-urls", urls, &encryption).unwrap_or_default();
+                (Vec::new(), own, Some(why))
             }
             Err(why) => return Err(why),
         };
+
         let is_existing = is_existing && ignored.is_none();
         let others: Vec<_> = initial.iter().filter(|(name, _)| *name != serve.name).cloned().collect();
-        // An ignored --initial-cluster also means that the member belongs to a cluster.
+        // Even an invalid --initial-cluster that is ignored shows that the server is meant to run in a
+        // cluster.
         let has_others = !others.is_empty() || ignored.is_some() && serve.initial_cluster.is_some();
         if serve.listen_peer_urls.is_none() && !has_others {
+            // Nothing asks for a cluster, so this is a standalone server.
             reject_cluster_flags(serve)?;
-            let default = || vec![Address(DEFAULT.to_owned())];
-            let own = if own.is_empty() { default() } else { own };
+            let own = if own.is_empty() { vec![PeerAddress(DEFAULT_PEER_ADDRESS.to_owned())] } else { own };
             return Ok(Self {
                 urls: own.iter().map(|address| encryption.url(address)).collect(),
                 membership: None,
                 ignored,
             });
         }
+
         let first_start = match (is_existing, initial.is_empty()) {
             (true, _) => FirstStart::Join(others),
             (false, false) => FirstStart::Bootstrap(initial),
@@ -193,7 +199,7 @@ impl Peers {
             );
         }
         let (heartbeat, election_min) = timeouts(serve)?;
-        let membership = Membership {
+        let membership = MemberFlags {
             name: serve.name.clone(),
             listen: listen(serve, &encryption)?,
             advertise: own,
@@ -214,21 +220,28 @@ impl Peers {
     }
 }
 
-impl Membership {
-    /// Adds these settings to `builder`. The other members publish `client_urls` as the URLs of this one.
+impl MemberFlags {
+    /// Applies the cluster's flags to `builder`, and reads the secrets and certificates that they name.
+    /// `client_urls` are the URLs that the cluster will advertise to clients for this member.
     pub(super) fn build(
         &self,
         builder: Builder,
         data_dir: &Path,
         client_urls: &[String],
     ) -> Result<Builder, String> {
-        let builder =
-            builder.member(&self.name).listen(self.listen[0].to_string()).cluster_token(&self.token);
-        let others = self.listen[1..].iter();
-        let builder = others.fold(builder, |builder, address| builder.also_listen(address.to_string()));
-        let builder =
-            builder.heartbeat(self.heartbeat).election_timeout(self.election_min, self.election_min * 2);
-        let mut builder = client_urls.iter().fold(builder, |builder, url| builder.client_url(url));
+        let mut builder = builder
+            .member(&self.name)
+            .listen(self.listen[0].to_string())
+            .cluster_token(&self.token)
+            .heartbeat(self.heartbeat)
+            .election_timeout(self.election_min, self.election_min * 2);
+        for address in &self.listen[1..] {
+            builder = builder.also_listen(address.to_string());
+        }
+        for url in client_urls {
+            builder = builder.client_url(url);
+        }
+
         let advertise = if self.is_advertise_given {
             &self.advertise
         } else {
@@ -238,6 +251,7 @@ impl Membership {
         for address in advertise {
             builder = builder.advertise(address.to_string());
         }
+
         let [secret, previous] = self.secrets()?;
         if previous.is_some() && previous == secret {
             log(
@@ -253,11 +267,17 @@ impl Membership {
         if let Some(tls) = self.encryption.read()? {
             builder = builder.peer_tls(tls);
         }
-        builder = self.voters.into_iter().fold(builder, Builder::voters);
-        builder = self.forget_after.into_iter().fold(builder, Builder::forget_after);
+
+        if let Some(count) = self.voters {
+            builder = builder.voters(count);
+        }
+        if let Some(absence) = self.forget_after {
+            builder = builder.forget_after(absence);
+        }
         if self.allow_insecure {
             builder = builder.allow_insecure_peers();
         }
+
         Ok(match &self.first_start {
             FirstStart::FormAlone => builder,
             FirstStart::Bootstrap(all) => {
@@ -273,9 +293,12 @@ impl Membership {
                 }
                 builder.wait_for_peers(Duration::MAX)
             }
-            FirstStart::Join(members) => members.iter().fold(builder, |builder, (name, address)| {
-                builder.join(address.as_str()).known_peer(name, address.as_str())
-            }),
+            FirstStart::Join(members) => {
+                for (name, address) in members {
+                    builder = builder.join(address.as_str()).known_peer(name, address.as_str());
+                }
+                builder
+            }
         })
     }
 
@@ -288,7 +311,8 @@ impl Membership {
         Ok((secrets.into_iter().reduce(Secret::with_previous), self.encryption.read()?))
     }
 
-    /// Reads the secret and the previous one.
+    /// Reads the cluster's current secret and its previous secret from their files. Each is `None` if its
+    /// flag is not set.
     fn secrets(&self) -> Result<[Option<Vec<u8>>; 2], String> {
         let read = |flag, path: Option<&Path>| path.map(|path| read_secret(flag, path)).transpose();
         Ok([
@@ -299,18 +323,23 @@ impl Membership {
         ])
     }
 
-    /// Returns the current members if `--initial-cluster` has others. `local` is the id of this one.
-    pub(super) fn differing(&self, local: MemberId, members: &[MemberInfo]) -> Option<String> {
+    /// If the names of the current `members` differ from those in `--initial-cluster`, returns a description
+    /// of the current members for the log. `local` is the id of this member.
+    pub(super) fn describe_changed_members(&self, local: MemberId, members: &[MemberInfo]) -> Option<String> {
         let FirstStart::Bootstrap(initial) = &self.first_start else { return None };
         let name = |member: &MemberInfo| match member.name.as_str() {
-            // The membership may still have the name from before this start.
+            // Use the name from `--name`, because the stored membership may still contain this member's old
+            // name.
             _ if member.id == local => self.name.clone(),
             "" => format!("{} (not started yet)", member.peer_addresses.join(" ")),
             name => name.to_owned(),
         };
         let current: BTreeSet<_> = members.iter().map(name).collect();
         let initial: BTreeSet<_> = initial.iter().map(|(name, _)| name.clone()).collect();
-        (current != initial && !members.is_empty()).then(|| match members {
+        if current == initial || members.is_empty() {
+            return None;
+        }
+        Some(match members {
             [_] => format!(
                 "{}; start the others with empty directories and --initial-cluster-state existing",
                 self.name
@@ -321,16 +350,16 @@ impl Membership {
 }
 
 /// Parses the value of a flag with peer URLs, separated by commas.
-fn addresses(flag: &str, text: &str, encryption: &Encryption) -> Result<Vec<Address>, String> {
+fn addresses(flag: &str, text: &str, encryption: &Encryption) -> Result<Vec<PeerAddress>, String> {
     let parse = |url: &str| {
-        Address::parse(url.trim(), encryption)
+        PeerAddress::parse(url.trim(), encryption)
             .map_err(|why| format!("--{flag} {:?}: {why}", without_password(url)))
     };
     text.split(',').map(parse).collect()
 }
 
 /// Parses `--initial-cluster` to names and addresses.
-fn initial_members(serve: &Serve, encryption: &Encryption) -> Result<Vec<(String, Address)>, String> {
+fn initial_members(serve: &Serve, encryption: &Encryption) -> Result<Vec<(String, PeerAddress)>, String> {
     let members = serve.initial_cluster.as_deref().unwrap_or_default().split(',').map(str::trim);
     let mut initial = Vec::new();
     for member in members.filter(|member| !member.is_empty()) {
@@ -342,7 +371,7 @@ fn initial_members(serve: &Serve, encryption: &Encryption) -> Result<Vec<(String
             let member = without_password(member);
             return Err(format!("--initial-cluster {member:?}: members should be separated by commas"));
         }
-        let address = Address::parse(url, encryption);
+        let address = PeerAddress::parse(url, encryption);
         let address =
             address.map_err(|why| format!("--initial-cluster {:?}: {why}", without_password(member)))?;
         if let Some((other, _)) = initial.iter().find(|(_, known)| *known == address) {
@@ -353,8 +382,9 @@ fn initial_members(serve: &Serve, encryption: &Encryption) -> Result<Vec<(String
     Ok(initial)
 }
 
-/// Rejects initial members without this one.
-fn check_names(serve: &Serve, initial: &[(String, Address)]) -> Result<(), String> {
+/// Fails if `--initial-cluster` does not list this member. A member that joins an existing cluster need not
+/// be listed.
+fn check_names(serve: &Serve, initial: &[(String, PeerAddress)]) -> Result<(), String> {
     let is_existing = serve.initial_cluster_state == ClusterState::Existing;
     if !initial.is_empty() && !is_existing && !initial.iter().any(|(name, _)| *name == serve.name) {
         let name = &serve.name;
@@ -367,16 +397,17 @@ fn check_names(serve: &Serve, initial: &[(String, Address)]) -> Result<(), Strin
 /// `--initial-cluster`.
 fn own_addresses(
     serve: &Serve,
-    initial: &[(String, Address)],
+    initial: &[(String, PeerAddress)],
     encryption: &Encryption,
-) -> Result<Vec<Address>, String> {
+) -> Result<Vec<PeerAddress>, String> {
     let listed = initial.iter().filter(|(name, _)| *name == serve.name).map(|(_, address)| address.clone());
     let mut listed: Vec<_> = listed.collect();
     let Some(text) = serve.initial_advertise_peer_urls.as_deref() else { return Ok(listed) };
     let mut given = addresses("initial-advertise-peer-urls", text, encryption)?;
     listed.sort_unstable();
     given.sort_unstable();
-    // A replacement may have the same --initial-cluster as the others, with the address of the lost member.
+    // The two flags must agree only in a new cluster. A member that replaces a lost one may reuse the old
+    // --initial-cluster, which still contains the lost member's address.
     if serve.initial_cluster_state == ClusterState::New && !listed.is_empty() && listed != given {
         let listed = listed.iter().map(|address| encryption.url(address)).collect::<Vec<_>>().join(",");
         return Err(format!(
@@ -386,8 +417,12 @@ fn own_addresses(
     Ok(given)
 }
 
-fn listen(serve: &Serve, encryption: &Encryption) -> Result<Vec<Address>, String> {
-    addresses("listen-peer-urls", serve.listen_peer_urls.as_deref().unwrap_or(DEFAULT), encryption)
+fn listen(serve: &Serve, encryption: &Encryption) -> Result<Vec<PeerAddress>, String> {
+    addresses(
+        "listen-peer-urls",
+        serve.listen_peer_urls.as_deref().unwrap_or(DEFAULT_PEER_ADDRESS),
+        encryption,
+    )
 }
 
 /// Rejects flags that have no effect without a cluster.
@@ -410,8 +445,8 @@ fn reject_cluster_flags(serve: &Serve) -> Result<(), String> {
     }
 }
 
-/// Returns the heartbeat interval and the minimum election timeout. If only one is set, the other one adapts
-/// to it.
+/// Returns the heartbeat interval and the minimum election timeout. If only one of their flags is set, the
+/// other default is adjusted so that the timeout spans at least five heartbeats.
 fn timeouts(serve: &Serve) -> Result<(Duration, Duration), String> {
     const HEARTBEAT: u64 = 50;
     const ELECTION: u64 = 300;
@@ -435,11 +470,12 @@ fn timeouts(serve: &Serve) -> Result<(Duration, Duration), String> {
     Ok((Duration::from_millis(heartbeat), Duration::from_millis(election)))
 }
 
-/// Reads the secret in the file at `path`, the value of `flag`, without line breaks at its end. Line breaks
-/// before that belong to the secret, which may be random bytes.
+/// Reads a secret from the file at `path`, and strips trailing line breaks. Other line breaks are kept,
+/// because the secret may consist of random bytes. `flag` is used in error messages.
 fn read_secret(flag: &str, path: &Path) -> Result<Vec<u8>, String> {
     let mut secret = std::fs::read(path).map_err(|error| {
-        // A name without a folder or an extension may be the secret itself.
+        // If the argument does not look like a path, the user may have passed the secret itself, so do not
+        // print it.
         let shown = path.to_string_lossy();
         let shown =
             if shown.contains(['/', '.']) { &*shown } else { "needs the name of a file, not the secret" };
@@ -457,7 +493,7 @@ mod tests {
 
     #[test]
     fn peer_addresses_have_a_host_and_a_port_with_any_scheme() {
-        let parse = |text| Address::parse(text, &Encryption::Off).map(|address| address.to_string());
+        let parse = |text| PeerAddress::parse(text, &Encryption::Off).map(|address| address.to_string());
         for text in ["http://h:1", "tcp://h:1", "h:1", "http://h:1/"] {
             assert_eq!(parse(text).unwrap(), "h:1");
         }
@@ -465,7 +501,8 @@ mod tests {
         for text in ["https://h:1", "h", "http://h", ":1", "http://h:1/x", "ftp://h:1"] {
             assert!(parse(text).is_err(), "{text}");
         }
-        let over_tls = |text| Address::parse(text, &Encryption::Automatic).map(|address| address.to_string());
+        let over_tls =
+            |text| PeerAddress::parse(text, &Encryption::Automatic).map(|address| address.to_string());
         assert_eq!((over_tls("https://h:1"), over_tls("h:1")), (parse("h:1"), parse("h:1")));
         assert!(over_tls("http://h:1").unwrap_err().contains("--peer-auto-tls"));
     }

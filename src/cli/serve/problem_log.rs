@@ -1,5 +1,5 @@
-//! Logs the problems of a server: one line when a problem begins, and one when it is resolved. A change of the
-//! machine's clock has one line, too.
+//! Logs the problems of a server: one line when a problem begins, and one when it is resolved. A jump of the
+//! machine's clock is logged, too.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -12,21 +12,23 @@ use crate::base::problem::{Problem, ProblemKind};
 use crate::http::Tls;
 use crate::store::Store;
 
-/// Time after the start of a cluster's member without reports, since others may still be starting.
+/// For this long after a member of a cluster starts, only urgent problems are logged, because the other
+/// members may still be starting.
 const START_TIME: Duration = Duration::from_secs(10);
 
-/// Interval between two checks.
+/// Interval at which the server looks for problems to log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of consecutive checks after which a problem is logged, or counts as resolved. An election takes
-/// less time.
+/// A problem is logged after this many consecutive checks have found it, and is resolved after as many have
+/// not. This keeps short disturbances, such as an election, out of the log.
 const CHECKS_MIN: u32 = 2;
 
-/// Minimum change of the machine's clock that is logged. Most TTLs are longer.
+/// Smallest jump of the machine's clock that is logged. Smaller jumps matter little, because most TTLs are
+/// longer.
 const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(10);
 
-/// Logs the problems of `store`, and those of its server with the listeners' `tls` configs, for as long as the future
-/// is polled.
+/// Regularly logs the problems of `store`, of the certificates in `tls`, and a shortage of file descriptors.
+/// The future never completes.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
 pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors) -> Infallible {
     let since_1970 = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -36,51 +38,62 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
     let mut problem_log = ProblemLog::default();
     loop {
         let (_, mut problems) = store.engine().log_status();
-        problems.iter_mut().for_each(|problem| problem.text = with_flags(&problem.text));
+        for problem in &mut problems {
+            problem.text = with_flags(&problem.text);
+        }
         problems.extend(tls.iter().filter_map(Tls::certificate_problem));
         problems.extend(descriptors.problem());
         let now = read_clocks();
         if store.cluster().is_some() && now.running < START_TIME {
             problems.retain(is_urgent);
         }
-        last_check.update(now).iter().for_each(|line| log(line));
-        problem_log.update(problems, now).iter().for_each(|line| log(line));
+
+        if let Some(line) = last_check.update(now) {
+            log(&line);
+        }
+        for line in problem_log.update(problems, now) {
+            log(&line);
+        }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Whether a problem is logged at once. A loss of writes never passes by itself, and its report ends as soon as the
-/// operator replaces the member that has them.
+/// Whether a problem is logged without the usual delay. This applies to a peer whose history has diverged,
+/// which means that writes were lost. That is never transient, and the problem disappears as soon as the
+/// operator replaces the peer, so a delayed check could miss it.
 fn is_urgent(problem: &Problem) -> bool {
     problem.kind == ProblemKind::PeerForked
 }
 
-/// Clocks at a check.
+/// Readings of the wall clock and the monotonic clock, taken together so that a jump of the wall clock can be
+/// detected.
 #[derive(Clone, Copy)]
 struct Clocks {
     /// The machine's clock, as a time since 1970.
     wall: Duration,
-    /// The monotonic clock. It stops while the machine is suspended.
+    /// Time since monitoring began, on the monotonic clock, which stops while the machine is suspended.
     running: Duration,
 }
 
 impl Clocks {
-    /// Replaces the clocks by those of the next check. Returns a line to log if the machine's clock was set.
+    /// Replaces these readings with `now`. Returns a line to log if the wall clock has jumped in between.
     fn update(&mut self, now: Self) -> Option<String> {
         let expected = self.wall + now.running.saturating_sub(self.running);
         *self = now;
         let change = now.wall.abs_diff(expected);
+        if change < CLOCK_CHANGE_MIN {
+            return None;
+        }
+
         let what = if now.wall > expected { "ahead, or the machine was suspended" } else { "back" };
-        (change >= CLOCK_CHANGE_MIN).then(|| {
-            format!(
-                "{} the machine's clock was set {} s {what}; TTLs and the times of changes do not follow it",
-                now.time(),
-                change.as_secs()
-            )
-        })
+        Some(format!(
+            "{} the machine's clock was set {} s {what}; TTLs and the times of changes do not follow it",
+            now.time(),
+            change.as_secs()
+        ))
     }
 
-    /// Returns the time of a line in the log.
+    /// Formats the wall clock as the timestamp of a log line.
     fn time(self) -> String {
         Timestamp::new(self.wall.as_secs() * 1000).to_string()
     }
@@ -88,12 +101,12 @@ impl Clocks {
 
 /// Problems that are not resolved yet.
 #[derive(Default)]
-struct ProblemLog(Vec<Tracked>);
+struct ProblemLog(Vec<TrackedProblem>);
 
-struct Tracked {
-    /// Report of the first check that found the problem.
+struct TrackedProblem {
+    /// The problem as it was first reported. Its text may change later, but the log uses this one.
     first: Problem,
-    /// Time of that check.
+    /// When the problem was first found.
     began: Clocks,
     /// Number of consecutive checks with the current value of `is_present`.
     checks: u32,
@@ -103,7 +116,8 @@ struct Tracked {
 }
 
 impl ProblemLog {
-    /// Compares with the problems at `now`. Returns the lines to log.
+    /// Compares the problems `found` by the current check with those of earlier checks. Returns a line to log
+    /// for each problem that has begun or is resolved.
     fn update(&mut self, found: Vec<Problem>, now: Clocks) -> Vec<String> {
         let mut lines = Vec::new();
         for problem in &mut self.0 {
@@ -114,15 +128,24 @@ impl ProblemLog {
         }
         for first in found {
             if !self.0.iter().any(|problem| first.is_same(&problem.first)) {
-                self.0.push(Tracked { first, began: now, checks: 1, is_present: true, is_logged: false });
+                self.0.push(TrackedProblem {
+                    first,
+                    began: now,
+                    checks: 1,
+                    is_present: true,
+                    is_logged: false,
+                });
             }
         }
+
         for problem in self.0.iter_mut().filter(|problem| problem.is_present && !problem.is_logged) {
             if problem.checks >= CHECKS_MIN || is_urgent(&problem.first) {
                 problem.is_logged = true;
                 lines.push(format!("{} problem: {}", problem.began.time(), problem.first.text));
             }
         }
+
+        // Forget resolved problems. A problem that disappears before it was logged is dropped silently.
         self.0.retain(|problem| {
             let is_resolved = !problem.is_present && (problem.checks >= CHECKS_MIN || !problem.is_logged);
             if is_resolved && problem.is_logged {

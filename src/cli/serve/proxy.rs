@@ -18,29 +18,34 @@ use crate::tls::member_tls::MemberTls;
 
 pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
-    // Each client needs two connections: its own, and one to a member.
-    let limits = Descriptors::raise().bound(Limits { buffer_bytes, ..Limits::default() }, 2);
+    // Each client costs two file descriptors: one for its connection to the proxy, and one for the proxy's
+    // connection to a member.
+    let limits = Descriptors::raise().limit_connections(Limits { buffer_bytes, ..Limits::default() }, 2);
     let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(Failure::plain)?;
-    let settings = settings(context, proxy, &listen)?;
-    // With http:// listeners alone, the certificate is the client certificate for members.
+    let config = proxy_config(context, proxy, &listen)?;
+
+    // Without an https:// listener, --cert-file serves only as the proxy's client certificate towards
+    // members.
     let is_tls = listen.iter().any(Url::is_tls);
     let tls = if is_tls { tls(&proxy.tls, &listen).map_err(Failure::plain)?.0 } else { None };
     let listeners = listen::bind(&listen).map_err(Failure::plain)?;
     let kind = if proxy.readonly { "a read-only proxy" } else { "a proxy" };
-    let urls: Vec<_> = listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
+    let urls = listen::urls_of(&listeners);
     let listeners = listeners.into_iter().map(|listener| listener.into_http(tls.as_ref()));
     let listeners = listeners.collect::<io::Result<Vec<_>>>().map_err(|error| cannot_serve(&error))?;
+
     log_addresses(kind, &urls, proxy.ui);
     service_manager::ready();
     runtime(Builder::new_multi_thread())?.block_on(async {
-        let served = run_proxy(settings, limits, listeners, log, until_signal()?).await;
+        let served = run_proxy(config, limits, listeners, log, until_signal()?).await;
         served.map_err(|error| cannot_serve(&error))
     })?;
     log("stopped");
     Ok(())
 }
 
-fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<ProxyConfig, Failure> {
+/// Validates the flags of `proxy`. `listen` are the proxy's own URLs, which must not be among its endpoints.
+fn proxy_config(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<ProxyConfig, Failure> {
     let Some(named) = context.named_endpoints() else {
         return Err(Failure::plain("--endpoints is missing; set it to client URLs of members"));
     };
@@ -57,6 +62,7 @@ fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<P
         }
         endpoints.push(url);
     }
+
     let &Proxy { readonly, proxy_refresh_interval, proxy_failure_wait, proxy_dial_timeout, .. } = proxy;
     Ok(ProxyConfig {
         endpoints,
@@ -71,8 +77,8 @@ fn settings(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<P
     })
 }
 
-/// Returns the TLS settings for members at https:// URLs. There are none unless `--ca-file` is set or
-/// `--endpoints` has such a URL.
+/// Returns the TLS config with which the proxy connects to members. `is_needed` is true if `--endpoints`
+/// contains an https:// URL. Returns `None` if it does not, and `--ca-file` is not set either.
 fn tls_client(
     context: &CommandContext,
     proxy: &Proxy,

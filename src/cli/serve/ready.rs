@@ -6,19 +6,22 @@ use super::log;
 use super::wait_log::WaitLog;
 use crate::store::Cluster;
 
-/// Interval between checks of the member. It is short, since clients wait.
+/// Interval between checks of whether the member is ready. It is short, because clients are waiting
+/// meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Time after which the wait is logged.
+/// If the member has not caught up with its cluster after this long, the log says that it is waiting.
 const LOG_AFTER: Duration = Duration::from_secs(2);
 
-/// Maximum wait for the client URLs of the other members. Members without clients never publish any.
+/// Maximum time that a starting member waits to learn the client URLs of its peers. The wait must be limited,
+/// because a member that serves no clients never publishes any.
 const URLS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Completes when this member may respond to clients.
 ///
-/// It then has applied all entries that the cluster had committed at its start, and knows the client URLs of
-/// the other members. An earlier response could be older than one that a client got before the restart.
+/// The member must first apply all entries that the cluster had committed when it started. Otherwise a client
+/// could read older data than it saw before the restart. The member also waits, for a limited time, for a
+/// pending promotion to voter and for the client URLs of its peers.
 pub(super) async fn until_ready(cluster: Option<Cluster>, wait_log: &WaitLog) {
     let Some(cluster) = cluster else { return };
     let is_caught_up = || {
@@ -32,7 +35,9 @@ pub(super) async fn until_ready(cluster: Option<Cluster>, wait_log: &WaitLog) {
         until(Duration::MAX, is_caught_up).await;
         log("a majority of the members has answered");
     }
-    // A rolling replacement stops the next member when this one is ready.
+
+    // If this member is about to become a voter, wait for that. A rolling deployment stops the next member as
+    // soon as this one is ready, which could otherwise cost the majority.
     until(cluster.vote_timeout(), || !cluster.is_due_a_vote()).await;
     until(URLS_TIMEOUT, || cluster.knows_client_urls()).await;
 }

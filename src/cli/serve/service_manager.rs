@@ -1,8 +1,8 @@
 //! Notifications for systemd (`sd_notify`), if the server runs as a service with `Type=notify`, as in etcd's
 //! own unit.
 //!
-//! Each message is a datagram to the socket in NOTIFY_SOCKET. Without that variable, nothing is sent. The crate
-//! `sd-notify` cannot send to abstract sockets.
+//! Each message is a datagram to the socket in NOTIFY_SOCKET. Without that variable, nothing is sent. The
+//! protocol is implemented here because the crate `sd-notify` cannot send to abstract sockets.
 
 use std::env;
 use std::ffi::OsStr;
@@ -15,19 +15,19 @@ use crossbeam_channel::{Sender, bounded};
 
 use crate::base::os::threads::spawn;
 
-/// Interval between two requests for more time.
+/// Interval between the requests that ask systemd to extend the start timeout.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time that each request asks for. It is longer than the interval, since a busy machine may delay the next
-/// request.
+/// How much more time each request asks systemd to allow for the start. It is longer than the interval
+/// between requests, because a busy machine may delay the next one.
 const EXTENSION: Duration = Duration::from_secs(60);
 
-/// Reports that the server accepts clients.
+/// Tells systemd that the server accepts clients.
 pub(super) fn ready() {
     notify("READY=1");
 }
 
-/// Reports that the server is stopping.
+/// Tells systemd that the server is stopping.
 pub(super) fn stopping() {
     notify("STOPPING=1");
 }
@@ -41,22 +41,27 @@ pub(super) fn alive() {
 pub(super) fn watchdog_interval() -> Option<Duration> {
     let number = |name| env::var(name).ok()?.parse::<u64>().ok();
     let is_for_us = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(process::id()));
-    // Half of the timeout, as systemd recommends.
-    number("WATCHDOG_USEC").filter(|usec| *usec > 0 && is_for_us).map(|usec| Duration::from_micros(usec / 2))
+    // Notify the watchdog after half of its timeout, as systemd recommends.
+    let timeout_micros = number("WATCHDOG_USEC")?;
+    if is_for_us && timeout_micros > 0 { Some(Duration::from_micros(timeout_micros / 2)) } else { None }
 }
 
-/// Extends the service's start timeout until it is dropped, since a large data directory takes long to open.
-pub(super) struct MoreTime(#[allow(dead_code, reason = "dropping it stops the thread")] Option<Sender<()>>);
+/// Keeps extending systemd's start timeout while this value exists, because a large data directory takes long
+/// to open.
+pub(super) struct StartTimeoutExtension(
+    #[allow(dead_code, reason = "dropping it stops the thread")] Option<Sender<()>>,
+);
 
-impl MoreTime {
-    /// Starts the thread that sends the requests.
+impl StartTimeoutExtension {
+    /// Starts a thread that regularly asks systemd for more time. Does nothing if the server does not run
+    /// under systemd.
     pub(super) fn request() -> Self {
         if env::var_os("NOTIFY_SOCKET").is_none() {
             return Self(None);
         }
         let (sender, ended) = bounded(0);
         let send_request = || notify(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
-        // This one is sent here, so that it comes before READY=1.
+        // Send the first request from this thread, so that it is certain to arrive before READY=1.
         send_request();
         let send_requests = move || {
             while ended.recv_timeout(EXTEND_INTERVAL) == Err(crossbeam_channel::RecvTimeoutError::Timeout) {

@@ -1,26 +1,29 @@
-//! Limits of the store that `serve` opens.
+//! Applies the size limits in the flags of `serve` to the store, and translates the names of the store's
+//! options back to flags for messages.
 
 use crate::cli::args::StoreLimits;
 use crate::store::Builder;
 
-/// Default maximum size of a value without a cluster. etcd accepts requests of 10 MiB.
+/// Default maximum size of a value on a standalone server. It matches the 10 MiB that etcd accepts in a
+/// request.
 const VALUE_BYTES: u64 = 10 << 20;
 
-/// Default maximum size of a value in a cluster. Other members may still run a version with segments of 8
-/// MiB.
+/// Default maximum size of a value in a cluster. A value must fit into one log file on every member, and
+/// members with an earlier version use files of 8 MiB.
 const VALUE_BYTES_IN_CLUSTER: u64 = 7 << 20;
 
-/// Maximum size of a value with its key, and of a transaction. A frame between members has at most 16 MiB.
+/// Highest limit that can be configured for a key with its value, or for a transaction. A write must fit into
+/// one network frame between members, which is limited to 16 MiB.
 const WRITE_BYTES_MAX: u64 = 15 << 20;
 
-/// Minimum default size of a segment.
+/// Default size of a log file (segment). The default grows if the largest allowed write would not fit.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// Space of a segment that is not available to a write.
+/// Room for overhead that a log file (segment) needs in addition to the largest write.
 const SEGMENT_OVERHEAD: u64 = 64 << 10;
 
 impl StoreLimits {
-    /// Checks the sizes of values and transactions.
+    /// Fails if the flags allow values or transactions that are too large to send between members.
     pub(super) fn check(&self) -> Result<(), String> {
         let value_bytes = self.value_bytes.unwrap_or_default().saturating_add(self.key_bytes);
         let flags = [
@@ -33,19 +36,21 @@ impl StoreLimits {
         }
     }
 
-    /// Adds these limits to `builder`.
-    pub(super) fn apply(&self, builder: Builder, is_member: bool) -> Builder {
+    /// Applies these limits to `builder`. `is_member` is true if the server runs in a cluster.
+    pub(super) fn apply(&self, mut builder: Builder, is_member: bool) -> Builder {
         let default = if is_member { VALUE_BYTES_IN_CLUSTER } else { VALUE_BYTES };
         let value_bytes = self.value_bytes.unwrap_or(default);
         let write = (value_bytes + self.key_bytes).max(self.transaction_bytes) + SEGMENT_OVERHEAD;
         let segment =
             self.segment_bytes.unwrap_or_else(|| write.next_multiple_of(1 << 20).max(SEGMENT_BYTES));
+
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let builder = match self.log_bytes {
-            Some(bytes) => builder.log_bytes(bytes),
-            None => builder,
-        };
-        let builder = self.history.into_iter().fold(builder, Builder::history);
+        if let Some(bytes) = self.log_bytes {
+            builder = builder.log_bytes(bytes);
+        }
+        if let Some(changes) = self.history {
+            builder = builder.history(changes);
+        }
         builder
             .value_bytes(size(value_bytes))
             .key_bytes(size(self.key_bytes))
@@ -56,18 +61,21 @@ impl StoreLimits {
             .edits(self.edits)
     }
 
-    /// Returns the maximum size of a request body, at least `default`. A byte of a value may take three bytes
-    /// in a form.
+    /// Returns the maximum size of a request body, which is at least `default`. It allows three times the
+    /// largest write, because percent-encoding can turn each byte into three.
     pub(super) fn body_bytes(&self, default: usize) -> usize {
         let wanted = self.value_bytes.unwrap_or(VALUE_BYTES).max(self.transaction_bytes) * 3;
         default.max(usize::try_from(wanted).unwrap_or(usize::MAX))
     }
 }
 
-/// Replaces the names of settings in a message of the store by the names of the flags.
+/// Rewrites a message of the library for users of `serve`, by replacing each option with its flag. For
+/// example, "setting `tree_bytes`" becomes "--tree-bytes".
 pub(super) fn with_flags(text: &str) -> String {
-    // `serve` has no flag for this setting.
+    // Drop the hint about `body_timeout`, because no flag of `serve` changes it.
     let text = text.replace(" (setting `body_timeout`)", "");
+
+    // After the split, the parts alternate between plain text and a name that stood in backticks.
     let mut parts = text.split('`');
     let mut replaced = parts.next().unwrap_or_default().to_owned();
     while let Some(name) = parts.next() {

@@ -1,7 +1,8 @@
 //! `--enable-v3`: lets the store serve etcd's v3 API.
 //!
-//! Enabling cannot be undone, and locks earlier versions out. So without the flag, it happens only for a store that has
-//! never been written, and only until a member turns out to have an earlier version.
+//! Enabling v3 cannot be undone, and earlier versions of Spinney can no longer use the data afterwards. So
+//! without the flag, the server enables v3 only for a store that has never been written, and gives up if
+//! another member turns out to run an earlier version.
 
 use std::time::Duration;
 
@@ -13,17 +14,22 @@ use crate::state::tree::VERSION_WITH_V3;
 use crate::state::tree::v3::Action;
 use crate::store::Store;
 
-/// Index of a store that has no write but [`Command::begin`](crate::state::tree::Command::begin).
+/// Index of a new store that no client has written to. It is not 0, because each store starts with
+/// [`Command::begin`](crate::state::tree::Command::begin).
 const BEGUN_INDEX: u64 = 3;
 
-/// Interval between attempts. It is short, since clients of a new cluster are refused meanwhile.
+/// Interval between attempts to enable v3. It is short, because clients of a new cluster are refused
+/// meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Maximum time for which clients wait for the attempts. After that, the v2 API is served without v3.
+/// Maximum time that a starting server keeps clients waiting while it tries to enable v3. After that, it
+/// serves the v2 API, and keeps trying in the background.
 pub(super) const CLIENTS_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Completes when v3 is enabled, or is not to be, and logs which. Poll it first when the member has caught up and has
-/// served no client.
+/// Enables v3 if the flags and the state of the store call for it, and logs whether v3 is on.
+///
+/// Start polling this future after the member has caught up, but before it serves clients, because the first
+/// poll decides whether the store is still new.
 pub(super) async fn enable(store: &Store, serve: &Serve) {
     propose_if_due(store, serve).await;
     log(match (store.is_v3_enabled(), serve.enable_v3) {
@@ -33,6 +39,7 @@ pub(super) async fn enable(store: &Store, serve: &Serve) {
     });
 }
 
+/// If v3 should be enabled, submits the command that enables it, and retries until that succeeds.
 async fn propose_if_due(store: &Store, serve: &Serve) {
     let view = store.view();
     let is_unwritten = view.index().get() <= BEGUN_INDEX && view.root().children().next().is_none();
@@ -42,6 +49,7 @@ async fn propose_if_due(store: &Store, serve: &Serve) {
     if !(is_requested || is_new && serve.enable_v3 == EnableV3::IfNew) {
         return;
     }
+
     let mut waited = Duration::ZERO;
     while !store.is_v3_enabled() {
         let Err(error) = store.submit_v3(Action::Enable, None).await else { return };

@@ -1,4 +1,5 @@
-//! Shows what a member waits for before it serves clients: at once in `/health`, and in the log if the wait lasts.
+//! Shows what a member waits for before it serves clients: at once in `/health`, and in the log if the wait
+//! lasts.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +11,14 @@ use crate::engine::Clock;
 use crate::http::NotReadyReason;
 use crate::lineage::WaitReason;
 
-/// Time before the first line, and between two. Members that start together always wait for each other a little.
+/// Delay before the first log line about a wait, and minimum interval between such lines. Shorter waits are
+/// not worth logging, because members that start together always wait for each other a little.
 const LOG_INTERVAL: Duration = Duration::from_secs(3);
 
+/// Publishes the reason why a starting member is not ready yet, in `/health` and in the log.
 pub(super) struct WaitLog {
     health: NotReadyReason,
-    /// The last line, and the earliest time for the next one.
+    /// The line that was logged last, and the earliest time at which the next one may be logged.
     logged: Mutex<(String, Instant)>,
 }
 
@@ -24,7 +27,8 @@ impl WaitLog {
         Self { health, logged: Mutex::new((String::new(), Clock::deadline(LOG_INTERVAL))) }
     }
 
-    /// Reports what the member waits for now. The caller repeats this for as long as it waits.
+    /// Publishes what the member is waiting for, or `None` if nothing. Call this repeatedly during the wait,
+    /// because log lines are rate-limited, and a suppressed line is only written by a later call.
     pub(super) fn report(&self, reason: Option<&WaitReason>) {
         let text = reason.map(|reason| with_flags(&reason.to_string()));
         self.health.set(text.clone());
