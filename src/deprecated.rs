@@ -1,4 +1,4 @@
-//! Deprecated names. Programs written for earlier versions still compile.
+//! Deprecated names, kept so that programs written for earlier versions still compile.
 
 #![allow(clippy::missing_errors_doc, reason = "each function has the errors of the one that it calls")]
 
@@ -7,8 +7,9 @@ use std::path::Path;
 use crate::error::Error;
 use crate::store::{ClusterRecovery, Store};
 
-// Former name of `LeaderError`. Programs import the variants, as in `use spinney::Denied::NoLeader`. This is
-// impossible with a type alias, and an import cannot be deprecated.
+// Former name of `LeaderError`. It must be a re-export, because programs import its variants, as in
+// `use spinney::Denied::NoLeader`, and a type alias does not allow that. Rust cannot deprecate a re-export,
+// so this name causes no warning.
 pub use crate::consensus::raft::LeaderError as Denied;
 
 /// Former name of [`ClusterRecovery`].

@@ -1,12 +1,24 @@
-//! Settings, locks and service discovery for the replicas of a program, without a server to run.
+//! An embedded, replicated configuration store: live settings, locks and service discovery for your program,
+//! with no server to install and no async runtime to adopt.
 //!
-//! Spinney is etcd's version 2 as a library: a tree of keys in memory, with watches, TTLs and transactions, and a
-//! checksummed log on disk. [`Store`] is the handle. Open one on a directory ([`Store::open`]) or in memory, and clone
-//! it for each thread or task. The same code runs alone and in a cluster, with or without an async runtime.
+//! Your service reads its settings as a Rust type, follows edits while it runs, and never applies bad ones.
+//! The same store provides locks, elections, watches, transactions and keys that expire. It can also serve a
+//! web page and etcd's v2 and v3 APIs, so that `etcdctl` and etcd's client libraries work with the same keys.
+//!
+//! A store is a tree of keys in memory, made durable by a checksummed log on disk. You use it through a
+//! [`Store`], a handle that you clone for each thread or task. The same code runs in one process or in
+//! thousands, because only the line that opens the store differs:
+//!
+//! | to run | open the store with |
+//! | --- | --- |
+//! | alone | [`Store::open`] for a data directory, or [`Store::in_memory`] |
+//! | as a **member** of a [`cluster`], which replicates all keys by Raft | [`Store::builder`], with an address to listen on |
+//! | as a **mirror**, which keeps a copy of a member's keys in memory | `Store::connect`, with the URLs of members |
 //!
 //! # Typed settings
 //!
-//! A directory becomes a struct that follows each edit. The guard refuses edits that do not fit. See [`settings`].
+//! [`Store::settings`] reads a directory of keys as a struct, and keeps the struct up to date. With `guard`,
+//! this process also refuses writes that the struct could not be read from. See [`settings`].
 //!
 //! ```
 //! #[derive(serde::Deserialize)]
@@ -24,7 +36,8 @@
 //!
 //! # A lock
 //!
-//! One replica runs the job. If it crashes, the lock expires. See [`locks`], also for elections and registrations.
+//! When several replicas of a program want to run a job, a lock lets only one of them do so. If that replica
+//! crashes, the lock expires. See [`locks`], which also covers elections and service registration.
 //!
 //! ```
 //! let store = spinney::Store::in_memory();
@@ -39,7 +52,8 @@
 //!
 //! # A watch
 //!
-//! A [`Watch`] delivers the changes below a key in order, including the expiry of a TTL.
+//! A [`Watch`] delivers the changes below a key in order. When a key's time to live (TTL) ends, the key is
+//! deleted, and the watch reports that, too.
 //!
 //! ```
 //! use std::time::Duration;
@@ -57,7 +71,8 @@
 //!
 //! # A cluster
 //!
-//! A store that listens is a member, and others can join it. Here all three are in one process. See [`cluster`].
+//! A store that listens on an address is a member of a cluster, and other stores can join it. In this
+//! example, all three members run in one process. See [`cluster`].
 //!
 //! ```
 //! # #[cfg(feature = "cluster")] {
@@ -75,8 +90,8 @@
 //! # Ok::<(), spinney::Error>(())
 //! ```
 //!
-//! Replicas that come and go need not be members. `Store::connect` returns the same handle as a [mirror][mirrors] of a
-//! cluster, without a disk or a port.
+//! Replicas that come and go need not be members. `Store::connect` opens a [mirror][mirrors]: a `Store` that
+//! reads from its own memory and forwards its writes to a member. It needs no disk and no port.
 //!
 //! # The manual
 //!
@@ -100,10 +115,16 @@
 //! **A [`Pending`] has started, and goes on if you drop it. A [`Waiter`] starts when you wait for it, and stops if you
 //! drop it.**
 //!
-//! A `Pending` is a single write. It comes from `submit`, which `.await` on a put, a delete or a transaction calls for
-//! you. A `Waiter` is any other call, such as [`acquire`](locks::LockBuilder::acquire). Stopping it undoes no write
-//! that it has sent, except that it gives up a lock or registration that it has not returned yet. What a waiter owns is
-//! dropped with it, so dropping that of [`release`](locks::Lock::release) still releases the lock.
+//! A `Pending` stands for a single write. `submit` returns one, and awaiting a put, a delete or a transaction
+//! calls `submit` for you.
+//!
+//! A `Waiter` stands for any other call, such as [`acquire`](locks::LockBuilder::acquire). Dropping a waiter
+//! does not undo the writes that it has already sent, with one exception: it gives up a lock or registration
+//! that you have not received yet. Values that a waiter owns are dropped with it. So the lock is still
+//! released if you drop the waiter that [`release`](locks::Lock::release) returns.
+//!
+//! On a mirror, [`Store::history`] and [`Store::get_at`] can block, too, because they fetch older data from a
+//! member.
 //!
 //! ```
 //! async fn run_job(store: &spinney::Store) -> Result<(), spinney::Error> {
@@ -131,9 +152,9 @@
 //! | [`Store::get`], [`Store::list`] | read from memory, without waiting |
 //! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`] value |
 //! | [`Store::edits`], [`Store::get_at`], [`Store::revert`] | list edits with their authors, read earlier content, and restore it |
-//! | [`Store::guard`] | refuses edits that would leave a bad directory |
+//! | [`Store::guard`] | refuses edits that would make a directory invalid |
 //! | [`Store::view`] | shows all keys at one index; [`View::diff`] compares two views |
-//! | [`Store::get_latest`], [`Store::latest`] | read with all acknowledged writes (linearizable) |
+//! | [`Store::get_latest`], [`Store::latest`] | read, and see all acknowledged writes (linearizable) |
 //! | [`Store::set`], [`Store::delete`], [`Store::mkdir`], [`Store::create_in_order`] | write without options |
 //! | [`Store::put`], [`Store::remove`] | write with conditions and TTLs; directories |
 //! | [`Store::txn`] | changes several keys together, under conditions |
@@ -141,19 +162,20 @@
 //! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`]; elect a leader |
 //! | [`Store::register`], [`Store::lease`] | keep keys alive as long as the process |
 //! | [`Store::backup`], [`Store::restore`], [`Store::verify`] | copy a store, and check copies |
-//! | [`Store::builder`] | opens a store with other settings |
-//! | [`Store::close`] | stops threads that wait while they hold a handle |
+//! | [`Store::builder`] | opens a store with options |
+//! | [`Store::close`] | closes the store for all handles, and wakes the threads that wait on it |
 //!
-//! All of them fail with an [`Error`]: the module [`error`] shows how to handle it.
+//! Calls that can fail return an [`Error`]. The module [`error`] shows how to handle it.
 //!
 //! # Features
 //!
-//! Only `http` needs an async runtime. The crate opens only the sockets that the program names.
+//! Only the HTTP server (`http`) needs an async runtime. The crate opens only the sockets that your program
+//! asks for.
 //!
 //! | feature | adds |
 //! | --- | --- |
 //! | `cluster` (default) | clusters: `Builder::listen`, `Store::cluster` |
-//! | `connect` (default) | mirrors, in processes that are no members: `Store::connect` |
+//! | `connect` (default) | mirrors, in processes that are not members: `Store::connect` |
 //! | `connect-tls` | TLS for mirrors, without an async runtime |
 //! | `http` | the `http` module: etcd's v2 API over a store, on axum and tokio |
 //! | `v3` | etcd's v3 API in that module, by gRPC and JSON: `Store::enable_v3` |
@@ -216,7 +238,8 @@ pub use store::{Connector, MirrorStatus};
 #[cfg(feature = "connect-tls")]
 pub use tls::mirror::ClientTls;
 
-// Paths from before the modules. Programs use them, but the front page does not list them.
+// Earlier versions exported these items at the root of the crate. The old paths keep working, but the
+// documentation lists the items only in their modules.
 #[doc(hidden)]
 pub use self::{
     backup::{BackupInfo, ClusterRecovery, LostMember, RESTORE_INDEX_JUMP},
@@ -244,8 +267,9 @@ pub use deprecated::{Denied, Survivor};
 
 /// Clusters: several stores that replicate one tree by Raft.
 ///
-/// `Builder::listen` makes a store a member. The first members name each other in `Builder::peers`, and later ones
-/// `Builder::join` any member. Each member has all data. Three voters tolerate the failure of one, five that of two.
+/// `Builder::listen` makes a store a member. The first members list each other in `Builder::peers`, and later
+/// ones pass the address of any member to `Builder::join`. Each member stores all data. A cluster works while
+/// a majority of its voters runs: three voters tolerate one failure, and five tolerate two.
 ///
 /// | call | in a cluster |
 /// | --- | --- |
@@ -270,7 +294,8 @@ pub use deprecated::{Denied, Survivor};
 /// Without a majority, a write fails after `Builder::request_timeout`, and [`Error::may_have_applied`] tells whether
 /// it is safe to repeat. Members on other machines need `Builder::secret` or `Builder::peer_tls`.
 ///
-/// The ids are here without the feature `cluster`, too: a single store is a cluster of one.
+/// The id types are available even without the feature `cluster`, because a standalone store is a cluster
+/// with one member.
 pub mod cluster {
     pub use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term};
     #[cfg(all(feature = "cluster", feature = "tls"))]
@@ -319,14 +344,14 @@ pub mod internals {
     pub mod dedup {
         pub use crate::base::model::dedup::*;
     }
-    /// Whose data a process has.
+    /// Checks of which cluster and history a member's data comes from, and whether the member may take part.
     pub mod lineage {
         pub use crate::base::model::lineage::*;
         pub use crate::base::model::term_history::*;
         pub use crate::engine::{NewHistory, backup_of};
         pub use crate::lineage::*;
     }
-    /// Number of a member's start.
+    /// Identifies one run of a member, from its start until it stops.
     pub use crate::base::model::ids::BootId;
     /// Cluster member without threads, clock and sockets.
     pub mod replica {
@@ -403,7 +428,7 @@ mod manual {
     #[cfg(all(feature = "connect-tls", feature = "http"))]
     #[doc = include_str!("../docs/guides/mirrors.md")]
     struct Mirrors;
-    // The feature `cli` has the crate for signals.
+    // The examples on this page handle signals, with a dependency that only the feature `cli` brings in.
     #[cfg(all(feature = "cli", feature = "connect"))]
     #[doc = include_str!("../docs/operations/deployment.md")]
     struct Deployment;

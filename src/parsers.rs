@@ -1,4 +1,4 @@
-//! Entry points of the parsers of files, settings and events, for the fuzz targets.
+//! Exposes the crate's private parsers of files, settings and events, so that the fuzz targets can call them.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::settings;
 use crate::tls::certificate::Certificate;
 use crate::tls::{pem, subject};
 
-/// Reads a value of the settings as `T`.
+/// Deserializes `text` as `T`, in the way that typed settings read the value of a key.
 ///
 /// # Errors
 ///
@@ -32,7 +32,7 @@ pub fn write_duration(duration: Duration) -> String {
     settings::format_duration(duration)
 }
 
-/// Returns the DER of the certificates in a PEM file.
+/// Reads a PEM file, and returns each of its certificates in DER encoding.
 ///
 /// # Errors
 ///
@@ -41,7 +41,7 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     Ok(pem::certificates(path)?.iter().map(|certificate| certificate.to_vec()).collect())
 }
 
-/// Returns the DER of the private key in a PEM file.
+/// Reads a PEM file, and returns its private key in DER encoding.
 ///
 /// # Errors
 ///
@@ -50,16 +50,23 @@ pub fn read_private_key(path: &Path) -> io::Result<Vec<u8>> {
     Ok(pem::private_key(path)?.secret_der().to_vec())
 }
 
-/// Returns the subject of a certificate in DER, and its common name.
+/// Parses a DER-encoded certificate. Returns its raw subject and its common name, each if it can be read.
 #[must_use]
 pub fn read_subject(der: &[u8]) -> (Option<&[u8]>, Option<String>) {
     (Certificate::parse(der).map(|certificate| certificate.subject), subject::common_name(&der.into()))
 }
 
-/// Splits the frames of a watch as the proxy does. Returns each event with its index, and whether all lines are events.
-pub fn read_events<'a>(mut frames: impl Iterator<Item = &'a [u8]>) -> (Vec<(u64, Vec<u8>)>, bool) {
-    let (mut decoder, mut events) = (EventDecoder::default(), Vec::new());
-    let is_valid =
-        frames.all(|frame| decoder.decode(frame, |index, line| events.push((index, line.to_vec()))).is_ok());
-    (events, is_valid)
+/// Splits the chunks of a streamed watch response into events, as the proxy does.
+///
+/// Returns the index and the line of each event, and `true` if the whole input was valid. Parsing stops at
+/// the first invalid chunk.
+pub fn read_events<'a>(frames: impl Iterator<Item = &'a [u8]>) -> (Vec<(u64, Vec<u8>)>, bool) {
+    let mut decoder = EventDecoder::default();
+    let mut events = Vec::new();
+    for frame in frames {
+        if decoder.decode(frame, |index, line| events.push((index, line.to_vec()))).is_err() {
+            return (events, false);
+        }
+    }
+    (events, true)
 }

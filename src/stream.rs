@@ -53,7 +53,8 @@ mod tests {
         let mut watch = store.watch("/a").recursive().start().unwrap();
         let settings =
             store.settings::<std::collections::BTreeMap<String, u32>>("/a").start().wait().unwrap();
-        let (mut updates, mut leaders) = (settings.updates(), store.election("/leader").leaders().unwrap());
+        let mut updates = settings.updates();
+        let mut leaders = store.election("/leader").leaders().unwrap();
         store.set("/a/b", 2).unwrap();
         assert!(matches!(next(&mut watch), Some(Event::Change(change)) if change.key() == "/a/b"));
         while next(&mut updates).unwrap()["b"] != 2 {}
