@@ -1,6 +1,7 @@
 //! State that the request handlers share.
 //!
-//! Handlers are functions of an [`ApiContext`]. The context knows none of them, and no route.
+//! Every handler receives an [`ApiContext`]. The dependency goes one way: the context calls no handler, and
+//! knows nothing about routes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,28 +27,30 @@ use crate::http::transport::tls::Tls;
 use crate::state::tree::Command;
 use crate::store::{Status, Store};
 
-/// Maximum number of backups that are sent at the same time. Each takes a thread, and the memory of the nodes
-/// that are deleted meanwhile.
+/// Maximum number of backups that are sent at the same time. Each backup occupies a thread, and keeps the
+/// nodes that are deleted during the transfer in memory.
 const BACKUPS_MAX: usize = 4;
 
-/// Maximum number of threads that read the state of the store for monitoring. On a stalled disk each of
-/// them waits, and the monitoring continues to ask.
+/// Maximum number of threads that read the store's state for monitoring requests. A stalled disk blocks these
+/// threads while new requests keep arriving, so their number would otherwise grow without bound.
 const STATUS_THREADS_MAX: usize = 64;
 
-/// Permit of one waiting watch. Dropping it lets another watch wait.
+/// Counts an open watch against the server's limit, [`Limits::waits`]. Dropping the permit makes room for
+/// another watch.
 pub(crate) type WatchPermit = OwnedSemaphorePermit;
 
-/// Name and addresses of the server, as `/v2/members` shows them.
+/// The parts of the server's configuration that handlers need, such as the name and URLs for `/v2/members`.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerInfo {
     pub(crate) name: String,
     pub(crate) client_urls: Vec<String>,
     pub(crate) peer_urls: Vec<String>,
-    /// Replaces the names of settings in a message by those that the user of this program can set. `None`
-    /// keeps the library's names.
+    /// Rewrites a message so that it refers to configuration options by the names that the user knows, such
+    /// as command-line flags. With `None`, messages keep the names of the library's builder methods.
     pub(crate) name_settings: Option<fn(&str) -> String>,
-    /// Writes a line to the log of the program, if it has one.
+    /// Writes a line to the log of the program that runs the server. `None` if that program keeps no log.
     pub(crate) log: Option<fn(&str)>,
+    /// True if the server serves the web page at `/ui/`.
     #[cfg(feature = "ui")]
     pub(crate) has_ui: bool,
     /// TLS settings of the listeners.
@@ -74,7 +77,8 @@ pub(crate) struct ApiContext {
     watch_permits: Arc<Semaphore>,
     backup_permits: Arc<Semaphore>,
     status_permits: Arc<Semaphore>,
-    /// Whether the store was seen at an index other than 0.
+    /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
+    /// in [`Self::wait_until_begun`].
     has_begun: AtomicBool,
 }
 
@@ -149,7 +153,7 @@ impl ApiContext {
         self.store.identity().member
     }
 
-    /// Log time at which the server was created.
+    /// Returns the time at which the server was created, according to the store's clock.
     pub(crate) fn started(&self) -> Timestamp {
         self.started
     }
@@ -159,7 +163,8 @@ impl ApiContext {
         self.cluster_id.clone()
     }
 
-    /// Reads the status of the store, with the problems of the server's certificates.
+    /// Reads the status of the store. If a listener's TLS certificate has expired or expires soon, that is
+    /// added to the list of problems in the status.
     pub(crate) async fn status(&self) -> Status {
         #[cfg(feature = "tls")]
         let tls = self.info.tls.clone();
@@ -168,7 +173,7 @@ impl ApiContext {
             let mut status = store.status();
             #[cfg(feature = "tls")]
             for problem in tls.iter().filter_map(Tls::certificate_problem) {
-                // Listeners and members may have the same certificate.
+                // Several listeners and the port for members may share a certificate. Report it only once.
                 if !status.problems.contains(&problem.text) {
                     status.problems.push(problem.text);
                 }
@@ -178,38 +183,44 @@ impl ApiContext {
         .await
     }
 
-    /// Calls `read` on another thread, because the store may wait for a sync.
+    /// Calls `read` on a separate thread and returns its result. Reading the store's state may block until a
+    /// disk sync completes, which must not stall the other connections of the current thread.
     pub(crate) async fn read_state<T: Send + 'static>(
         &self,
         read: impl Fn(&Store) -> T + Clone + Send + 'static,
     ) -> T {
         let permit = Arc::clone(&self.status_permits).acquire_owned().await;
+
+        // The closure owns the permit, so that the thread still counts if this request is cancelled.
         let held = Arc::new((self.store.clone(), permit));
         run_on_own_thread(move || read(&held.0)).await
     }
 
-    /// Initializes a new store with [`Command::begin`], so that no client sees index 0.
+    /// If the store is new, advances its index with [`Command::begin`] and waits for that, so that no client
+    /// sees index 0. If the initialization fails, the next call tries again.
     pub(crate) async fn wait_until_begun(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             return;
         }
+
         let is_new = || self.store.index() == Index::default();
         if is_new()
             && let Some(latest) = self.store.linearizable_read()
             && latest.await.is_err()
         {
-            // Without a quorum, this member cannot tell a new store from one that it has yet to catch up
-            // with.
+            // Without a quorum, this member cannot tell whether the cluster is new, or whether it merely has
+            // not received the cluster's data yet.
             return;
         }
+
         if is_new() {
-            // The result is that of a transaction: several changes.
+            // The command is a transaction, which yields a list of changes. They are not needed here.
             let _: Result<(), _> = self.store.submit(Command::begin()).await;
         }
         self.has_begun.store(!is_new(), Ordering::Relaxed);
     }
 
-    /// Takes a permit for a waiting watch.
+    /// Reserves room for one more open watch. Fails with status 503 if the server's limit is reached.
     pub(crate) fn watch_permit(&self) -> Result<WatchPermit, ApiError> {
         Arc::clone(&self.watch_permits).try_acquire_owned().map_err(|_| {
             ApiError::bad_request(300, "too many watches are waiting")
@@ -217,16 +228,20 @@ impl ApiContext {
         })
     }
 
-    /// Takes `count` further permits for a stream that has one. A quarter of all stays free, for other streams.
+    /// Reserves `count` additional watch permits for a v3 watch stream that already holds one. Returns `None`
+    /// if less than a quarter of all permits would remain, so that one stream cannot lock out new streams.
     #[cfg(feature = "v3")]
     pub(crate) fn further_watch_permits(&self, count: usize) -> Option<WatchPermit> {
         let permits = Arc::clone(&self.watch_permits).try_acquire_many_owned(count.try_into().ok()?).ok()?;
-        (count == 0
-            || self.watch_permits.available_permits() >= self.limits.waits.min(Semaphore::MAX_PERMITS) / 4)
-            .then_some(permits)
+
+        let kept_free = self.limits.waits.min(Semaphore::MAX_PERMITS) / 4;
+        if count > 0 && self.watch_permits.available_permits() < kept_free {
+            return None;
+        }
+        Some(permits)
     }
 
-    /// Takes a permit for sending a backup.
+    /// Reserves room for sending one more backup. Fails with status 503 if [`BACKUPS_MAX`] are in progress.
     pub(crate) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.backup_permits).try_acquire_owned().map_err(|_| {
             ApiError::bad_request(300, format!("{BACKUPS_MAX} backups are being sent already"))
@@ -234,13 +249,15 @@ impl ApiContext {
         })
     }
 
-    /// Applies [`ServerInfo::name_settings`] to a message.
+    /// Rewrites `message` so that it refers to configuration options by the names that the user knows, such
+    /// as command-line flags. See [`ServerInfo::name_settings`].
     pub(crate) fn name_settings(&self, message: &str) -> String {
         self.info.name_settings.map_or_else(|| message.to_owned(), |name_settings| name_settings(message))
     }
 
-    /// Applies [`ServerInfo::name_settings`] to the cause of an error. With codes below 200, the cause is a key or
-    /// a value.
+    /// Rewrites the names of configuration options in the cause of `error`, as [`Self::name_settings`] does.
+    /// Errors with a code below 200 stay unchanged, because their cause can contain the user's keys or
+    /// values.
     pub(crate) fn name_settings_in(&self, mut error: ApiError) -> ApiError {
         if error.code >= 200
             && let Ok(cause) = str::from_utf8(&error.cause)
@@ -250,14 +267,16 @@ impl ApiContext {
         error
     }
 
-    /// Reads a whole request body, within the limits of size and time.
+    /// Reads a whole request body. Fails if it exceeds the server's size limit, or takes too long to arrive.
     pub(crate) async fn read_body(&self, body: &mut Body) -> Result<Bytes, BodyError> {
         request_body::read(body, &self.limits).await
     }
 }
 
-/// Folds a cluster's id of 128 bits to the 64 bits that etcd's ids have, in hexadecimal digits.
+/// Shortens a 128-bit cluster id to 64 bits, which is the size of etcd's ids, and formats it as hexadecimal.
 fn short_id(cluster: ClusterId) -> String {
-    let (high, low) = (cluster.get() >> 64, cluster.get() & u128::from(u64::MAX));
+    let high = cluster.get() >> 64;
+    let low = cluster.get() & u128::from(u64::MAX);
+
     format!("{:x}", high ^ low)
 }

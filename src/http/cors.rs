@@ -1,8 +1,9 @@
-//! CORS: web pages that may use the API.
+//! Cross-origin resource sharing (CORS): decides which web pages may use the API.
 //!
-//! A browser lets a page send simple requests to any server, but hides the response unless the server allows
-//! the page's origin. So the response headers only protect reads. The server refuses writes by their `Origin`
-//! header, which the CORS layers of other crates do not do.
+//! A browser lets a page send simple requests to any server, and only hides the response unless the server
+//! allows the page's origin. CORS response headers therefore protect reads, but a write would still be
+//! executed. That is why this module also rejects writes based on their `Origin` header, which the CORS
+//! middleware of other crates does not do.
 
 use std::borrow::Cow;
 
@@ -21,7 +22,7 @@ const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, aut
 
 /// Web pages that may use the API from a browser. Other programs are not affected.
 ///
-/// `Cors::default()` is [`Cors::Any`], as in etcd. That is wider than the default of
+/// `Cors::default()` is [`Cors::Any`], as in etcd. That is more permissive than the default of
 /// [`Server::new`](crate::http::Server::new), which allows only the server's own origin.
 ///
 /// ```
@@ -33,12 +34,14 @@ const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, aut
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cors {
-    /// Pages of all origins. This is the default of etcd 3.4 and of `spinney serve`. It does not include
-    /// `/spinney/v1/snapshot`, which has the hashes of all passwords, or routes of later versions.
+    /// Allows pages of all origins. This is the default of etcd 3.4 and of `spinney serve`.
+    ///
+    /// Some routes remain closed to other origins: `/spinney/v1/snapshot`, because a backup contains all
+    /// password hashes, and the routes that newer versions of Spinney have added.
     #[default]
     Any,
-    /// Pages of these origins, and of the server's own. An origin is `scheme://host:port`, or `scheme://host`
-    /// for the default port.
+    /// Allows pages of the listed origins and of the server's own origin. An origin is written as
+    /// `scheme://host:port`, or as `scheme://host` for the default port.
     Origins(Vec<String>),
 }
 
@@ -50,6 +53,7 @@ impl Cors {
         if origins.contains(&"*") {
             return Ok(Self::Any);
         }
+
         let parse = |origin: &&str| {
             let origin = origin.trim_end_matches('/');
             match split(origin) {
@@ -70,8 +74,11 @@ impl Cors {
         is_read || self.is_listed(page) || is_own_origin(page, &request.headers)
     }
 
-    /// Whether a request comes from a page of another origin that is not listed. Browsers add the certificates of
-    /// their users to such requests, too.
+    /// Returns true if the request comes from a web page whose origin is neither the server's own nor
+    /// explicitly listed. [`Cors::Any`] does not count as listing it.
+    ///
+    /// Browsers attach the user's client certificate to such requests too, so the certificate must not
+    /// authenticate them.
     pub(crate) fn is_from_unlisted_page(&self, request: &HeaderMap) -> bool {
         let is_listed = |page| *self != Self::Any && self.is_listed(page);
         request.get(ORIGIN).is_some_and(|page| !is_listed(page) && !is_own_origin(page, request))
@@ -88,6 +95,7 @@ impl Cors {
                 page.clone()
             }
         };
+
         response.insert(ACCESS_CONTROL_ALLOW_METHODS, METHODS);
         response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         response.insert(ACCESS_CONTROL_ALLOW_HEADERS, HEADERS);
@@ -100,7 +108,7 @@ impl Cors {
     }
 }
 
-/// Whether `origin` is the origin of this server, by the `Host` header.
+/// Returns true if `origin` is this server's own origin, as given by the request's `Host` header.
 fn is_own_origin(origin: &HeaderValue, headers: &HeaderMap) -> bool {
     let (Ok(origin), Some(Ok(host))) = (origin.to_str(), headers.get(HOST).map(HeaderValue::to_str)) else {
         return false;
@@ -113,6 +121,7 @@ fn split(origin: &str) -> Option<(&str, &str)> {
     origin.split_once("://").filter(|(scheme, _)| !scheme.is_empty())
 }
 
+/// Returns true if `text` is of the form `host` or `host:port`, without a user name or a path.
 #[cfg(feature = "cli")]
 fn is_address(text: &str) -> bool {
     let parsed = text.parse::<axum::http::uri::Authority>();
@@ -129,6 +138,7 @@ fn normalize(origin: &str) -> Cow<'_, str> {
         Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => ":443",
         _ => "",
     };
+
     let origin = origin.trim_end_matches('/');
     let origin = origin.strip_suffix(default_port).unwrap_or(origin);
     if origin.bytes().any(|byte| byte.is_ascii_uppercase()) {

@@ -12,22 +12,31 @@
 //! With the feature `v3`, the same listeners serve etcd's v3 API by gRPC and JSON, once
 //! [`Store::enable_v3`](crate::Store::enable_v3) has been called. `docs/reference/etcd-v3.md` describes it.
 //!
-//! Each client that reaches the server may read and change everything, until authentication is enabled with
-//! `spinney auth enable` or `/v2/auth/enable`, as in etcd.
+//! As in etcd, any client that can reach the server may read and change everything until authentication is
+//! enabled with `spinney auth enable` or `/v2/auth/enable`.
 //!
-//! Statuses, headers and bodies are those of etcd 3.4, byte for byte. `docs/operations/migrating-from-etcd.md` lists the
-//! differences. Clients notice these most:
+//! Statuses, headers and bodies match etcd 3.4 byte for byte, except for the differences listed in
+//! `docs/operations/migrating-from-etcd.md`. The most noticeable ones are:
 //!
 //! - `stream=true` with an old `waitIndex` sends all events in the history, then new ones. etcd sends one
 //!   event.
 //! - A watch that falls behind the history ends with error 401. etcd skips events silently.
 //! - Listings are always sorted, and keys expire at their deadline.
 
-//   Server ─► transport/ ─► Handler ─┬─► api/ ─► Store       `Server`, and `startup` for `spinney serve`
-//             sockets                └─► proxy/ ─► members   `spinney proxy`
+// A request travels through this folder as follows. Start reading at `router.rs`.
 //
-// `transport/` calls its `Handler`, and imports none of the others. `metrics/` and `ui/` serve both handlers. The
-// router of `api/` passes the paths of the v3 API to `v3/`.
+//   transport/ ─► Handler ─┬─► router.rs ─┬─► v2/, auth/   etcd's v2 API: keys, members, users and roles
+//   (sockets)              │              ├─► v3/          etcd's v3 API
+//                          │              ├─► routes/      Spinney's own routes, health and metrics
+//                          │              ├─► mirror/      connections of mirrors
+//                          │              └─► ui/          the web page, and the routes that it reads
+//                          └─► proxy/ ─► members           `spinney proxy`
+//
+// `transport/` passes each request to an implementation of its `Handler` trait, and knows nothing about
+// routes. Both the router and the proxy use `metrics/`, and serve the files of `ui/`.
+//
+// `server.rs` starts the threads. `startup.rs` lets `spinney serve` answer requests before its store is open.
+// `routes/mod.rs` explains how to add a route.
 
 mod auth;
 mod context;

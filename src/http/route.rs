@@ -1,4 +1,4 @@
-//! Routes: the paths of the API, and which of them are open to web pages of all sites.
+//! Maps the path of a request to a [`Route`], which selects the handler.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,8 @@ use axum::http::Method;
 
 use crate::compat::url;
 
-/// Target of a request. A slice is the rest of the decoded path.
+/// The API endpoint that a request addresses. A byte slice in a variant is the percent-decoded path after the
+/// endpoint's prefix: for example, `/v2/keys/a/b` becomes `Keys(b"/a/b")`.
 #[derive(Debug)]
 pub(crate) enum Route<'a> {
     Keys(&'a [u8]),
@@ -21,21 +22,21 @@ pub(crate) enum Route<'a> {
     Leader,
     Mirror,
     Metrics,
-    Status(Report),
+    Status(StatusRoute),
     #[cfg(feature = "ui")]
     Browse(Browse<'a>),
     #[cfg(feature = "v3")]
     V3,
-    /// A path with `.`, `..` or `//`. The field is its clean form.
+    /// A path that contains `.`, `..` or `//`. The client is redirected to the normalized path in the field.
     Unclean(Vec<u8>),
-    /// The target `*`.
+    /// The request's path is a single `*`, as in `OPTIONS * HTTP/1.1`.
     Asterisk,
     Unknown,
 }
 
-/// A report of [`status`](super::routes::status).
+/// The read-only monitoring endpoints, which [`status`](super::routes::status) serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Report {
+pub(crate) enum StatusRoute {
     Machines,
     OwnStats,
     StoreStats,
@@ -45,7 +46,7 @@ pub(crate) enum Report {
     MemberStatus,
 }
 
-/// A resource of [`browse`](super::ui::browse).
+/// The endpoints from which the web page loads its data. [`browse`](super::ui::browse) serves them.
 #[cfg(feature = "ui")]
 #[derive(Debug)]
 pub(crate) enum Browse<'a> {
@@ -58,7 +59,7 @@ pub(crate) enum Browse<'a> {
 }
 
 impl<'a> Route<'a> {
-    /// Finds the route of a decoded path.
+    /// Returns the route for a request whose percent-decoded path is `path`.
     pub(crate) fn of(method: &Method, path: &'a [u8]) -> Self {
         if path == b"*" {
             return Self::Asterisk;
@@ -68,6 +69,8 @@ impl<'a> Route<'a> {
         {
             return Self::Unclean(clean);
         }
+
+        // These routes take the rest of the path as an argument, which is usually a key.
         let below = |prefix: &[u8]| {
             path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with(b"/"))
         };
@@ -84,22 +87,23 @@ impl<'a> Route<'a> {
             .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))
             .or_else(|| below(b"/spinney/v1/search").map(Browse::Search).map(Self::Browse))
             .or_else(|| below(b"/spinney/v1/locks").map(Browse::Locks).map(Self::Browse));
-        route.unwrap_or_else(|| Self::exactly(path))
+        route.unwrap_or_else(|| Self::of_exact_path(path))
     }
 
-    fn exactly(path: &[u8]) -> Self {
+    /// Looks up `path` among the routes that take no argument in their path.
+    fn of_exact_path(path: &[u8]) -> Self {
         match path {
             b"/spinney/v1/snapshot" => Self::Snapshot,
             b"/spinney/v1/txn" => Self::Transaction,
             b"/spinney/v1/leader" => Self::Leader,
             b"/spinney/v1/mirror" => Self::Mirror,
-            b"/spinney/v1/status" => Self::Status(Report::MemberStatus),
-            b"/v2/machines" => Self::Status(Report::Machines),
-            b"/v2/stats/self" => Self::Status(Report::OwnStats),
-            b"/v2/stats/store" => Self::Status(Report::StoreStats),
-            b"/v2/stats/leader" => Self::Status(Report::LeaderStats),
-            b"/version" => Self::Status(Report::Version),
-            b"/health" => Self::Status(Report::Health),
+            b"/spinney/v1/status" => Self::Status(StatusRoute::MemberStatus),
+            b"/v2/machines" => Self::Status(StatusRoute::Machines),
+            b"/v2/stats/self" => Self::Status(StatusRoute::OwnStats),
+            b"/v2/stats/store" => Self::Status(StatusRoute::StoreStats),
+            b"/v2/stats/leader" => Self::Status(StatusRoute::LeaderStats),
+            b"/version" => Self::Status(StatusRoute::Version),
+            b"/health" => Self::Status(StatusRoute::Health),
             b"/metrics" => Self::Metrics,
             #[cfg(feature = "ui")]
             b"/spinney/v1/changes" => Self::Browse(Browse::Changes),
@@ -113,12 +117,12 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Whether [`Cors::Any`](crate::http::Cors::Any) applies to this route. All other routes are closed to pages of other
-    /// sites that are not listed by name.
+    /// Returns true if [`Cors::Any`](crate::http::Cors::Any) opens this route to web pages of every origin. A
+    /// page of another origin may use the remaining routes only if its origin is explicitly listed.
     ///
     /// This list exists for compatibility with etcd and with earlier versions. Do not add a new route to it.
     pub(crate) fn is_open_to_all_pages(&self) -> bool {
-        use Report::{Health, LeaderStats, Machines, MemberStatus, OwnStats, StoreStats, Version};
+        use StatusRoute::{Health, LeaderStats, Machines, MemberStatus, OwnStats, StoreStats, Version};
         matches!(
             self,
             Self::Keys(_)
@@ -139,7 +143,8 @@ impl<'a> Route<'a> {
         )
     }
 
-    /// Whether a response has indexes of keys, so that a new store has to be initialized first.
+    /// Returns true if this route's responses contain the store's change indexes. Clients must not see index
+    /// 0, so the router initializes a new store before it calls the handler of such a route.
     pub(crate) fn shows_indexes(&self) -> bool {
         matches!(
             self,

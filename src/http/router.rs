@@ -1,4 +1,5 @@
-//! Router: the host, CORS, then the handler of the request's path.
+//! The entry point for API requests. The router checks the `Host` and `Origin` headers, accounts for the
+//! memory of the request and its response, and calls the handler for the request's path.
 
 use std::sync::Arc;
 
@@ -45,22 +46,29 @@ impl Handler for ApiRouter {
     async fn handle(&self, request: Request<Body>, load: Load) -> ApiResponse {
         let Self { context, cors, .. } = self;
         let (mut parts, mut body) = request.into_parts();
+
+        // Browsers attach the user's client certificate to requests from any site, so ignore the certificate
+        // if the request comes from a page that is not trusted.
         let is_unlisted = cors.is_from_unlisted_page(&parts.headers);
         if is_unlisted {
             parts.extensions.remove::<CertificateUser>();
         }
+
         let Ok(path) = url::unescape(parts.uri.path().as_bytes(), false) else {
             return bad_path();
         };
         let route = Route::of(&parts.method, &path);
         let is_open = route.is_open_to_all_pages();
+
+        // Count the request body against the server's memory budget.
         let account = match route {
             Route::Keys(_) => context.memory().meter(&mut body, FORM_EXPANSION),
-            // Only the method tells whether the body has an end.
+            // Only the v3 handler knows whether the gRPC method takes an endless stream as its body.
             #[cfg(feature = "v3")]
             Route::V3 => Account::default(),
             _ => context.memory().meter(&mut body, JSON_EXPANSION),
         };
+
         let response = if is_unlisted && !is_open {
             let message =
                 "web pages of other sites may use this path only if setting `cors` lists them by name";
@@ -73,6 +81,8 @@ impl Handler for ApiRouter {
         } else {
             dispatch(context, &parts, route, &mut body, load).await
         };
+
+        // The connection can carry another request only if the rest of this request's body is consumed.
         let is_reusable = request_body::discard(body, context.limits()).await;
         let response = context.memory().admit(&parts.method, account, response).await;
         let mut response =
@@ -80,6 +90,7 @@ impl Handler for ApiRouter {
         if !is_reusable {
             response.headers_mut().insert(CONNECTION, CLOSE);
         }
+
         if is_open || *cors != Cors::Any {
             cors.apply(&parts.headers, response.headers_mut());
         }
@@ -121,9 +132,9 @@ async fn dispatch(
         Route::Snapshot => snapshot::handle(context, parts).await,
         Route::Transaction => transaction::handle(context, parts, body).await,
         Route::Leader => members::transfer::handle(context, parts, body).await,
-        // The box keeps this rare request out of the future of each one.
+        // Boxing the future of this rare route keeps the future of every other request small.
         Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
-        // etcd serves its metrics to any method.
+        // As in etcd, `/metrics` accepts every HTTP method.
         Route::Metrics => store_metrics::handle(context).await,
         Route::Status(report) => status::handle(context, &parts.method, report).await,
         #[cfg(feature = "ui")]
@@ -158,17 +169,20 @@ fn redirect(parts: &Parts, clean: &[u8]) -> ApiResponse {
         location.push('?');
         location.push_str(query);
     }
+
     let is_read = parts.method == Method::GET || parts.method == Method::HEAD;
     let body = match parts.method {
         Method::GET => format!("<a href=\"{}\">Moved Permanently</a>.\n\n", url::escape_html(&location)),
         _ => String::new(),
     };
+
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     if is_read {
         let html = HeaderValue::from_static("text/html; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, html);
     }
+
     match HeaderValue::try_from(location) {
         Ok(location) => {
             response.headers_mut().insert(LOCATION, location);

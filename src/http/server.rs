@@ -26,7 +26,8 @@ use super::transport::workers::{Worker, WorkerPool};
 use crate::base::os::threads::spawn;
 use crate::store::Store;
 
-/// Reason why a server refuses the store of a mirror.
+/// The error message for an attempt to serve the HTTP API from a mirror (a store that follows a remote
+/// member).
 const NO_MIRROR: &str = "a mirror cannot serve the HTTP API, because it has no users and would serve all clients: use a member or a proxy";
 
 /// Server of etcd's v2 API for a [`Store`]. [`start`](Server::start) runs it on threads of its own, and
@@ -69,8 +70,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server for `store`. The caller may keep other handles. The server drops its own when it has
-    /// stopped.
+    /// Creates a server for `store`. The caller may keep using clones of the store. The server drops its own
+    /// handle when it has stopped.
     pub fn new(store: Store) -> Self {
         Self {
             name: store.engine().config().name.clone().unwrap_or_else(|| "default".to_owned()),
@@ -101,24 +102,26 @@ impl Server {
         self
     }
 
-    /// Adds a listener for both TLS and plain HTTP/1.1, for the time in which clients migrate to TLS.
+    /// Adds a listener that accepts both TLS and plain HTTP/1.1 on one port, for use while clients migrate to
+    /// TLS.
     #[cfg(feature = "tls")]
     pub fn listen_both(mut self, listener: TcpListener, tls: super::Tls) -> Self {
         self.listeners.push(Listener::tcp(listener, Protocol::Either(tls)));
         self
     }
 
-    /// Listens for HTTP/1.1 at a Unix socket, for other processes on this host. It serves the whole API, with the same
-    /// users. Its URL is `unix:PATH`, and is not among the [`client_urls`](Self::client_urls).
+    /// Listens for HTTP/1.1 on a Unix socket, for other processes on this host. The socket serves the whole
+    /// API, with the same authentication as TCP. Its URL is `unix:PATH`, which is not advertised among the
+    /// [`client_urls`](Self::client_urls).
     ///
-    /// A process needs write permission for the socket. The umask sets that, as for any new file, and
-    /// [`set_permissions`](std::fs::set_permissions) can change it. A socket that a crashed server has left is replaced.
-    /// The server removes the file when it stops.
+    /// To connect, a process needs write permission for the socket file. The umask determines the
+    /// permissions, as for any new file, and [`set_permissions`](std::fs::set_permissions) can change them. A
+    /// stale socket left by a crashed server is replaced. The server removes the file when it stops.
     ///
     /// # Errors
     ///
-    /// When another program listens at `path`, it is another kind of file, it has more than about 100 bytes, or its
-    /// directory is missing or not writable.
+    /// Fails if another program listens at `path`, if `path` exists and is not a socket, if it is longer than
+    /// about 100 bytes, or if its directory is missing or not writable.
     ///
     /// ```no_run
     /// # use spinney::{Store, http::Server};
@@ -143,21 +146,24 @@ impl Server {
         self
     }
 
-    /// Sets a function that replaces the library's names of settings in messages.
+    /// Sets a function that rewrites messages, so that they name command-line flags instead of the library's
+    /// configuration options.
     #[cfg(feature = "cli")]
     pub(crate) fn name_settings(mut self, name_settings: fn(&str) -> String) -> Self {
         self.name_settings = Some(name_settings);
         self
     }
 
-    /// Sets the name of this member in `/v2/members`. Default: that of the store, or `default`.
+    /// Sets the name of this member in `/v2/members`. Default: the store's name, or `default` if it is
+    /// unnamed.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Sets the client URLs in `/v2/members` and `/v2/machines`. Default: those of the TCP listeners. A
-    /// member of a cluster publishes them to the others, unless `Builder::client_url` has set any.
+    /// Sets the client URLs that `/v2/members` and `/v2/machines` advertise. Default: the URLs of the TCP
+    /// listeners. A cluster member also publishes them to the other members, unless its URLs were already set
+    /// with `Builder::client_url`.
     pub fn client_urls<T: Into<String>>(mut self, urls: impl IntoIterator<Item = T>) -> Self {
         self.client_urls = urls.into_iter().map(Into::into).collect();
         self
@@ -169,7 +175,7 @@ impl Server {
         self
     }
 
-    /// Sets the web pages that may use the API. Default: those of the server's own origin.
+    /// Sets which web pages may use the API. Default: only pages of the server's own origin.
     pub fn cors(mut self, cors: Cors) -> Self {
         self.cors = cors;
         self
@@ -179,9 +185,10 @@ impl Server {
     /// `--host-whitelist` does. Other requests get status 421. Ports are ignored. Default: all hosts, as with `*` or
     /// an empty list.
     ///
-    /// Set this if a browser can reach a listener without TLS. Otherwise a site can let its own name resolve to this
-    /// server (DNS rebinding), and its pages pass [`cors`](Self::cors) as the server's own. A [`router`](Self::router)
-    /// checks all requests, with TLS or not.
+    /// Set this if a browser can reach a listener without TLS. Otherwise a malicious site can make its own
+    /// name resolve to this server (DNS rebinding), and the [`cors`](Self::cors) check then mistakes the
+    /// site's pages for the server's own. A [`router`](Self::router) checks the host of all requests, with or
+    /// without TLS.
     ///
     /// ```
     /// use spinney::{Store, http::Server};
@@ -199,8 +206,9 @@ impl Server {
         self
     }
 
-    /// Sets whether the server has the web page at `/ui/`, which shows and edits what the user's roles allow. Default:
-    /// `false`. The page also works in a [`router`](Self::router) that is nested below a path.
+    /// Sets whether to serve the web page at `/ui/`, where users can view and edit the keys that their roles
+    /// allow. Default: `false`. The page also works in a [`router`](Self::router) that is nested below a
+    /// path.
     ///
     /// ```
     /// let server = spinney::http::Server::new(spinney::Store::in_memory()).ui(true);
@@ -219,15 +227,15 @@ impl Server {
         self
     }
 
-    /// Starts one thread that accepts connections, and one for each processor that serves them. The server runs until
-    /// the returned handle is stopped or dropped.
+    /// Starts the server in the background: one thread accepts connections, and one thread per processor
+    /// serves them. The server runs until the returned handle is stopped or dropped.
     ///
-    /// A single client has the lowest latency here: its thread polls for the next request for about 30 us
-    /// before it sleeps.
+    /// This way of running the server gives a single client the lowest latency, because the thread that
+    /// serves it polls for the next request for about 30 µs before it sleeps.
     ///
     /// # Errors
     ///
-    /// When there is no listener, a listener has an error, or the system cannot create a thread.
+    /// Fails if no listener was added, a listener cannot be used, or the system cannot create a thread.
     pub fn start(self) -> io::Result<Running> {
         let limits = self.limits.clone();
         let (router, listeners) = self.into_parts()?;
@@ -239,7 +247,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// When there is no listener, or a listener has an error.
+    /// Fails if no listener was added, or a listener cannot be used.
     ///
     /// ```no_run
     /// # async fn serve(store: spinney::Store) -> std::io::Result<()> {
@@ -256,8 +264,9 @@ impl Server {
         Ok(())
     }
 
-    /// Returns the API as an axum router, to nest or merge into another application. It handles all paths
-    /// without another route. The listeners and the limits for connections are ignored.
+    /// Returns the API as an axum router, to nest or merge into another application. The API is installed as
+    /// the fallback, so it receives every path that no other route matches. The listeners and the limits for
+    /// connections are ignored.
     ///
     /// axum's graceful shutdown waits for clients that watch a key. [`Store::close`] ends their watches. If the
     /// store has to stay open, serve the API by [`start`](Self::start) or [`run`](Self::run), which abort watches,
@@ -273,6 +282,7 @@ impl Server {
         if self.store.engine().is_mirror() {
             return Router::new().fallback(async || (StatusCode::NOT_IMPLEMENTED, NO_MIRROR));
         }
+
         let api = Arc::new(self.api_router(&[]));
         Router::new().fallback(move |request: Request<Body>| {
             let api = Arc::clone(&api);
@@ -285,7 +295,7 @@ impl Server {
         })
     }
 
-    /// Creates the router, and returns the listeners with it.
+    /// Checks that the server can run, and splits it into its request handler and its listeners.
     fn into_parts(mut self) -> io::Result<(ApiRouter, Vec<Listener>)> {
         if self.store.engine().is_mirror() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, NO_MIRROR));
@@ -293,16 +303,19 @@ impl Server {
         if self.listeners.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "there is no listener to serve on"));
         }
+
         if self.client_urls.is_empty() {
             self.client_urls =
                 self.listeners.iter().map(Listener::urls).collect::<io::Result<Vec<_>>>()?.concat();
         }
+
         let listeners = std::mem::take(&mut self.listeners);
         let protocols: Vec<_> = listeners.iter().map(|listener| listener.protocol.clone()).collect();
         Ok((self.api_router(&protocols), listeners))
     }
 
-    /// Creates the router for listeners with these protocols.
+    /// Creates the request handler. `protocols` lists the protocol of each listener, so that the handler can
+    /// report on their TLS certificates.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     pub(super) fn api_router(self, protocols: &[Protocol]) -> ApiRouter {
         let Self { store, name, client_urls, peer_urls, cors, hosts, limits, name_settings, .. } = self;
@@ -310,6 +323,7 @@ impl Server {
         if let Some(cluster) = store.cluster() {
             cluster.offer_client_urls(&client_urls);
         }
+
         let info = ServerInfo {
             name,
             client_urls,
@@ -336,17 +350,21 @@ pub(super) fn start_threads<H: Handler>(
         listeners.iter().filter_map(|listener| listener.address().transpose()).collect::<io::Result<_>>()?;
     let (stop, stopped) = watch::channel(false);
     let runtimes = (0..workers).map(|_| ThreadRuntime::new()).collect::<io::Result<Vec<_>>>()?;
-    // Listeners are registered with a runtime here, so that the caller gets their errors. The runtime is
-    // entered for that, since the caller may have none or another one.
+
+    // Register the listeners before any thread starts, so that errors reach the caller. That requires
+    // entering the acceptor's runtime, because the caller may be in a different runtime or in none.
     let acceptor = ThreadRuntime::new()?;
     let server = {
         let _context = acceptor.get().enter();
         BoundServer::new(listeners, handler, limits, stopped, workers)?
     };
     let BoundServer { listeners, context, workers, pool } = server;
-    // A thread of its own: a write can block a worker's thread for as long as the disk stalls.
+
+    // Connections are accepted on a separate thread, because a write can block a worker's thread for as long
+    // as the disk stalls.
     let accepting = listener::accept_all(listeners, context.clone(), pool);
     let mut threads = vec![spawn("spinney-accept", move || acceptor.run(accepting))?];
+
     let shared = Arc::default();
     for (runtime, worker) in runtimes.into_iter().zip(workers) {
         let serving = worker.run(context.clone(), Some(BusyPoll::new(&shared)));
@@ -397,12 +415,14 @@ impl<H: Handler> BoundServer<H> {
         let workers = workers.into_iter().map(|worker| worker.run(context.clone(), None));
         let workers = workers.collect::<JoinSet<_>>();
         let serving = async { _ = tokio::join!(accepting, workers.join_all()) };
+
         let stopping = async move {
             until.await;
             let _ = stop.send(true);
             // The sender lives until the end, because dropping it also stops the server.
             stop.closed().await;
         };
+
         tokio::pin!(stopping, serving);
         tokio::select! {
             () = &mut serving => {}
@@ -481,7 +501,7 @@ impl Running {
 
     fn join(&mut self) {
         for thread in self.threads.drain(..) {
-            // The panic hook has reported a panic of that thread.
+            // An error means that the thread panicked, which the panic hook has already reported.
             let _ = thread.join();
         }
     }

@@ -6,8 +6,8 @@
 //!   CatchingUp   false     all         wait: the data may be old
 //!   Ready        the router answers
 //! ```
-//! Listeners for metrics serve only the first two paths. They have threads and connections of their own, so they
-//! answer while the clients use all of theirs.
+//! The optional metrics listeners serve only `/health` and `/metrics`. They use their own threads and their
+//! own connection limit, so they still answer when clients have used up all regular connections.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::metrics::{self, MetricsText, RequestMetrics};
-use super::route::{Report, Route};
+use super::route::{Route, StatusRoute};
 use super::router::ApiRouter;
 use super::routes::status;
 use super::server::{Running, Server, start_threads, threads};
@@ -35,24 +35,27 @@ use super::transport::memory::SMALL_BYTES_MAX;
 use super::transport::response::{self, ApiResponse};
 use super::v2::error::ApiError;
 
-/// Most starts take less time. A script that starts a server and asks for its health then gets `true` at once.
+/// How long a monitoring request waits for the server to finish starting. Most starts are faster, so a script
+/// that launches a server and immediately asks for `/health` gets `true` without having to retry.
 const MONITORING_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of connections at the listeners for metrics. Their descriptors come from those that the program
-/// reserves.
+/// Maximum number of connections to the metrics listeners. They use file descriptors that the program keeps
+/// in reserve, so they do not compete with client connections.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 
-/// Maximum time for which one of those connections is idle. Otherwise a few idle clients would keep monitoring out.
+/// How long a connection to a metrics listener may stay idle. Without this limit, a few idle clients could
+/// occupy all connections and lock out monitoring.
 const METRICS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// Handle of a server whose store may not be ready yet. Dropping it stops the server and waits for its threads.
 pub(crate) struct Startup {
-    gate: Arc<Gate>,
+    gate: Arc<StartupGate>,
     protocols: Vec<Protocol>,
     running: Vec<Running>,
 }
 
-/// Why the member is not ready, in more detail than its phase tells. `/health` and refused requests show it.
+/// A shared text that explains why the starting server is not ready yet. It is appended to the response of
+/// `/health`, and to the error of rejected requests.
 #[derive(Clone, Default)]
 pub(crate) struct NotReadyReason(Arc<Mutex<Option<String>>>);
 
@@ -63,15 +66,16 @@ impl NotReadyReason {
 }
 
 impl Startup {
-    /// Starts the threads that serve `clients` and `metrics`.
+    /// Starts serving the listeners for clients and for metrics. Requests other than monitoring wait until
+    /// [`ready`](Self::ready) is called.
     pub(crate) fn begin(
         clients: Vec<Listener>,
         metrics: Vec<Listener>,
         hosts: HostWhitelist,
         limits: Limits,
     ) -> io::Result<Self> {
-        let gate = Arc::new(Gate {
-            phase: watch::Sender::new(Phase::Opening),
+        let gate = Arc::new(StartupGate {
+            phase: watch::Sender::new(StartupPhase::Opening),
             is_ready: AtomicBool::new(false),
             router: OnceLock::new(),
             reason: NotReadyReason::default(),
@@ -80,6 +84,7 @@ impl Startup {
         });
         let protocols = clients.iter().chain(&metrics).map(|listener| listener.protocol.clone()).collect();
         let mut startup = Self { gate: Arc::clone(&gate), protocols, running: Vec::new() };
+
         if !metrics.is_empty() {
             let limits = Limits {
                 connections: METRICS_CONNECTIONS_MAX,
@@ -87,67 +92,74 @@ impl Startup {
                 head_timeout: METRICS_IDLE_MAX,
                 ..limits.clone()
             };
-            startup.running.push(start_threads(metrics, Monitoring(Arc::clone(&gate)), limits, 1)?);
+            startup.running.push(start_threads(metrics, MonitoringHandler(Arc::clone(&gate)), limits, 1)?);
         }
-        startup.running.push(start_threads(clients, Clients(gate), limits, threads())?);
+        startup.running.push(start_threads(clients, ClientHandler(gate), limits, threads())?);
         Ok(startup)
     }
 
-    /// Returns the handle with which the caller explains a delay.
+    /// Returns a handle through which the caller can tell clients why the start is taking long.
     pub(crate) fn not_ready_reason(&self) -> NotReadyReason {
         self.gate.reason.clone()
     }
 
-    /// Passes the requests of monitoring to `server`, which has the open store and no listeners.
+    /// Signals that the store is open. From now on, `server` answers requests for metrics and for the
+    /// member's status. `server` needs no listeners, because this `Startup` already runs them.
     pub(crate) fn opened(&self, server: Server) {
         self.gate.router.get_or_init(|| server.api_router(&self.protocols));
-        self.gate.phase.send_replace(Phase::CatchingUp);
+        self.gate.phase.send_replace(StartupPhase::CatchingUp);
     }
 
-    /// Passes all requests to the server, also those that wait. Call [`opened`](Self::opened) first.
+    /// Signals that the store is ready for clients. All requests are served from now on, including the ones
+    /// that have been waiting. Call [`opened`](Self::opened) first.
     pub(crate) fn ready(&self) {
         self.gate.is_ready.store(true, Ordering::Release);
-        self.gate.phase.send_replace(Phase::Ready);
+        self.gate.phase.send_replace(StartupPhase::Ready);
     }
 }
 
 impl Drop for Startup {
     fn drop(&mut self) {
-        // The threads end after the requests in progress, so those that wait get their answers first.
-        self.gate.phase.send_replace(Phase::Stopping);
-        self.running.iter().for_each(|running| running.stopper().stop());
+        // The threads only end once all requests are answered, so first wake the requests that are still
+        // waiting for the server to become ready.
+        self.gate.phase.send_replace(StartupPhase::Stopping);
+        for running in &self.running {
+            running.stopper().stop();
+        }
     }
 }
 
-/// Phases of a server, in their order.
+/// The phases that a server passes through, in chronological order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+enum StartupPhase {
     Opening,
     CatchingUp,
     Ready,
     Stopping,
 }
 
-/// Holds requests back until the phase in which the router may answer them.
-struct Gate {
-    phase: watch::Sender<Phase>,
-    /// Whether the phase has been [`Phase::Ready`]. Reading it takes no lock.
+/// Delays each request until the server's start has progressed far enough to answer it.
+struct StartupGate {
+    phase: watch::Sender<StartupPhase>,
+    /// Set once the server has reached [`StartupPhase::Ready`]. Requests check this flag because, unlike `phase`, it
+    /// can be read without a lock.
     is_ready: AtomicBool,
     router: OnceLock<ApiRouter>,
     reason: NotReadyReason,
     hosts: HostWhitelist,
-    /// Permits of waiting requests: half of the connections. The other half is left for monitoring.
+    /// Limits the requests that wait for the server to become ready to half of the connection limit. The
+    /// other half stays available for monitoring.
     waiting: Semaphore,
 }
 
-impl Gate {
+impl StartupGate {
     async fn handle(&self, request: Request<Body>, load: Load) -> ApiResponse {
         let router = match self.ready_router() {
             Some(router) => router,
             None => match self.admit(request.method().clone(), request.uri().path().to_owned()).await {
                 Ok(router) => router,
                 Err(mut response) => {
-                    // The body of the request stays unread.
+                    // Close the connection, because the request's body has not been read.
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                     return response;
                 }
@@ -157,43 +169,46 @@ impl Gate {
     }
 
     fn ready_router(&self) -> Option<&ApiRouter> {
-        self.is_ready.load(Ordering::Acquire).then(|| self.router.get()).flatten()
+        if self.is_ready.load(Ordering::Acquire) { self.router.get() } else { None }
     }
 
-    /// Waits until the router may answer a request. The error is the response to one that does not wait so long.
+    /// Waits until the starting server can answer the request, and returns the router that will do so. If the
+    /// request cannot wait that long, or the server stops, `Err` contains the response to send instead.
     async fn admit(&self, method: Method, path: String) -> Result<&ApiRouter, ApiResponse> {
         match Route::of(&method, path.as_bytes()) {
-            Route::Status(Report::Health) => {
-                let _ = timeout(MONITORING_WAIT_MAX, self.reached(Phase::Ready)).await;
+            Route::Status(StatusRoute::Health) => {
+                let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::Ready)).await;
                 self.ready_router().ok_or_else(|| status::unhealthy(&self.why_not_ready()))
             }
             Route::Metrics => {
-                let _ = timeout(MONITORING_WAIT_MAX, self.reached(Phase::CatchingUp)).await;
+                let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
                 self.router.get().ok_or_else(metrics_without_store)
             }
-            Route::Status(Report::MemberStatus) => {
-                let _ = timeout(MONITORING_WAIT_MAX, self.reached(Phase::CatchingUp)).await;
+            Route::Status(StatusRoute::MemberStatus) => {
+                let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
                 self.router.get().ok_or_else(|| self.unavailable())
             }
             _ => {
                 let _permit = self.waiting.try_acquire().map_err(|_| self.unavailable())?;
-                self.reached(Phase::Ready).await;
+                self.reached(StartupPhase::Ready).await;
                 self.ready_router().ok_or_else(|| self.unavailable())
             }
         }
     }
 
-    /// Completes in `phase` or a later one.
-    async fn reached(&self, phase: Phase) {
-        // There is no error: this value has the sender.
+    /// Waits until the server has reached `phase` or a later one.
+    async fn reached(&self, phase: StartupPhase) {
+        // This only fails if the channel's sender is dropped, and `self` owns the sender.
         let _ = self.phase.subscribe().wait_for(|current| *current >= phase).await;
     }
 
     fn why_not_ready(&self) -> String {
         let phase = match *self.phase.borrow() {
-            Phase::Opening => "this member is opening its data directory, or joining its cluster",
-            Phase::CatchingUp | Phase::Ready => "this member has not caught up with a leader since its start",
-            Phase::Stopping => "this member is stopping",
+            StartupPhase::Opening => "this member is opening its data directory, or joining its cluster",
+            StartupPhase::CatchingUp | StartupPhase::Ready => {
+                "this member has not caught up with a leader since its start"
+            }
+            StartupPhase::Stopping => "this member is stopping",
         };
         match &*self.reason.0.lock() {
             Some(reason) => format!("{phase}; {reason}"),
@@ -208,17 +223,18 @@ impl Gate {
     }
 }
 
-/// Returns the metrics of the process, and the one that the alert for a missing leader reads.
+/// Responds to `/metrics` while the store is not open yet. Besides the process metrics, it reports
+/// `etcd_server_has_leader` as 0, so that an alert for a missing leader can fire.
 fn metrics_without_store() -> ApiResponse {
     let mut text = MetricsText::default();
     text.gauge("etcd_server_has_leader", "Whether a leader is known: 1 or 0.", 0);
     metrics::response(&RequestMetrics::new(), text)
 }
 
-/// Handler of the listeners for clients.
-struct Clients(Arc<Gate>);
+/// Handles the requests that arrive at the regular client listeners.
+struct ClientHandler(Arc<StartupGate>);
 
-impl Handler for Clients {
+impl Handler for ClientHandler {
     fn handle(&self, request: Request<Body>, load: Load) -> impl Future<Output = ApiResponse> + Send {
         self.0.handle(request, load)
     }
@@ -237,10 +253,11 @@ impl Handler for Clients {
     }
 }
 
-/// Handler of the listeners for metrics. As in etcd, it accepts all hosts: monitoring asks each address.
-struct Monitoring(Arc<Gate>);
+/// Handles the requests that arrive at the metrics listeners. As in etcd, it ignores the host whitelist,
+/// because monitoring systems query each server directly by its address.
+struct MonitoringHandler(Arc<StartupGate>);
 
-impl Handler for Monitoring {
+impl Handler for MonitoringHandler {
     async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
         match request.uri().path() {
             "/health" | "/metrics" => self.0.handle(request, Load::Shared).await,
@@ -267,7 +284,8 @@ mod tests {
                 .unwrap();
         let connect = || TcpStream::connect(address).unwrap();
         let _idle: Vec<_> = (0..METRICS_CONNECTIONS_MAX).map(|_| connect()).collect();
-        let (mut monitoring, mut response) = (connect(), String::new());
+        let mut monitoring = connect();
+        let mut response = String::new();
         monitoring.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         monitoring.write_all(b"GET /health HTTP/1.0\r\n\r\n").unwrap();
         monitoring.read_to_string(&mut response).unwrap();

@@ -1,4 +1,34 @@
-//! Spinney's own routes, and those for health and metrics.
+//! The handlers of Spinney's own routes below `/spinney/v1/`, and of the routes for monitoring.
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | [`transaction`] | changes several keys atomically |
+//! | [`snapshot`] | sends a backup |
+//! | [`settings`] | describes the typed settings that programs read from a directory |
+//! | [`verdict`] | tells a writer whether those programs have accepted its edit |
+//! | [`status`] | reports health, version and statistics |
+//! | [`store_metrics`] | serves `/metrics` |
+//!
+//! Some other routes below `/spinney/v1/` live next to the code that they share: `history` and `revert` in
+//! `v2/keys/history.rs`, `leader` in `v2/members/transfer.rs`, `mirror` in `mirror/`, and the routes of the
+//! web page in `ui/browse/`.
+//!
+//! A handler is an async function that receives the request and the
+//! [`ApiContext`](super::context::ApiContext), which holds the store and all other shared state. It returns
+//! a response, and never deals with the socket.
+//!
+//! # Adding a route
+//!
+//! 1. Add a variant to [`Route`](super::route::Route) in `src/http/route.rs`. Choose a path below
+//!    `/spinney/v1/`, because `/v2/` belongs to etcd. Match the path in `Route::of` if a key follows it, and
+//!    in `Route::of_exact_path` otherwise. If the response contains the store's indexes, also list the variant
+//!    in `Route::shows_indexes`. Do not list it in `Route::is_open_to_all_pages`.
+//! 2. Write the handler in a new file in this folder, and declare its module below. `settings.rs` is a short
+//!    example to copy. The handler must check the HTTP method and the user's permissions, because the router
+//!    checks neither. Run anything that blocks through `context.threads().run(..)`, because the handler shares
+//!    its thread with other connections.
+//! 3. Call the handler from a new arm of `dispatch` in [`router`](super::router).
+//! 4. Add the path to `docs/reference/http-api.md`, and a test to `tests/http/`.
 
 pub(super) mod settings;
 pub(super) mod snapshot;

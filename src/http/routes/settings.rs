@@ -1,7 +1,11 @@
-//! `GET /spinney/v1/settings/DIR`: the [`Overview`] of the settings in a directory. The request needs the permission to read
-//! the whole directory. The response has no values, except those that a check mentions in its reason.
+//! `GET /spinney/v1/settings/DIR`: returns the [`Overview`] of the typed settings that programs read from a
+//! directory. The user needs read permission for the whole directory. The response contains no values, unless
+//! a program's validation quotes one in its reason for rejecting it.
 //!
-//! With `outline=true`, the response is the [`Outline`] of any key that the user may read.
+//! With `outline=true`, the response is the key's [`Outline`] instead, which tells, among other things, which
+//! values are secret. That only requires read permission for the key itself.
+
+use std::collections::BTreeSet;
 
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
@@ -31,11 +35,12 @@ async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8
         parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "outline=true"));
     auth::authorize(context, parts, path, !is_outline).await?;
     let key = parse_key(path)?;
+
     let body = if is_outline {
         let mut outline = Outline::read(&context.store().view(), &key);
         if auth::authorize(context, parts, path, true).await.is_err() {
-            // The user learns nothing about the keys below this one.
-            let secrets = outline.is_secret(&key).then_some(key).into_iter().collect();
+            // The user may not read the keys below this one, so reveal only whether the key itself is secret.
+            let secrets = if outline.is_secret(&key) { BTreeSet::from([key]) } else { BTreeSet::new() };
             outline = Outline { secrets, ..Outline::default() };
         }
         serde_json::to_vec(&outline)

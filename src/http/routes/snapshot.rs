@@ -22,7 +22,7 @@ use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::error::ApiError;
 
-/// Maximum number of pieces in the channel. Each has up to 256 KiB.
+/// Maximum number of backup chunks that are queued for the client. Each chunk contains up to 256 KiB.
 const PIECES_MAX: usize = 4;
 
 /// Handles a request for a backup.
@@ -37,16 +37,19 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
 }
 
 async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
-    // After this, the backup has all acknowledged writes, and the registry has the current users.
+    // Catch up with the leader first, so that the backup contains all acknowledged writes, and the permission
+    // check sees the current users.
     if let Some(latest) = context.store().linearizable_read() {
         latest.await?;
     }
     if !auth::is_root(context, parts).await {
         return Err(ApiError::unauthorized());
     }
+
     let permit = context.backup_permit()?;
     let (sender, mut pieces) = channel(PIECES_MAX);
-    let (store, index) = (context.store().clone(), context.store().index());
+    let store = context.store().clone();
+    let index = store.index();
     context.threads().start(move || {
         let _permit = permit;
         // If the error cannot be sent, the client notices that the end of the backup is missing.
@@ -54,12 +57,14 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
             let _ = sender.blocking_send(Err(io::Error::other(error)));
         }
     })?;
-    // An error before the first piece can still become an error response.
+
+    // Wait for the first chunk before sending the headers, so that an early failure gets an error status.
     let first = match pieces.recv().await {
         Some(Ok(piece)) => piece,
         Some(Err(error)) => return Err(ApiError::bad_request(300, error.to_string())),
         None => return Err(ApiError::bad_request(300, "the backup has ended before it began")),
     };
+
     let mut response = Response::new(Body::new(BackupBody { first: Some(first), pieces }));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -67,7 +72,7 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     Ok(response)
 }
 
-/// Writer that sends each piece to the body, and blocks while the channel is full.
+/// A writer that passes each chunk of a backup to the response body. It blocks while the channel is full.
 struct PieceWriter<'a>(&'a Sender<io::Result<Bytes>>);
 
 impl Write for PieceWriter<'_> {
@@ -81,7 +86,7 @@ impl Write for PieceWriter<'_> {
     }
 }
 
-/// Response body with a backup.
+/// A response body that streams the chunks of a backup as a background thread produces them.
 struct BackupBody {
     first: Option<Bytes>,
     pieces: Receiver<io::Result<Bytes>>,

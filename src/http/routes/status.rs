@@ -1,4 +1,5 @@
-//! `/version`, `/health`, `/v2/machines`, `/v2/stats` and `/spinney/v1/status`.
+//! The monitoring endpoints: `/version`, `/health`, `/v2/machines`, `/v2/stats` and `/spinney/v1/status`.
+//! None of them requires authentication.
 
 use std::time::Duration;
 
@@ -10,37 +11,37 @@ use crate::base::model::ids::{Timestamp, millis};
 use crate::compat::json_writer;
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::route::Report;
+use crate::http::route::StatusRoute;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::members::Membership;
 use crate::http::v2::stats::ClusterStats;
 use crate::store::Store;
 
-/// Response to `/version`: the version of etcd whose API this server has.
+/// The response to `/version`. It names the version of etcd whose API this server implements.
 const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
 
-/// Maximum time that a healthy member takes to confirm a read with the leader.
+/// `/health` reports this member as unhealthy if the leader takes longer than this to confirm a read.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Handles a request for a report.
-pub(crate) async fn handle(context: &ApiContext, method: &Method, report: Report) -> ApiResponse {
-    let allowed = if report == Report::Machines { "GET,HEAD" } else { "GET" };
+/// Handles a request to the monitoring endpoint that `report` selects.
+pub(crate) async fn handle(context: &ApiContext, method: &Method, report: StatusRoute) -> ApiResponse {
+    let allowed = if report == StatusRoute::Machines { "GET,HEAD" } else { "GET" };
     if let Some(response) = response::unless_allowed(method, allowed) {
         return response;
     }
     match report {
-        Report::Machines => machines(context),
-        Report::OwnStats => own_stats(context),
-        Report::StoreStats => response::json(StatusCode::OK, context.stats().body(context.store())),
-        Report::LeaderStats => leader_stats(context),
-        Report::Version => response::json(StatusCode::OK, VERSION),
-        Report::MemberStatus => member_status(context).await,
-        Report::Health => health(context).await,
+        StatusRoute::Machines => machines(context),
+        StatusRoute::OwnStats => own_stats(context),
+        StatusRoute::StoreStats => response::json(StatusCode::OK, context.stats().body(context.store())),
+        StatusRoute::LeaderStats => leader_stats(context),
+        StatusRoute::Version => response::json(StatusCode::OK, VERSION),
+        StatusRoute::MemberStatus => member_status(context).await,
+        StatusRoute::Health => health(context).await,
     }
 }
 
-/// Reports whether a write through this member would succeed. If not, the reason is in the field that etcd
-/// 3.5 has for it.
+/// Reports whether a write through this member would succeed. If not, the JSON field `reason` explains why,
+/// as in etcd 3.5.
 async fn health(context: &ApiContext) -> ApiResponse {
     let Some(reason) = why_unhealthy(context).await else {
         return response::text(StatusCode::OK, r#"{"health":"true"}"#);
@@ -61,14 +62,17 @@ pub(crate) fn unhealthy(reason: &str) -> ApiResponse {
     response::error_text(StatusCode::SERVICE_UNAVAILABLE, out)
 }
 
-/// Returns why a write through this member would fail. In a cluster, a linearizable read has to succeed
-/// within [`HEALTH_TIMEOUT`], and the leader has to accept data.
+/// Returns why a write through this member would fail, or `None` if the member is healthy. In a cluster, a
+/// linearizable read must succeed within [`HEALTH_TIMEOUT`], and the leader must accept new data.
 async fn why_unhealthy(context: &ApiContext) -> Option<String> {
     let reason = context.read_state(Store::why_read_only).await;
     if reason.is_some() {
         return reason;
     }
-    match timeout(HEALTH_TIMEOUT, context.store().linearizable_read()?).await {
+
+    // A store without a cluster has no leader to ask, and is healthy at this point.
+    let read = context.store().linearizable_read()?;
+    match timeout(HEALTH_TIMEOUT, read).await {
         Ok(Ok(())) => None,
         Ok(Err(Error::Unavailable { cause, .. })) => Some(cause.to_string()),
         Ok(Err(error)) => Some(error.to_string()),
@@ -76,13 +80,15 @@ async fn why_unhealthy(context: &ApiContext) -> Option<String> {
     }
 }
 
-/// Response to `/spinney/v1/status`: what `cluster-health` compares between members.
+/// The response to `/spinney/v1/status`. The command `spinney cluster-health` fetches it from each member and
+/// compares the results.
 #[derive(Serialize)]
 struct MemberStatus<'a> {
     cluster: String,
     member: String,
     name: &'a str,
-    /// Start of the server. It tells apart two servers that have the same member's data.
+    /// The time at which the server started. It distinguishes two servers that run on copies of one member's
+    /// data.
     started: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
@@ -91,13 +97,14 @@ struct MemberStatus<'a> {
     index: u64,
     /// Position of the last applied log entry.
     applied: u64,
-    /// Reason why the log has no space for data, if that is so.
+    /// Why the log cannot store any more data. `None` while there is space.
     #[serde(skip_serializing_if = "Option::is_none")]
     full: Option<String>,
-    /// Whether the member is new, and gets a vote when it has caught up.
+    /// True if the member has recently joined, and will become a voter once it has caught up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     awaits_vote: bool,
-    /// Those of `problems` that concern the number of voters, or a member that has forked. `cluster-health` shows them.
+    /// The subset of `problems` that concerns the number of voters, or a member whose data has diverged from
+    /// the cluster's. `spinney cluster-health` prints these.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     voter_problems: Vec<String>,
     /// Number of connected mirrors.
@@ -107,7 +114,9 @@ struct MemberStatus<'a> {
 
 /// Reports which member of which cluster this is, its progress and its problems.
 async fn member_status(context: &ApiContext) -> ApiResponse {
-    let (status, membership, store) = (context.status().await, Membership::of(context), context.store());
+    let status = context.status().await;
+    let membership = Membership::of(context);
+    let store = context.store();
     let body = MemberStatus {
         cluster: status.cluster.to_string(),
         member: status.member.to_string(),
@@ -123,6 +132,7 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         mirrors: context.mirrors().connected(),
         problems: status.problems.iter().map(|problem| context.name_settings(problem)).collect(),
     };
+
     let body = serde_json::to_vec(&body).expect("strings and numbers can be encoded");
     let mut response = response::json(StatusCode::OK, body);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
@@ -137,17 +147,20 @@ fn machines(context: &ApiContext) -> ApiResponse {
     response::text(StatusCode::OK, urls.join(", "))
 }
 
-/// Reports the state of this member, and its messages with entries.
+/// Responds to `/v2/stats/self` with this member's Raft role, its leader, and its counts of append messages.
 fn own_stats(context: &ApiContext) -> ApiResponse {
-    let (id, Membership { members, leader, leader_for }) = (context.member_id(), Membership::of(context));
+    let id = context.member_id();
+    let Membership { members, leader, leader_for } = Membership::of(context);
     let name = members.iter().find(|member| member.id == id).map_or("", |member| member.name.as_str());
     let state = if leader == Some(id) { "StateLeader" } else { "StateFollower" };
     let leader = leader.map_or_else(|| "0".to_owned(), |leader| leader.to_string());
+
     let mut out = b"{\"name\":".to_vec();
     json_writer::string(&mut out, name.as_bytes());
     out.extend_from_slice(format!(",\"id\":\"{id}\",\"state\":\"{state}\",\"startTime\":\"").as_bytes());
     out.extend_from_slice(context.started().to_string().as_bytes());
     out.extend_from_slice(format!("\",\"leaderInfo\":{{\"leader\":\"{leader}\"").as_bytes());
+
     let now = context.store().now();
     let leader_for = leader_for.unwrap_or_else(|| now.since(context.started()));
     let leader_for_ms = millis(leader_for);
@@ -155,17 +168,21 @@ fn own_stats(context: &ApiContext) -> ApiResponse {
     let uptime = go_duration(leader_for);
     out.extend_from_slice(format!(",\"uptime\":\"{uptime}\",\"startTime\":\"").as_bytes());
     out.extend_from_slice(format!("{leader_since}\"}},").as_bytes());
+
     ClusterStats::of(context.store()).write_messages(&mut out);
     out.push(b'}');
     response::json(StatusCode::OK, out)
 }
 
-/// Reports the followers and their latencies, which only the leader knows.
+/// Responds to `/v2/stats/leader` with the replication latency of each follower. Only the leader knows the
+/// latencies, so other members respond with status 403.
 fn leader_stats(context: &ApiContext) -> ApiResponse {
-    let (id, Membership { members, leader, .. }) = (context.member_id(), Membership::of(context));
+    let id = context.member_id();
+    let Membership { members, leader, .. } = Membership::of(context);
     if leader != Some(id) {
         return response::message(StatusCode::FORBIDDEN, "not current leader");
     }
+
     let stats = ClusterStats::of(context.store());
     let followers = members.iter().filter(|member| member.id != id);
     let followers = followers.map(|member| format!("\"{}\":{}", member.id, stats.follower(member.id)));
@@ -176,10 +193,12 @@ fn leader_stats(context: &ApiContext) -> ApiResponse {
 /// Formats a duration like Go's `time.Duration`, as in `1m2.3s`.
 fn go_duration(duration: Duration) -> String {
     let millis = duration.as_millis();
-    let (seconds, fraction) = (millis / 1000, millis % 1000);
+    let seconds = millis / 1000;
+    let fraction = millis % 1000;
     if seconds == 0 {
         return if fraction == 0 { "0s".to_owned() } else { format!("{fraction}ms") };
     }
+
     let fraction = if fraction == 0 { String::new() } else { format!(".{fraction:03}") };
     let rest = format!("{}{}s", seconds % 60, fraction.trim_end_matches('0'));
     match (seconds / 3600, seconds / 60 % 60) {

@@ -1,7 +1,7 @@
 //! `/metrics`: metrics of the store and its cluster.
 //!
-//! Metrics that dashboards and alerts for etcd read are exported under etcd's names too, if this store has a
-//! value with the same meaning.
+//! Where a metric means the same as one of etcd's, it is also exported under etcd's name, so that existing
+//! dashboards and alerts keep working.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,7 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
     write_settings(&mut text, context).await;
     #[cfg(feature = "tls")]
     write_certificates(&mut text, context);
+
     if let Some((free, size)) = context.store().disk_space() {
         text.gauge("spinney_disk_free_bytes", "Free space of the disk with the data directory.", free);
         text.gauge("spinney_disk_bytes", "Size of the disk with the data directory.", size);
@@ -37,8 +38,9 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
             log.saved.get(),
         );
     }
+
     if let Some((connections, bad_messages)) = rejected_connections(context.store()) {
-        // The gauges are former names of the counters.
+        // Each counter is also exported as a gauge under its former name, for compatibility.
         let help = "Rejected connections at the port for members.";
         text.gauge("spinney_peers_turned_away", help, connections);
         text.counter("spinney_peer_rejected_connections_total", help, connections);
@@ -46,8 +48,10 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
         text.gauge("spinney_peers_nonsense", help, bad_messages);
         text.counter("spinney_peer_bad_messages_total", help, bad_messages);
     }
+
     let help = "Memory that large request bodies and responses have reserved.";
     text.gauge("spinney_http_buffer_bytes", help, context.memory().reserved_bytes());
+
     write_etcd_names(&mut text, context, &status);
     write_etcd_requests(&mut text, context.request_metrics().counts());
     metrics::response(context.request_metrics(), text)
@@ -55,7 +59,9 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
 
 fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     let (applied, term) = context.store().position();
-    let (watches, expired) = (&status.watches, context.store().expired());
+    let watches = &status.watches;
+    let expired = context.store().expired();
+
     text.gauge("spinney_index", "Index of the newest change.", status.index);
     #[cfg(feature = "v3")]
     if let Some(view) = context.store().v3_view() {
@@ -66,10 +72,12 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     text.gauge("spinney_tree_bytes", "Approximate memory of all keys and values.", status.tree_bytes);
     let help = "Limit of `spinney_tree_bytes`. Beyond it, only deletes are accepted.";
     text.gauge("spinney_tree_bytes_max", help, context.store().tree_bytes_max());
-    // The gauge is a former name of the counter.
+
+    // `spinney_expired` is the former name of the counter, and is kept for compatibility.
     let help = "Keys that have expired since the store was opened.";
     text.gauge("spinney_expired", help, expired);
     text.counter("spinney_expired_keys_total", help, expired);
+
     text.gauge("spinney_watchers", "Open watches.", watches.watchers);
     text.gauge("spinney_watchers_max", "Maximum number of watches over HTTP.", context.limits().waits);
     text.gauge(
@@ -78,6 +86,7 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
         watches.lagging,
     );
     text.gauge("spinney_resyncs", "Number of times that a watch has missed events.", watches.resyncs);
+
     text.gauge(
         "spinney_mirrors",
         "Mirrors that are connected to this server.",
@@ -88,13 +97,15 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
         "Connections of mirrors that were refused for their credentials or rights.",
         context.mirrors().refused(),
     );
+
     text.gauge("spinney_writes_waiting", "Writes in the queue.", status.waiting);
     text.gauge("spinney_problems", "Number of current problems; the log names them.", status.problems.len());
     text.gauge("spinney_applied_index", "Log position up to which entries are applied.", applied);
     text.gauge("spinney_term", "Raft term of the entry that was applied last.", term);
 }
 
-/// Writes which member leads, and the lag of each member. Only the leader knows all of them.
+/// Writes which member is the leader, and how many log entries each member is behind. Only the leader knows
+/// the lag of every member.
 fn write_members(text: &mut MetricsText, Membership { members, leader, .. }: &Membership) {
     let label = |member: &MemberEntry| {
         let name = if member.name.is_empty() { &member.id.to_string() } else { &member.name };
@@ -102,12 +113,14 @@ fn write_members(text: &mut MetricsText, Membership { members, leader, .. }: &Me
     };
     let leads = members.iter().map(|member| (label(member), u8::from(*leader == Some(member.id))));
     text.gauges("spinney_member_is_leader", "Whether the member is the leader: 1 or 0.", leads);
+
     let lags = members.iter().filter_map(|member| Some((label(member), member.lag?)));
     let help = "Committed log entries that the member lacks. Only the leader knows all members.";
     text.gauges("spinney_member_lag_entries", help, lags);
 }
 
-/// Writes how many replicas of the whole cluster follow settings, and how many of them refuse the current content.
+/// Writes how many replicas (running instances of an application) follow settings in this cluster, and how
+/// many of them reject the current values.
 ///
 /// There is no label for the directory. `/metrics` requires no permission, so it must not reveal the names of keys,
 /// and any client that follows many directories could otherwise create as many time series.
@@ -121,7 +134,8 @@ async fn write_settings(text: &mut MetricsText, context: &ApiContext) {
     text.gauge("spinney_settings_replicas_refusing", help, replicas.refusing);
 }
 
-/// Writes the dates of the certificates: those of the listeners, and that for members.
+/// Writes the expiry times of the TLS certificates, both for client listeners and for connections between
+/// members.
 #[cfg(feature = "tls")]
 fn write_certificates(text: &mut MetricsText, context: &ApiContext) {
     let ends = context.info().tls.iter().flat_map(Tls::certificate_ends);
@@ -135,16 +149,20 @@ fn write_certificates(text: &mut MetricsText, context: &ApiContext) {
     text.certificate_ends(ends);
 }
 
-/// Writes the metrics that have names of etcd.
+/// Writes the metrics that use etcd's names, and two closely related metrics of Spinney's own.
 fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Status) {
-    let (store, stats) = (context.store(), context.stats());
+    let store = context.store();
+    let stats = context.stats();
     let Membership { leader, .. } = Membership::of(context);
-    let (has_leader, is_leader) = (leader.is_some(), leader == Some(context.member_id()));
+    let has_leader = leader.is_some();
+    let is_leader = leader == Some(context.member_id());
     let (applied, _) = store.position();
+
     text.gauge("etcd_server_has_leader", "Whether a leader is known: 1 or 0.", u8::from(has_leader));
     text.gauge("etcd_server_is_leader", "Whether this member leads: 1 or 0.", u8::from(is_leader));
     let changes = store.leader_changes();
     text.counter("etcd_server_leader_changes_seen_total", "New leaders that this member has seen.", changes);
+
     text.gauge("etcd_server_proposals_pending", "Writes in the queue.", status.waiting);
     text.gauge(
         "etcd_server_proposals_applied_total",
@@ -157,6 +175,7 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
     text.counter("etcd_server_proposals_failed_total", "Writes that failed in the store.", failed);
     let refused = stats.failed_proposals().map(|(reason, count)| (format!("reason=\"{reason}\""), count));
     text.counters("spinney_writes_refused_total", "Writes that failed in the store, by reason.", refused);
+
     let help = "Limit of `etcd_mvcc_db_total_size_in_bytes`.";
     text.gauge("etcd_server_quota_backend_bytes", help, store.tree_bytes_max());
     let help = "Approximate memory of all keys and values.";
@@ -166,25 +185,35 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
         let help = "Durations from the arrival of a write at this member until it is committed and applied.";
         text.sync_times("spinney_commit_duration_seconds", help, &commits);
     }
+
     text.gauge("etcd_debugging_store_watchers", "Open watches.", status.watches.watchers);
     text.counter(
         "etcd_debugging_store_expires_total",
         "Keys that have expired since the store was opened.",
         store.expired(),
     );
-    let (reads, writes): (Vec<_>, Vec<_>) = stats.all().partition(|(name, ..)| *name == "gets");
-    let successes =
-        |(name, successes, _): (&str, u64, u64)| (format!("action=\"{}\"", action(name)), successes);
-    let (reads, writes) = (reads.into_iter().map(successes), writes.into_iter().map(successes));
+
+    let mut reads = Vec::new();
+    let mut writes = Vec::new();
+    for (name, successes, _) in stats.all() {
+        let sample = (format!("action=\"{}\"", action(name)), successes);
+        if name == "gets" {
+            reads.push(sample);
+        } else {
+            writes.push(sample);
+        }
+    }
     text.counters("etcd_debugging_store_reads_total", "Successful reads.", reads);
     text.counters("etcd_debugging_store_writes_total", "Successful writes, by kind.", writes);
+
     let version = [("server_version=\"3.4.23\"".to_owned(), 1)];
     text.gauges("etcd_server_version", "Version of etcd whose API is served.", version);
 }
 
 /// Writes etcd's counters of all requests by method, and of failed ones by method and status.
 fn write_etcd_requests(text: &mut MetricsText, counts: impl Iterator<Item = RequestCount>) {
-    let (mut received, mut failed) = (BTreeMap::new(), Vec::new());
+    let mut received = BTreeMap::new();
+    let mut failed = Vec::new();
     for RequestCount { method, status, count } in counts {
         *received.entry(format!("method=\"{method}\"")).or_insert(0) += count;
         if (400..600).contains(&status) {

@@ -1,4 +1,6 @@
-//! `GET /spinney/v1/verdict/KEY`: tells a writer whether the replicas have applied its edit of their settings.
+//! `GET /spinney/v1/verdict/KEY`: tells a writer whether the replicas have applied its edit of their
+//! settings. A *replica* is a running instance of an application that follows a directory of settings. Each
+//! replica reports whether it has accepted an edit, and the *verdict* sums up these reports.
 //!
 //! Most writes do not concern any settings, and should not pay for a second request. So a client can ask for a *hint*
 //! with its write. The hint is either `none`, or the query with which to request the verdict:
@@ -26,22 +28,27 @@ use crate::http::auth::KeyRights;
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::error::ApiError;
-use crate::http::v2::keys::{Reader, parse_key};
+use crate::http::v2::keys::{ParameterReader, parse_key};
 use crate::settings::{self, Verdict};
 use crate::store::Store;
 
-/// Header in which a write asks for a hint, and in which the response contains it.
+/// A client sends this header with a write to ask whether the write affects any settings. The same header in
+/// the response contains either `none`, or the query string for `/spinney/v1/verdict`.
 const X_SPINNEY_VERDICT: HeaderName = HeaderName::from_static("x-spinney-verdict");
 
-/// Maximum time that a request waits for the reports of replicas. It is short, because a person is waiting, too.
+/// How long a request waits for applications to report whether they accept an edit. It is short, because the
+/// person who made the edit is waiting for the answer.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Interval between checks while no report arrives. A verdict also becomes final when a silent replica turns out to be
 /// unreachable, and no event announces that.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Adds the hint to the response of a write that has made `changes`. Does nothing unless the request has asked for it,
-/// so that other clients get exactly etcd's response, and do not pay for the lookup.
+/// Adds the `X-Spinney-Verdict` header to the response of a write. It tells the client whether `changes`
+/// affect any settings, and if so, how to ask whether applications have accepted them.
+///
+/// Does nothing unless the request contains the same header, so that other clients get exactly etcd's
+/// response, and do not pay for the lookup.
 pub(crate) fn add_hint(store: &Store, request: &Parts, changes: &[Arc<Change>], response: &mut ApiResponse) {
     if !request.headers.contains_key(X_SPINNEY_VERDICT) {
         return;
@@ -67,7 +74,8 @@ fn touch_settings(store: &Store, changes: &[Arc<Change>]) -> bool {
 #[derive(Clone)]
 struct VerdictQuery {
     key: Key,
-    /// Index before the first change. Without it, the request is about the one edit that contains the change `index`.
+    /// The store's index before the first change of interest. With `None`, the request is about the single
+    /// edit (one write or transaction) that contains the change `index`.
     previous: Option<Index>,
     index: Index,
 }
@@ -117,7 +125,7 @@ async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Ver
 fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let parameters = Parameters::parse(b"", query).map_err(|cause| ApiError::bad_request(210, cause))?;
-    let read = Reader(&parameters);
+    let read = ParameterReader(&parameters);
 
     let Some(index) = read.number("index", 203)?.map(Index::new) else {
         return Err(ApiError::bad_request(203, "the parameter \"index\" is missing"));
@@ -183,7 +191,8 @@ async fn readable_verdicts(
     Ok(VerdictBody { is_incomplete: verdicts.len() < total, verdicts })
 }
 
-/// Whether the user may read every key in `directory`. A verdict requires that, because it can name any of them.
+/// Returns true if the user may read every key in `directory`. Seeing a verdict requires this permission,
+/// because the verdict can mention any of those keys.
 fn may_read_all(rights: &KeyRights, directory: &Key) -> bool {
     // The usual pattern `/app/*` matches `/app/`, but not `/app`.
     let mut path = key_encoding::to_wire(directory).into_owned();

@@ -1,6 +1,7 @@
-//! The web page at `/ui/`: the files of `page/`, embedded as they are.
+//! Serves the web page at `/ui/`. Its files are in `page/`, and are embedded in the binary unchanged.
 //!
-//! The files have no data, so they need no permission. The page gets its data from the API, by relative URLs.
+//! The files contain no data from the store, so anyone may fetch them. The page loads its data from the API
+//! through relative URLs. [`browse`] contains the routes that exist for this purpose.
 
 pub(super) mod browse;
 
@@ -19,7 +20,8 @@ macro_rules! files {
 
 const FILES: &[(&str, &[u8])] = include!("page/files.rs");
 
-/// The page may use only its own files and origin, cannot turn text into markup, and cannot be framed.
+/// The Content Security Policy. The page may only load from and connect to its own origin, may not insert
+/// strings as HTML, and may not be embedded in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
@@ -29,7 +31,8 @@ const HEADERS: [(HeaderName, &str); 6] = [
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "same-origin"),
     (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
-    // The browser checks the `ETag` each time, so it mixes no files of two versions after an upgrade.
+    // The browser must revalidate the `ETag` each time, so that it never mixes old and new files after an
+    // upgrade.
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
@@ -38,25 +41,29 @@ pub(super) fn is_page(path: &str) -> bool {
     path == "/ui" || path.starts_with("/ui/")
 }
 
-/// Responds to a request for a path that [`is_page`].
+/// Serves a file of the web page. The request's path must satisfy [`is_page`].
 pub(super) fn handle(parts: &Parts) -> ApiResponse {
     if let Some(response) = response::unless_allowed(&parts.method, "GET,HEAD") {
         return response;
     }
     let Some(path) = parts.uri.path().strip_prefix("/ui/") else {
-        // The location is relative, because a program may serve all this below a path of its own.
+        // Redirect `/ui` to `/ui/`. The location is relative, because an application may nest the API below a
+        // prefix.
         let mut response = response::text(StatusCode::FOUND, "");
         response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("ui/"));
         return response;
     };
+
     let path = if path.is_empty() { "index.html" } else { path };
     let Some((_, content)) = FILES.iter().find(|(name, _)| *name == path) else {
         return response::not_found();
     };
+
     let tag = format!("\"{:.32}\"", blake3::hash(content).to_hex().as_str());
     let is_cached = parts.headers.get(header::IF_NONE_MATCH).is_some_and(|known| *known == tag);
     let mut response = ApiResponse::new(if is_cached { Body::empty() } else { Body::from(*content) });
     *response.status_mut() = if is_cached { StatusCode::NOT_MODIFIED } else { StatusCode::OK };
+
     let headers = response.headers_mut();
     headers.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type(path)));

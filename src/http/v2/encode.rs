@@ -1,4 +1,7 @@
-//! Nodes and changes in the JSON of etcd's v2 API.
+//! Encodes nodes and changes in the JSON format of etcd's v2 API.
+//!
+//! The JSON is written by hand, because etcd's field order and escapes are part of the API. Most functions
+//! return [`Pieces`], which produces a large response bit by bit while the client receives it.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -14,36 +17,42 @@ use crate::base::node::Node;
 use crate::compat::{json_writer, key_encoding};
 use crate::http::transport::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
 
-/// Cache of the last change in JSON. All watches of a key send one shared copy.
+/// Caches the JSON of the most recently encoded change, so that all watches that report the change share one
+/// copy.
 #[derive(Default)]
 pub(crate) struct EncodedEventCache(Mutex<Option<(Arc<Change>, Bytes)>>);
 
 impl EncodedEventCache {
-    /// Returns the whole JSON of a change. `None` if its values are large: a slow watch would keep a copy.
+    /// Returns the JSON of `change`, from the cache if possible. Returns `None` if its values are large,
+    /// because a slow watch would keep the whole JSON in memory. The caller then encodes the change in
+    /// pieces.
     pub(crate) fn encode(&self, change: &Arc<Change>) -> Option<Bytes> {
         if value_bytes(change) > PIECE_BYTES {
             return None;
         }
+
         let mut last = self.0.lock();
         if let Some((encoded, json)) = &*last
             && Arc::ptr_eq(encoded, change)
         {
             return Some(json.clone());
         }
+
         let json = Bytes::from(self::change(change).concat(usize::MAX));
         *last = Some((Arc::clone(change), json.clone()));
         Some(json)
     }
 }
 
-/// Encodes a change as the writer and the watchers receive it. TTLs are those at the time of the change.
+/// Encodes a change for the response to a write or a watch. Remaining TTLs are computed as of the time of the
+/// change.
 pub(crate) fn change(change: &Change) -> Pieces<LineEnd> {
     let mut out = Output::for_values(value_bytes(change));
     begin_change(&mut out, change);
     Pieces::new(out, LineEnd)
 }
 
-/// Encoder of the end of an object, and of its line.
+/// An encoder that finishes a JSON object by writing the closing brace and a newline.
 pub(crate) struct LineEnd;
 
 impl Encoder for LineEnd {
@@ -53,25 +62,26 @@ impl Encoder for LineEnd {
     }
 }
 
-/// Encodes `{"NAME":INDEX,"changes":[…]}`. With `has_times`, each change has a field `time`.
+/// Encodes `{"NAME":INDEX,"changes":[…]}`. If `has_times` is true, each change includes a `time` field.
 pub(crate) fn changes(
     name: &str,
     index: Index,
     changes: Vec<Arc<Change>>,
     has_times: bool,
-) -> Pieces<Changes> {
+) -> Pieces<ChangesEncoder> {
     let mut out = Output::for_values(0);
     write!(out.text(), r#"{{"{name}":{index},"changes":["#).expect("writing to a vector succeeds");
-    Pieces::new(out, Changes { changes: changes.into_iter(), has_times })
+    Pieces::new(out, ChangesEncoder { changes: changes.into_iter(), has_times })
 }
 
-/// Encoder of the elements of a list of changes, and of the end of the response.
-pub(crate) struct Changes {
+/// An encoder that writes one change of a JSON list per step, and then closes the list and its enclosing
+/// object.
+pub(crate) struct ChangesEncoder {
     changes: vec::IntoIter<Arc<Change>>,
     has_times: bool,
 }
 
-impl Encoder for Changes {
+impl Encoder for ChangesEncoder {
     fn step(&mut self, out: &mut Output) -> bool {
         if let Some(change) = self.changes.next() {
             begin_change(out, &change);
@@ -80,6 +90,7 @@ impl Encoder for Changes {
             }
             out.text().push(b'}');
         }
+
         let has_more = self.changes.len() > 0;
         out.text().extend_from_slice(if has_more { b"," } else { b"]}\n" });
         has_more
@@ -87,21 +98,22 @@ impl Encoder for Changes {
 }
 
 /// Encodes `{"oldest":INDEX,"more":BOOL,"edits":[…]}`.
-pub(crate) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> Pieces<Edits> {
+pub(crate) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> Pieces<EditsEncoder> {
     let mut out = Output::for_values(0);
     write!(out.text(), r#"{{"oldest":{oldest},"more":{has_more},"edits":["#)
         .expect("writing to a vector succeeds");
-    Pieces::new(out, Edits { edits: edits.into_iter(), current: None })
+    Pieces::new(out, EditsEncoder { edits: edits.into_iter(), current: None })
 }
 
-/// Encoder of the elements of a list of edits, and of the end of the response.
-pub(crate) struct Edits {
+/// An encoder that writes a JSON list of edits, and then closes the response. An edit is the group of changes
+/// that one write made.
+pub(crate) struct EditsEncoder {
     edits: vec::IntoIter<Edit>,
-    /// The rest of the edit that is begun.
-    current: Option<Changes>,
+    /// The changes of the current edit that are still to be written. `None` before the first edit.
+    current: Option<ChangesEncoder>,
 }
 
-impl Encoder for Edits {
+impl Encoder for EditsEncoder {
     fn step(&mut self, out: &mut Output) -> bool {
         if let Some(changes) = &mut self.current
             && changes.changes.len() > 0
@@ -109,26 +121,31 @@ impl Encoder for Edits {
             changes.step(out);
             return true;
         }
-        let (text, next) = (out.text(), self.edits.next());
-        let Some(Edit { index, previous, time, author, note, changes }) = next else {
+
+        let text = out.text();
+        let Some(Edit { index, previous, time, author, note, changes }) = self.edits.next() else {
             text.extend_from_slice(b"]}\n");
             return false;
         };
+
         let comma = if self.current.is_some() { "," } else { "" };
         write!(text, r#"{comma}{{"index":{index},"previous":{previous},"time":"{time}""#)
             .expect("writing to a vector succeeds");
-        let author =
-            author.iter().flat_map(|author| [("author", author.name()), ("authorKind", author.kind())]);
-        for (name, value) in author.chain(note.as_deref().map(|note| ("note", note))) {
-            json_writer::string(field(text, name), value.as_bytes());
+        if let Some(author) = &author {
+            json_writer::string(field(text, "author"), author.name().as_bytes());
+            json_writer::string(field(text, "authorKind"), author.kind().as_bytes());
         }
+        if let Some(note) = &note {
+            json_writer::string(field(text, "note"), note.as_bytes());
+        }
+
         field(text, "changes").push(b'[');
-        self.current = Some(Changes { changes: changes.into_iter(), has_times: false });
+        self.current = Some(ChangesEncoder { changes: changes.into_iter(), has_times: false });
         true
     }
 }
 
-/// Adds a change without its closing brace.
+/// Writes the JSON object of a change without its closing brace, so that the caller can add fields.
 fn begin_change(out: &mut Output, change: &Change) {
     write!(out.text(), r#"{{"action":"{}","node":"#, change.action).expect("writing to a vector succeeds");
     node(out, &change.node, !change.action.is_removal(), change.time);
@@ -147,13 +164,14 @@ pub(crate) fn action_only(action: Action) -> Vec<u8> {
     format!("{{\"action\":\"{action}\"}}\n").into_bytes()
 }
 
-/// Adds `node` without its children. A removed file has no value.
+/// Writes `node` as a JSON object, without its children. `with_value` is false for a removed file, whose
+/// value is omitted.
 fn node(out: &mut Output, node: &Node, with_value: bool, now: Timestamp) {
     begin_node(out, node, with_value, now);
     end_node(out.text(), node);
 }
 
-/// Adds the fields of `node` that etcd writes before the children.
+/// Opens the JSON object of `node`, and writes the fields that etcd puts before the list of children.
 pub(crate) fn begin_node(out: &mut Output, node: &Node, with_value: bool, now: Timestamp) {
     let text = out.text();
     text.push(b'{');
@@ -180,9 +198,10 @@ fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
     }
 }
 
-/// Adds the fields of `node` that etcd writes last.
+/// Writes the fields of `node` that etcd puts after the list of children, and closes its JSON object.
 pub(crate) fn end_node(out: &mut Vec<u8>, node: &Node) {
-    // Such a key has no TTL, so `import` and `export` would take it for a permanent one.
+    // A key that is attached to a v3 lease carries no TTL of its own. Without this marker, `import` and
+    // `export` would mistake it for a permanent key.
     if node.lease().is_some() {
         field(out, "leased").extend_from_slice(b"true");
     }

@@ -1,4 +1,6 @@
-//! Errors of requests to `/v2/keys`, with etcd's codes and messages.
+//! Error responses in the format of etcd's `/v2/keys`, which most of Spinney's own routes use too.
+//!
+//! Each error carries one of etcd's numeric codes. [`message_of`] lists what the codes mean.
 
 use axum::http::StatusCode;
 
@@ -12,10 +14,11 @@ use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::state::tree::{Condition, Mismatch, TreeError, Value};
 
-/// Error in the JSON of `/v2/keys`, and its status.
+/// An error response: the HTTP status, and the fields of etcd's v2 JSON error body.
 #[derive(Debug)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
+    /// etcd's error code, such as 100 for "Key not found". It is unrelated to HTTP status codes.
     pub(crate) code: u16,
     /// Details, such as the key. Omitted when empty.
     pub(crate) cause: Vec<u8>,
@@ -28,7 +31,8 @@ impl ApiError {
         Self { status: status_of(code), code, cause: cause.into(), index }
     }
 
-    /// Error of a request that never reached the store.
+    /// Creates an error with index 0, for a request that never reached the store. The HTTP status follows
+    /// from `code`, and is not always 400.
     pub(crate) fn bad_request(code: u16, cause: impl Into<Vec<u8>>) -> Self {
         Self::new(code, cause, Index::default())
     }
@@ -37,12 +41,13 @@ impl ApiError {
         Self::bad_request(110, "Insufficient credentials")
     }
 
-    /// Error of a watch from the index `requested`, when the history begins at `first`.
+    /// Creates the error for a watch that wants to start at index `requested`, although the oldest change
+    /// that is still in the history is `first`. `index` is the store's current index.
     pub(crate) fn history_cleared(first: Index, requested: Index, index: Index) -> Self {
         Self::new(401, format!("the requested history has been cleared [{first}/{requested}]"), index)
     }
 
-    /// Replaces the status that belongs to the code.
+    /// Overrides the HTTP status, which is otherwise derived from the error code.
     pub(crate) fn with_status(self, status: StatusCode) -> Self {
         Self { status, ..self }
     }
@@ -104,7 +109,8 @@ impl From<Error> for ApiError {
             | Error::KeyExists { key, index }
             | Error::DirectoryNotEmpty { key, index } => {
                 let code = error.code().expect("errors of the tree have a code");
-                // etcd gives no cause here. Only a compare-and-delete of the root has this error.
+                // For "Not a file" on the root, which only a compare-and-delete can cause, etcd omits the
+                // cause.
                 let has_no_cause = code == 102 && key.is_root();
                 let cause = if has_no_cause { Vec::new() } else { key_encoding::to_wire(key).into_owned() };
                 Self::new(code, cause, *index)
@@ -128,12 +134,14 @@ impl From<Error> for ApiError {
     }
 }
 
-/// Converts the error of a command with a condition. The cause shows the compared values byte for byte, even
-/// if they are not UTF-8.
+/// Converts the error of a compare-and-swap or compare-and-delete. If the comparison failed, the cause is
+/// rebuilt from `condition`, so that it shows the values byte for byte even if they are not UTF-8.
 pub(crate) fn with_condition(error: Error, condition: &Condition) -> ApiError {
     let Error::CompareFailed { current: Some(current), index, .. } = &error else {
         return error.into();
     };
+
+    // Report only the parts of the condition that did not match.
     let value = condition.value.as_ref().filter(|value| *value.0 != *current.value());
     let modified = condition.index.filter(|index| *index != current.modified());
     let mismatch = Mismatch {

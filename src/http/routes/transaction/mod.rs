@@ -14,9 +14,15 @@
 //!   ──►
 //!   {"index": 9, "changes": [{"action": "set", "node": {…}, "prevNode": {…}}, …]}
 //! ```
-//! If a check or an operation fails, nothing changes, and the response is an error of `/v2/keys` whose cause
-//! begins with the key. The request needs write permission for every key, including those in checks;
-//! `index` needs it for all keys. A client that may write no key is refused before its body is read.
+//! If a check or an operation fails, nothing changes. The response is then an error in the format of
+//! `/v2/keys`, whose cause begins with the offending key.
+//!
+//! The user needs write permission for every key in the request, including the keys of checks. The top-level
+//! `index` field requires write permission for the whole store. A client that may not write any key is
+//! rejected before its body is read.
+//!
+//! Start reading at [`transact`]. It parses the body twice: first to check permissions, and then to build the
+//! transaction.
 
 mod request;
 
@@ -40,12 +46,14 @@ use crate::http::v2::encode;
 use crate::http::v2::error::ApiError;
 use crate::http::v2::keys::parse_key;
 use crate::store::{Put, Store, Transaction};
-use request::{Action, Item, Options};
+use request::{TxnAction, TxnItem, TxnOptions};
 
-/// Maximum number of checks with `unchanged_since`. Each goes through the edits and its directory.
+/// Maximum number of `unchanged_since` checks in a transaction. They are expensive, because each one scans
+/// the log of edits and the directory that it checks.
 const DIRECTORY_CHECKS_MAX: usize = 100;
 
-/// Converts a key of the JSON, which is UTF-8, to the path that it has below `/v2/keys`.
+/// A function that converts a key from the request's JSON to the bytes that would follow `/v2/keys` in a URL.
+/// JSON strings are always UTF-8, so with `?keys=stored` the function also unescapes other bytes.
 type ToPath = fn(&str) -> Cow<'_, [u8]>;
 
 /// Handles a request for a transaction.
@@ -67,57 +75,70 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, body: &mut Body)
     response
 }
 
-/// Executes a transaction. Returns the index after it and its changes.
+/// Executes the transaction in `body`. Returns the store's index afterwards, and the changes that were made.
 async fn transact(
     context: &ApiContext,
     parts: &Parts,
     body: &mut Body,
 ) -> Result<(Index, Vec<Arc<Change>>), ApiError> {
+    // Reject a client that may write nothing before spending memory on its body.
     let rights = || async { WriteRights::of(context, parts).await.ok_or_else(ApiError::unauthorized) };
     rights().await?;
     let body = context.read_body(body).await?;
+
     let is_stored = parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "keys=stored"));
     let to_path: ToPath = if is_stored { key_encoding::to_wire } else { |key| key.as_bytes().into() };
-    // The rights may have changed while the body arrived.
+
+    // Look up the permissions again, because they may have changed while the body was arriving.
     let rights = rights().await?;
     let options = authorize(&body, to_path, &rights)?;
     if options.dry_run {
         dry_run(context, body, to_path).await?;
         return Ok((context.store().index(), Vec::new()));
     }
+
     let command = prepare(context.store(), &body, to_path)?.into_command()?;
     let pending = context.store().engine().submit::<Vec<_>>(context.store().sign(command, rights.user, None));
     let changes = pending.await;
     let changes =
         changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
+
     let index = changes.last().map_or_else(|| context.store().index(), |change| change.index());
     Ok((index.max(Index::new(options.index.unwrap_or_default())), changes))
 }
 
-/// Checks a transaction of any size, so that clients can check changes that take several transactions.
+/// Tests whether the transaction would succeed, without writing anything. The usual size limit does not
+/// apply, so that a client can validate a large change at once before splitting it into several transactions.
 async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(), ApiError> {
     let store = context.store().clone();
-    // The check of a guard is code of the program that embeds the store, and may take long.
+    // Use a separate thread, because guards (validation callbacks of the embedding program) may be slow.
     let check = move || prepare(&store, &body, to_path)?.dry_run_of_any_size().wait().map_err(to_api_error);
     context.threads().run(check).await?
 }
 
-/// Checks the JSON and the permission for each key. This pass keeps nothing, so a refusal needs no memory.
-fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<Options, ApiError> {
-    let (mut is_allowed, mut directory_checks) = (true, 0);
-    let options = parse(body, |Item { mut key, action }| {
-        // Patterns match the path after `/v2/keys`, which begins with a slash.
+/// Validates the JSON, checks the user's permission for each key, and returns the transaction's options. The
+/// parsed operations are not kept, so that an unauthorized request costs almost no additional memory.
+fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<TxnOptions, ApiError> {
+    let mut is_allowed = true;
+    let mut directory_checks = 0;
+    let options = parse(body, |TxnItem { mut key, action }| {
+        // Permission patterns are matched against paths that begin with a slash.
         if !key.starts_with('/') {
             key.insert(0, '/');
         }
-        let is_recursive = matches!(action, Action::Remove { recursive: true, .. } | Action::Unchanged(_));
-        directory_checks += usize::from(matches!(action, Action::Unchanged(_)));
+        let is_recursive =
+            matches!(action, TxnAction::Remove { recursive: true, .. } | TxnAction::Unchanged(_));
+        if matches!(action, TxnAction::Unchanged(_)) {
+            directory_checks += 1;
+        }
         is_allowed = is_allowed && rights.allow(&to_path(&key), is_recursive);
     })?;
+
     if directory_checks > DIRECTORY_CHECKS_MAX {
         return Err(ApiError::bad_request(209, "at most 100 checks can have `unchanged_since`"));
     }
-    // The index belongs to the whole store.
+
+    // Advancing the index affects the whole store, so it requires write permission for all keys.
     if is_allowed && (options.index.is_none() || rights.allow(b"/", true)) {
         Ok(options)
     } else {
@@ -129,23 +150,29 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<Optio
 fn prepare<'a>(store: &'a Store, body: &[u8], to_path: ToPath) -> Result<Transaction<'a>, ApiError> {
     let mut prepared = Ok(store.txn());
     let options = parse(body, |item| {
+        // The callback cannot stop the parser, so keep the first error and skip the remaining items.
         if let Ok(transaction) = &mut prepared {
             prepared = add(std::mem::replace(transaction, store.txn()), item, to_path);
         }
     })?;
-    let prepared = prepared?.note(options.note.unwrap_or_default());
-    Ok(options.index.into_iter().fold(prepared, Transaction::advance_index))
+
+    let mut transaction = prepared?.note(options.note.unwrap_or_default());
+    if let Some(index) = options.index {
+        transaction = transaction.advance_index(index);
+    }
+    Ok(transaction)
 }
 
-fn parse(body: &[u8], on_item: impl FnMut(Item)) -> Result<Options, ApiError> {
+fn parse(body: &[u8], on_item: impl FnMut(TxnItem)) -> Result<TxnOptions, ApiError> {
     request::parse(body, on_item).map_err(|cause| ApiError::bad_request(210, cause))
 }
 
-fn add(transaction: Transaction<'_>, item: Item, to_path: ToPath) -> Result<Transaction<'_>, ApiError> {
+/// Adds one check or operation to `transaction`.
+fn add(transaction: Transaction<'_>, item: TxnItem, to_path: ToPath) -> Result<Transaction<'_>, ApiError> {
     let path = to_path(&item.key);
     let key = key_encoding::to_tree(&path);
     Ok(match item.action {
-        Action::Check { index, value, absent } => match (index, value, absent) {
+        TxnAction::Check { index, value, absent } => match (index, value, absent) {
             (Some(index), None, None) => transaction.check(key).at(index),
             (None, Some(value), None) => transaction.check(key).is(value.as_str()),
             (None, None, Some(true)) => transaction.check(key).absent(),
@@ -155,24 +182,31 @@ fn add(transaction: Transaction<'_>, item: Item, to_path: ToPath) -> Result<Tran
                 return Err(ApiError::bad_request(209, cause));
             }
         },
-        Action::Unchanged(since) => {
-            let (store, path) = (transaction.store(), to_path(&item.key));
-            let view = store.view_without_edits(&parse_key(&path)?, Index::new(since));
-            transaction.check_unchanged(key, &view.ok_or_else(|| ApiError::new(101, path, store.index()))?)
+        TxnAction::Unchanged(since) => {
+            // Check for edits up to now. The transaction then checks that nothing changes until it is applied.
+            let store = transaction.store();
+            let Some(view) = store.view_without_edits(&parse_key(&path)?, Index::new(since)) else {
+                return Err(ApiError::new(101, &*path, store.index()));
+            };
+            transaction.check_unchanged(key, &view)
         }
-        Action::Set { value, ttl } => transaction.put(key, |put| with_ttl(put.value(value), ttl)),
-        Action::Mkdir { ttl } => transaction.put(key, |put| with_ttl(put.dir().if_absent(), ttl)),
-        Action::Remove { recursive: true, .. } => transaction.remove(key, |delete| delete.recursive()),
-        Action::Remove { dir: true, .. } => transaction.remove(key, |delete| delete.dir()),
-        Action::Remove { .. } => transaction.delete(key),
+        TxnAction::Set { value, ttl } => transaction.put(key, |put| with_ttl(put.value(value), ttl)),
+        TxnAction::Mkdir { ttl } => transaction.put(key, |put| with_ttl(put.dir().if_absent(), ttl)),
+        TxnAction::Remove { recursive: true, .. } => transaction.remove(key, |delete| delete.recursive()),
+        TxnAction::Remove { dir: true, .. } => transaction.remove(key, |delete| delete.dir()),
+        TxnAction::Remove { .. } => transaction.delete(key),
     })
 }
 
 fn with_ttl(put: Put<'_>, seconds: Option<u64>) -> Put<'_> {
-    seconds.into_iter().map(Duration::from_secs).fold(put, Put::ttl)
+    match seconds {
+        Some(seconds) => put.ttl(Duration::from_secs(seconds)),
+        None => put,
+    }
 }
 
-/// Converts an error. The cause of a failed comparison begins with its key.
+/// Converts a store error to an error response. For a failed comparison, the key is put in front of the
+/// cause, so that the client can tell which check failed.
 fn to_api_error(error: Error) -> ApiError {
     match &error {
         Error::CompareFailed { key, cause, index, .. } => {

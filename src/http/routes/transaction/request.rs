@@ -1,7 +1,7 @@
 //! Parser of the JSON of a transaction.
 //!
-//! The parser hands each check and operation to its caller and keeps none, so it needs the memory of one of them. It
-//! stops at the first value of a wrong type, and its message names the field.
+//! The parser passes each check and operation to a callback instead of collecting them, so only one is in
+//! memory at a time. It stops at the first value of a wrong type, with an error message that names the field.
 
 use std::fmt;
 
@@ -11,25 +11,25 @@ use serde::de::{
     self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Unexpected, Visitor,
 };
 
-/// Maximum length of an unknown name in a message.
+/// An error message that quotes an unknown field name truncates the name to this many characters.
 const SHOWN_CHARACTERS_MAX: usize = 64;
 
-/// A check or an operation.
+/// One element of a transaction's `checks` or `operations` list.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Item {
+pub(super) struct TxnItem {
     pub(super) key: String,
-    pub(super) action: Action,
+    pub(super) action: TxnAction,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Action {
-    /// A valid check has exactly one of the fields.
+pub(super) enum TxnAction {
+    /// A condition on the key. The check is only valid if exactly one of the three fields is set.
     Check {
         index: Option<u64>,
         value: Option<String>,
         absent: Option<bool>,
     },
-    /// The check that no edit has changed the key since an index.
+    /// The condition that nothing at or below the key has been edited since the given index.
     Unchanged(u64),
     Set {
         value: Vec<u8>,
@@ -44,24 +44,27 @@ pub(super) enum Action {
     },
 }
 
-/// Fields of a request besides its items.
+/// The top-level fields of a transaction request, other than `checks` and `operations`.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Options {
+pub(super) struct TxnOptions {
+    /// The store's index is advanced to at least this value.
     pub(super) index: Option<u64>,
     pub(super) dry_run: bool,
     pub(super) note: Option<String>,
 }
 
-/// Calls `on_item` for each check and operation, in the order of `body`.
-pub(super) fn parse(body: &[u8], mut on_item: impl FnMut(Item)) -> Result<Options, String> {
+/// Parses `body`, and calls `on_item` for each check and operation in the order in which they appear. Returns
+/// the remaining top-level fields, or an error message for the client.
+pub(super) fn parse(body: &[u8], mut on_item: impl FnMut(TxnItem)) -> Result<TxnOptions, String> {
     let mut json = serde_json::Deserializer::from_slice(body);
-    let options = Part::Request.read(&mut on_item).deserialize(&mut json);
+    let options = JsonPart::Request.read(&mut on_item).deserialize(&mut json);
     options.and_then(|options| json.end().map(|()| options)).map_err(|error| error.to_string())
 }
 
-/// Object or list in a request.
+/// The part of a transaction's JSON that the parser expects next: the whole request, a list, or a list
+/// element.
 #[derive(Clone, Copy)]
-enum Part {
+enum JsonPart {
     Request,
     Checks,
     Operations,
@@ -69,83 +72,100 @@ enum Part {
     Operation,
 }
 
-impl Part {
-    fn read(self, on_item: &mut dyn FnMut(Item)) -> Reader<'_> {
-        Reader { part: self, on_item }
+impl JsonPart {
+    fn read(self, on_item: &mut dyn FnMut(TxnItem)) -> PartVisitor<'_> {
+        PartVisitor { part: self, on_item }
     }
 }
 
-/// Reader of one part. Only that of the request returns options other than the default.
-struct Reader<'a> {
-    part: Part,
-    on_item: &'a mut dyn FnMut(Item),
+/// A serde visitor that parses one part of a transaction's JSON. The options that it returns are only
+/// meaningful for the top-level object. For nested parts, it returns the defaults.
+struct PartVisitor<'a> {
+    part: JsonPart,
+    on_item: &'a mut dyn FnMut(TxnItem),
 }
 
-impl<'de> DeserializeSeed<'de> for Reader<'_> {
-    type Value = Options;
+impl<'de> DeserializeSeed<'de> for PartVisitor<'_> {
+    type Value = TxnOptions;
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Options, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<TxnOptions, D::Error> {
         json.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Reader<'_> {
-    type Value = Options;
+impl<'de> Visitor<'de> for PartVisitor<'_> {
+    type Value = TxnOptions;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if matches!(self.part, Part::Checks | Part::Operations) { "a list" } else { "an object" })
+        f.write_str(if matches!(self.part, JsonPart::Checks | JsonPart::Operations) {
+            "a list"
+        } else {
+            "an object"
+        })
     }
 
-    /// The default message would repeat the string, which can be large or secret.
-    fn visit_str<E: de::Error>(self, _: &str) -> Result<Options, E> {
+    /// Rejects a string without quoting it. serde's default error would include the string, which may be
+    /// large or secret.
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<TxnOptions, E> {
         Err(E::invalid_type(Unexpected::Other("string"), &self))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Options, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<TxnOptions, A::Error> {
         let (name, element) = match self.part {
-            Part::Checks => ("check", Part::Check),
-            Part::Operations => ("operation", Part::Operation),
+            JsonPart::Checks => ("check", JsonPart::Check),
+            JsonPart::Operations => ("operation", JsonPart::Operation),
             _ => return Err(de::Error::invalid_type(Unexpected::Other("list"), &self)),
         };
+
         for number in 1_u64.. {
             let read = list.next_element_seed(element.read(self.on_item));
             if read.map_err(|error| within(format_args!("{name} {number}"), error))?.is_none() {
                 break;
             }
         }
-        Ok(Options::default())
+        Ok(TxnOptions::default())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Options, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<TxnOptions, A::Error> {
         let item = match self.part {
-            Part::Request => return request(object, self.on_item),
-            Part::Check => check(object)?,
-            Part::Operation => operation(object)?,
+            JsonPart::Request => return request(object, self.on_item),
+            JsonPart::Check => check(object)?,
+            JsonPart::Operation => operation(object)?,
             _ => return Err(de::Error::invalid_type(Unexpected::Other("object"), &self)),
         };
         (self.on_item)(item);
-        Ok(Options::default())
+        Ok(TxnOptions::default())
     }
 }
 
-fn request<'de, A: MapAccess<'de>>(object: A, on_item: &mut dyn FnMut(Item)) -> Result<Options, A::Error> {
-    let (mut options, mut has_operations) = (Options::default(), false);
+fn request<'de, A: MapAccess<'de>>(
+    object: A,
+    on_item: &mut dyn FnMut(TxnItem),
+) -> Result<TxnOptions, A::Error> {
+    let mut options = TxnOptions::default();
+    let mut has_operations = false;
     each_field(object, &["checks", "operations", "index", "dry_run", "note"], |name, object| {
         match name {
-            "checks" => _ = object.next_value_seed(Part::Checks.read(on_item))?,
-            "operations" => _ = object.next_value_seed(Part::Operations.read(on_item))?,
+            "checks" => _ = object.next_value_seed(JsonPart::Checks.read(on_item))?,
+            "operations" => {
+                object.next_value_seed(JsonPart::Operations.read(on_item))?;
+                has_operations = true;
+            }
             "index" => options.index = number(object)?,
             "note" => options.note = text(object)?,
             _ => options.dry_run = flag(object)?.unwrap_or(false),
         }
-        has_operations |= name == "operations";
         Ok(())
     })?;
     if has_operations { Ok(options) } else { Err(de::Error::missing_field("operations")) }
 }
 
-fn check<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
-    let (mut key, mut index, mut value, mut absent, mut since) = (None, None, None, None, None);
+fn check<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
+    let mut key = None;
+    let mut index = None;
+    let mut value = None;
+    let mut absent = None;
+    let mut since = None;
     each_field(object, &["key", "index", "value", "absent", "unchanged_since"], |name, object| {
         match name {
             "key" => key = text(object)?,
@@ -156,18 +176,28 @@ fn check<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
         }
         Ok(())
     })?;
+
     let key = key.ok_or_else(|| de::Error::missing_field("key"))?;
     match (since, index, value, absent) {
-        (None, index, value, absent) => Ok(Item { key, action: Action::Check { index, value, absent } }),
-        (Some(since), None, None, None) => Ok(Item { key, action: Action::Unchanged(since) }),
+        (None, index, value, absent) => {
+            Ok(TxnItem { key, action: TxnAction::Check { index, value, absent } })
+        }
+        (Some(since), None, None, None) => Ok(TxnItem { key, action: TxnAction::Unchanged(since) }),
         _ => Err(de::Error::custom("`unchanged_since` needs a check of its own")),
     }
 }
 
-fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
-    let (mut set, mut mkdir, mut remove, mut value) = (None, None, None, None);
-    let (mut base64, mut ttl, mut dir, mut recursive) = (None, None, None, None);
+fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
+    let mut set = None;
+    let mut mkdir = None;
+    let mut remove = None;
+    let mut value = None;
+    let mut base64 = None;
+    let mut ttl = None;
+    let mut dir = None;
+    let mut recursive = None;
     let names = &["set", "mkdir", "remove", "value", "base64", "ttl", "dir", "recursive"];
+
     each_field(object, names, |name, object| {
         match name {
             "set" => set = text(object)?,
@@ -181,20 +211,24 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
         }
         Ok(())
     })?;
-    // Each kind takes its fields. Those that are left belong to another kind.
+
+    // Each kind of operation removes the fields that it uses with `take`. A field that is still set
+    // afterwards does not belong to this operation, and is reported as an error.
     let (kind, key, action) = match (set, mkdir, remove) {
         (Some(key), None, None) => {
             let value =
                 value.take().or_else(|| base64.take()).ok_or_else(|| de::Error::missing_field("value"))?;
-            ("set", key, Action::Set { value, ttl: ttl.take() })
+            ("set", key, TxnAction::Set { value, ttl: ttl.take() })
         }
-        (None, Some(key), None) => ("mkdir", key, Action::Mkdir { ttl: ttl.take() }),
+        (None, Some(key), None) => ("mkdir", key, TxnAction::Mkdir { ttl: ttl.take() }),
         (None, None, Some(key)) => {
-            let (dir, recursive) = (dir.take().unwrap_or(false), recursive.take().unwrap_or(false));
-            ("remove", key, Action::Remove { dir, recursive })
+            let dir = dir.take().unwrap_or(false);
+            let recursive = recursive.take().unwrap_or(false);
+            ("remove", key, TxnAction::Remove { dir, recursive })
         }
         _ => return Err(de::Error::custom("expected exactly one of the fields `set`, `mkdir` and `remove`")),
     };
+
     let left = [
         ("value", value.is_some()),
         ("base64", base64.is_some()),
@@ -204,7 +238,7 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<Item, A::Error> {
     ];
     match left.into_iter().find(|(_, is_left)| *is_left) {
         Some((name, _)) => Err(de::Error::custom(format_args!("field `{name}` does not belong to `{kind}`"))),
-        None => Ok(Item { key, action }),
+        None => Ok(TxnItem { key, action }),
     }
 }
 
@@ -214,6 +248,7 @@ fn each_field<'de, A: MapAccess<'de>>(
     names: &'static [&'static str],
     mut read: impl FnMut(&str, &mut A) -> Result<(), A::Error>,
 ) -> Result<(), A::Error> {
+    // Bit `n` is set once the field `names[n]` has been read.
     let mut seen = 0_u32;
     while let Some(name) = object.next_key::<String>()? {
         let Some(position) = names.iter().position(|known| *known == name) else {
@@ -223,12 +258,14 @@ fn each_field<'de, A: MapAccess<'de>>(
             return Err(de::Error::duplicate_field(names[position]));
         }
         seen |= 1 << position;
+
         read(&name, &mut object).map_err(|error| within(format_args!("field `{name}`"), error))?;
     }
     Ok(())
 }
 
-/// Puts `place` before the message of an error. `serde_json` keeps the line and the column at its end.
+/// Prefixes an error message with `place`, such as "operation 2". `serde_json` keeps the line and column at
+/// the end of the message.
 fn within<E: de::Error>(place: fmt::Arguments<'_>, error: E) -> E {
     E::custom(format_args!("{place}: {error}"))
 }
@@ -258,7 +295,8 @@ fn flag<'de, A: MapAccess<'de>>(object: &mut A) -> Result<Option<bool>, A::Error
     }
 }
 
-/// Value of a field for a number or a flag. The errors of `u64` and `bool` would repeat a string of any length.
+/// The JSON value of a field that should contain a number or a boolean. Such fields are not deserialized
+/// directly as `u64` or `bool`, because serde's error would quote an unexpected string in full.
 enum Scalar {
     Null,
     Flag(bool),
@@ -315,13 +353,13 @@ mod tests {
         let body = r#"{"operations": [{"value": "\u0041", "set": "/a", "ttl": null}, {"mkdir": "/b", "ttl": 3},
             {"remove": "/c", "dir": true}], "checks": [{"key": "/d", "absent": false}], "index": 7}"#;
         let mut items = Vec::new();
-        let options = parse(body.as_bytes(), |Item { key, action }| items.push((key, action)));
-        assert_eq!(options, Ok(Options { index: Some(7), dry_run: false, note: None }));
+        let options = parse(body.as_bytes(), |TxnItem { key, action }| items.push((key, action)));
+        assert_eq!(options, Ok(TxnOptions { index: Some(7), dry_run: false, note: None }));
         let expected = [
-            ("/a", Action::Set { value: b"A".to_vec(), ttl: None }),
-            ("/b", Action::Mkdir { ttl: Some(3) }),
-            ("/c", Action::Remove { dir: true, recursive: false }),
-            ("/d", Action::Check { index: None, value: None, absent: Some(false) }),
+            ("/a", TxnAction::Set { value: b"A".to_vec(), ttl: None }),
+            ("/b", TxnAction::Mkdir { ttl: Some(3) }),
+            ("/c", TxnAction::Remove { dir: true, recursive: false }),
+            ("/d", TxnAction::Check { index: None, value: None, absent: Some(false) }),
         ];
         assert_eq!(items, expected.map(|(key, action)| (key.to_owned(), action)));
     }

@@ -1,7 +1,8 @@
-//! `GET /spinney/v1/changes`: one stream of the keys that change.
+//! `GET /spinney/v1/changes`: streams the names of changed keys, so that the web page knows what to reload.
 //!
-//! The stream is no watcher. At each tick it reads the history from its last index on. So writers do no work for it,
-//! and a slow client has no queue: it gets a `reset`.
+//! The stream does not register a watcher. Instead, it periodically reads the new changes from the store's
+//! history. Writers therefore do no work for it, and nothing is queued for a slow client. A client that falls
+//! too far behind receives `reset`, which tells it to reload everything.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -17,7 +18,7 @@ use serde_json::json;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::visible::Visible;
-use super::{Reader, line, parameters};
+use super::{ParameterReader, line, parameters};
 use crate::base::model::ids::Index;
 use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::response::{self, ApiResponse};
@@ -25,24 +26,30 @@ use crate::http::transport::waiting::Waits;
 use crate::http::v2::error::ApiError;
 use crate::store::Store;
 
-/// Interval between reads of the history: people take that for live.
+/// How often the stream polls for new changes. This is frequent enough for the page to feel live.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Time after which the next tick sends a line even without changes, so that the client can tell that the server runs.
+/// After this long without output, the stream sends a heartbeat line at its next poll, so that the client can
+/// tell that the server is still running.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
 
-/// Time after which a stream ends, so that a revoked permission does, too.
+/// A stream ends after this time. Permissions are only checked when a stream starts, so this limits how long
+/// a revoked permission remains usable.
 const LIFETIME: Duration = Duration::from_secs(30);
 
-/// Maximum number of changes, and size of their keys, per line. Beyond that, reading again costs a client less.
+/// Maximum number of changes that one line of the stream reports. If there are more, the client is told to
+/// reload its data, which is cheaper for it.
 const CHANGES_MAX: usize = 1_000;
+
+/// Maximum total size of the keys in one line of the stream. Beyond it, the client is told to reload its data.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
-/// Response body with a line for each tick that has news.
-struct Changes {
+/// A response body that polls the store periodically, and sends a line of JSON with the keys that have
+/// changed.
+struct ChangesBody {
     store: Store,
     visible: Visible,
-    /// Index up to which the client knows the changes.
+    /// The index of the last change that the stream has covered. The next poll starts after it.
     after: Index,
     ticks: Interval,
     next_heartbeat: Instant,
@@ -50,40 +57,59 @@ struct Changes {
     _permit: WatchPermit,
 }
 
-/// Starts a stream.
+/// Responds with a stream of changed keys. It starts after the index in the parameter `after`, or else now.
 pub(super) async fn start(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
     let visible = Visible::of(context, parts).await?;
-    let after = Reader(&parameters(parts.uri.query())?).number("after", 203)?;
+    let after = ParameterReader(&parameters(parts.uri.query())?).number("after", 203)?;
     context.wait_until_begun().await;
-    let (store, now, mut ticks) = (context.store().clone(), Instant::now(), interval(TICK));
+
+    let store = context.store().clone();
+    let now = Instant::now();
+    let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (after, _permit) = (after.map_or_else(|| store.index(), Index::new), context.watch_permit()?);
-    let changes = Changes { store, visible, after, ticks, next_heartbeat: now, end: now + LIFETIME, _permit };
+    let after = after.map_or_else(|| store.index(), Index::new);
+    let _permit = context.watch_permit()?;
+    let changes =
+        ChangesBody { store, visible, after, ticks, next_heartbeat: now, end: now + LIFETIME, _permit };
+
     let mut response = response::json(StatusCode::OK, Body::new(changes));
     response.extensions_mut().insert(Waits);
     Ok(response)
 }
 
-impl Changes {
-    /// Advances to the newest change. Returns the visible keys that have changed, or `None` if any key may have.
+impl ChangesBody {
+    /// Returns the keys that have changed since the last call and that the user may see. Returns `None` if
+    /// they are unknown or too many to list, in which case the client must reload everything.
     fn advance(&mut self) -> Option<BTreeSet<String>> {
-        let (after, index) = (self.after, self.store.index());
+        let after = self.after;
+        let index = self.store.index();
         if after > index {
-            // The client comes from a member that is ahead, or from other data.
+            // The client got its index from a member that is ahead of this one, or from a different store.
             self.after = index;
             return None;
         }
+
         let past = self.store.past(after.next(), CHANGES_MAX + 1);
         self.after = after.max(past.last);
-        let seen =
-            || past.changes.iter().filter(|change| self.visible.has(&change.node)).map(|change| change.key());
         let is_complete = past.first <= after.next() && past.changes.len() <= CHANGES_MAX;
-        let is_small = seen().map(|key| key.len()).sum::<usize>() <= KEY_BYTES_MAX;
-        (is_complete && is_small).then(|| seen().map(ToString::to_string).collect())
+        if !is_complete {
+            return None;
+        }
+
+        let mut keys = BTreeSet::new();
+        let mut key_bytes = 0;
+        for change in past.changes.iter().filter(|change| self.visible.contains(&change.node)) {
+            key_bytes += change.key().len();
+            if key_bytes > KEY_BYTES_MAX {
+                return None;
+            }
+            keys.insert(change.key().to_string());
+        }
+        Some(keys)
     }
 }
 
-impl http_body::Body for Changes {
+impl http_body::Body for ChangesBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -97,8 +123,10 @@ impl http_body::Body for Changes {
             if now >= self.end {
                 return Poll::Ready(None);
             }
+
             let keys = self.advance();
-            if now >= self.next_heartbeat || keys.as_ref().is_none_or(|keys| !keys.is_empty()) {
+            let has_news = keys.as_ref().is_none_or(|keys| !keys.is_empty());
+            if has_news || now >= self.next_heartbeat {
                 self.next_heartbeat = now + SILENCE_MAX;
                 let body = json!({
                     "index": self.after.get(),

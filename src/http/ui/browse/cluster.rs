@@ -8,7 +8,7 @@ use crate::http::context::ApiContext;
 use crate::http::v2::members::{MemberEntry, Membership};
 use crate::store::Store;
 
-/// Describes the cluster. A store without one is its only member.
+/// Describes the cluster as JSON. A standalone store is presented as a cluster with a single member.
 pub(super) async fn describe(context: &ApiContext) -> Value {
     let (counters, problems) =
         context.read_state(|store| (counters(store), store.engine().log_status().1)).await;
@@ -17,29 +17,40 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
     let problem =
         |Problem { kind, text, .. }| json!({"text": context.name_settings(&text), "remedy": remedy(kind)});
-    let (store, Membership { members, leader, .. }) = (context.store(), Membership::of(context));
+
+    // Ask the other members for what only they know: their progress, and their number of mirrors.
+    let store = context.store();
+    let Membership { members, leader, .. } = Membership::of(context);
     let others = members.iter().filter(|entry| entry.id != context.member_id());
     let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
     let cluster = store.identity().cluster.to_string();
     let answers = context.peers.ask(urls.cloned().collect()).await;
-    // A URL such as `http://localhost:2379` can lead to any server.
+
+    // Ignore answers from other clusters, because a URL such as `http://localhost:2379` can lead to any
+    // server.
     let ours = || answers.iter().filter(|answer| answer.cluster == cluster);
     let answer_of = |id: MemberId| ours().find(|answer| answer.member == id.to_string());
+
     let member = |entry: &MemberEntry| {
-        let (role, is_reachable) = standing(store, entry.id).unwrap_or(("voter", true));
+        let (role, is_reachable) = role_and_reachability(store, entry.id).unwrap_or(("voter", true));
         let lag = || Some(answer_of(leader?)?.applied.saturating_sub(answer_of(entry.id)?.applied));
-        let own_mirrors = (entry.id == context.member_id()).then(|| context.mirrors().connected());
+        let mirrors = if entry.id == context.member_id() {
+            Some(context.mirrors().connected())
+        } else {
+            answer_of(entry.id).and_then(|answer| answer.mirrors)
+        };
         json!({
             "id": entry.id.to_string(),
             "name": entry.name,
             "role": role,
             "reachable": is_reachable,
             "lag": entry.lag.or_else(lag),
-            "mirrors": own_mirrors.or_else(|| answer_of(entry.id)?.mirrors),
+            "mirrors": mirrors,
             "client_urls": entry.client_urls,
             "peer_urls": entry.peer_urls,
         })
     };
+
     json!({
         "now": store.now().get(),
         "cluster": cluster,
@@ -52,22 +63,30 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     })
 }
 
-/// Returns the role of a member, and whether this one is connected to it. `None` without a cluster.
+/// Returns the role of the member `id` (voter, standby or learner), and whether the local member can reach
+/// it. Returns `None` for a store without a cluster.
 #[cfg_attr(not(feature = "cluster"), allow(unused_variables))]
-fn standing(store: &Store, id: MemberId) -> Option<(&'static str, bool)> {
+fn role_and_reachability(store: &Store, id: MemberId) -> Option<(&'static str, bool)> {
     #[cfg(feature = "cluster")]
     if let Some(engine) = store.engine().cluster() {
         let status = engine.status().get();
-        let without_vote = if status.votes.count.is_some() { "standby" } else { "learner" };
+        let role = if status.membership.is_voter(id) {
+            "voter"
+        } else if status.votes.count.is_some() {
+            "standby"
+        } else {
+            "learner"
+        };
         let is_absent = status.peers.iter().any(|peer| peer.member == id && !peer.is_connected);
-        return Some((if status.membership.is_voter(id) { "voter" } else { without_vote }, !is_absent));
+        return Some((role, !is_absent));
     }
     None
 }
 
-/// Reads the counters for charts. This may wait for a sync.
+/// Reads the counters for the web page's charts. This may block until a disk sync completes.
 fn counters(store: &Store) -> Value {
-    let (status, disk) = (store.status(), store.disk_space());
+    let status = store.status();
+    let disk = store.disk_space();
     let commits = store.log_times().map(|(_, commits)| commits);
     json!({
         "index": status.index.get(),
@@ -83,7 +102,8 @@ fn counters(store: &Store) -> Value {
     })
 }
 
-/// Returns what an operator can do, in short. "Troubleshooting" in `docs/operations/recovery.md` has more.
+/// Returns short advice on how an operator can fix a problem of this kind. See "Troubleshooting" in
+/// `docs/operations/recovery.md` for details.
 fn remedy(kind: ProblemKind) -> &'static str {
     use ProblemKind::*;
     match kind {

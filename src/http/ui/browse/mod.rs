@@ -1,11 +1,13 @@
-//! Routes for browsing a store, as the web page does. `docs/reference/browsing-api.md` has their parameters and responses.
+//! The routes from which the web page loads its data. `docs/reference/browsing-api.md` documents their
+//! parameters and responses. Start reading at [`handle`].
 //!
 //! ```text
 //!   request ─┬─► cluster, whoami
 //!            └─► Visible ─┬─► changes ──────────────────────────► a line of JSON per tick
 //!                         └─► own thread: nodes, search, locks ─► one JSON object
 //! ```
-//! All of them only read. No node leaves unless [`Visible`] has let it pass.
+//! All of these routes are read-only. Every node must pass the permission check of [`Visible`] before it is
+//! included in a response.
 
 mod changes;
 mod cluster;
@@ -28,25 +30,26 @@ use crate::http::context::ApiContext;
 use crate::http::route::Browse;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::error::ApiError;
-use crate::http::v2::keys::{Reader, parse_key};
+use crate::http::v2::keys::{ParameterReader, parse_key};
 use crate::settings::Outline;
 use crate::store::ReadResult;
 use visible::Visible;
 
-/// Number of nodes in a response unless the request asks for another: some screens full.
+/// The number of nodes in a response if the request gives no `limit`. It is enough to fill a few screens.
 const LIMIT_DEFAULT: u64 = 200;
 
-/// Maximum number of nodes in a response, which is encoded as a whole.
+/// The largest `limit` on the number of nodes that a request may give. A bound is needed because the whole
+/// response is built in memory.
 const LIMIT_MAX: u64 = 1_000;
 
-/// Request about one node and what is below it.
-struct Request<'a> {
+/// The input of the routes that list, search or describe a node and its descendants.
+struct BrowseRequest<'a> {
     node: &'a Node,
     now: Timestamp,
     /// Tells which values are secrets.
     settings: &'a Outline,
     visible: &'a Visible,
-    parameters: &'a Reader<'a>,
+    parameters: &'a ParameterReader<'a>,
     limit: usize,
 }
 
@@ -65,41 +68,58 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, resource: Browse
     };
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
-    // A browser would keep values in its cache on disk.
+    // Without this header, a browser would store the values in its disk cache.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-/// Finds the node at `path`, and responds with what `describe` says about it.
+/// Checks the user's permission, looks up the node at `path`, and responds with the JSON that `describe`
+/// builds for it. The lookup and `describe` run on a separate thread, because they can take long.
 async fn read(
     context: &ApiContext,
     parts: &Parts,
     path: &[u8],
-    describe: fn(&Request<'_>) -> Result<Value, ApiError>,
+    describe: fn(&BrowseRequest<'_>) -> Result<Value, ApiError>,
 ) -> Result<ApiResponse, ApiError> {
-    let (key, visible) = (parse_key(path)?, Visible::of(context, parts).await?);
-    if !visible.may_read(&key) && !visible.leads_further(&key) {
+    let key = parse_key(path)?;
+    let visible = Visible::of(context, parts).await?;
+    if !visible.may_read(&key) && !visible.may_read_some_below(&key) {
         return Err(ApiError::unauthorized());
     }
     context.wait_until_begun().await;
-    let (store, uri) = (context.store().clone(), parts.uri.clone());
+
+    let store = context.store().clone();
+    let uri = parts.uri.clone();
     let work = move || {
         let parameters = parameters(uri.query())?;
-        let parameters = &Reader(&parameters);
+        let parameters = &ParameterReader(&parameters);
         let limit = parameters.number("limit", 209)?.unwrap_or(LIMIT_DEFAULT);
         if limit > LIMIT_MAX {
             return Err(ApiError::bad_request(209, format!("\"limit\" is at most {LIMIT_MAX}")));
         }
+
+        // The parameter `index` asks for the node as it was after that change.
         let ReadResult { node, index, now } = store.read(&key);
         let (node, index) = match parameters.number("index", 203)?.map(Index::new) {
             Some(index) => (store.get_at(&key, index)?, index),
             None => (node.ok(), index),
         };
-        let node =
-            &node.filter(|node| visible.has(node)).ok_or_else(|| ApiError::new(100, key.as_str(), index))?;
-        let (settings, visible, limit) = (&Outline::read(&store.view(), &key), &visible, limit as usize);
-        let mut body = describe(&Request { node, now, settings, visible, parameters, limit })?;
-        (body["index"], body["now"]) = (index.get().into(), now.get().into());
+        let Some(node) = node.filter(|node| visible.contains(node)) else {
+            return Err(ApiError::new(100, key.as_str(), index));
+        };
+
+        let settings = &Outline::read(&store.view(), &key);
+        let request = BrowseRequest {
+            node: &node,
+            now,
+            settings,
+            visible: &visible,
+            parameters,
+            limit: limit as usize,
+        };
+        let mut body = describe(&request)?;
+        body["index"] = index.get().into();
+        body["now"] = now.get().into();
         Ok(json(body))
     };
     context.threads().run(work).await?

@@ -1,6 +1,8 @@
-//! [`Peers`]: what only the other members know of themselves, from their `/spinney/v1/status`.
+//! Fetches `/spinney/v1/status` from the other members, for the details that each member only knows about
+//! itself.
 //!
-//! They are asked at their client URLs without TLS, with no credentials, and only while a client wants to know.
+//! The requests go to the members' plain `http://` client URLs, without credentials. There is no background
+//! polling: the members are only asked when a client requests the overview of the cluster.
 
 use std::time::Duration;
 
@@ -15,33 +17,44 @@ use tokio::time::{Instant, timeout};
 use crate::base::model::url::{UrlParts, split_port};
 use crate::dial;
 
-/// Maximum wait for a peer. The cluster is shown without its answer afterwards.
+/// How long to wait for another member's status. After that, the cluster is shown without that member's
+/// details.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Time for which answers are reused, so that many tabs cost the peers no more than one.
-const REUSE: Duration = Duration::from_secs(1);
+/// How long the other members' statuses are cached, so that many open browser tabs cause no more requests
+/// than one.
+const CACHE_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Maximum size of an answer: far more than a status with all problems.
+/// Maximum size of a member's status response. It is far larger than a status that lists every possible
+/// problem.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// Part of the status of a member.
+/// The fields of another member's `/spinney/v1/status` response that the web page needs.
 #[derive(Clone, Deserialize)]
-pub(super) struct Progress {
+pub(super) struct PeerProgress {
     pub(super) cluster: String,
     pub(super) member: String,
     pub(super) applied: u64,
     pub(super) mirrors: Option<usize>,
 }
 
-/// The last answers, and the time at which they were asked for.
+/// Fetches the statuses of the other members, and caches them briefly.
 #[derive(Default)]
-pub(crate) struct Peers(Mutex<(Option<Instant>, Vec<Progress>)>);
+pub(crate) struct Peers(Mutex<StatusCache>);
+
+#[derive(Default)]
+struct StatusCache {
+    /// When the members were last asked. `None` before the first request.
+    asked: Option<Instant>,
+    answers: Vec<PeerProgress>,
+}
 
 impl Peers {
-    /// Returns the recent answers of the members at `urls`, in any order.
-    pub(super) async fn ask(&self, urls: Vec<String>) -> Vec<Progress> {
-        let (asked, answers) = &mut *self.0.lock().await;
-        if asked.is_none_or(|asked| asked.elapsed() >= REUSE) {
+    /// Returns the statuses of the members at `urls` in any order, from the cache if it is fresh. Members
+    /// that fail to answer in time are left out.
+    pub(super) async fn ask(&self, urls: Vec<String>) -> Vec<PeerProgress> {
+        let StatusCache { asked, answers } = &mut *self.0.lock().await;
+        if asked.is_none_or(|asked| asked.elapsed() >= CACHE_LIFETIME) {
             *asked = Some(Instant::now());
             let requests: JoinSet<_> = urls.into_iter().map(|url| timeout(TIMEOUT, status(url))).collect();
             *answers = requests.join_all().await.into_iter().flatten().flatten().collect();
@@ -50,7 +63,7 @@ impl Peers {
     }
 }
 
-async fn status(url: String) -> Option<Progress> {
+async fn status(url: String) -> Option<PeerProgress> {
     let address = UrlParts::of(&url).address;
     let (host, port) = split_port(address);
     let stream = dial::connect(host, port?.parse().ok()?, TIMEOUT).await.ok()?;

@@ -1,8 +1,9 @@
-//! `GET /spinney/v1/search/DIR?q=TEXT`: the nodes with a text in their key or value.
+//! `GET /spinney/v1/search/DIR?q=TEXT`: finds the nodes whose key or value contains a text, ignoring ASCII
+//! case.
 
 use serde_json::{Value, json};
 
-use super::Request;
+use super::BrowseRequest;
 use super::nodes::{PREVIEW_BYTES, preview};
 use crate::base::node::Node;
 use crate::http::v2::error::ApiError;
@@ -13,19 +14,26 @@ pub(super) const NODES_MAX: usize = 2_000_000;
 /// Maximum size of the keys and values that one request searches.
 const BYTES_MAX: usize = 256 << 20;
 
-/// Maximum size of the text to search for. Each node costs time in proportion to it.
+/// Maximum length of the search text. It is limited because the time spent on each node grows with this
+/// length.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// Number of characters of an excerpt before the match, so that a narrow row still shows the match.
+/// An excerpt of a value starts this many characters before the match, which is few enough that a narrow row
+/// still shows the match.
 const CONTEXT_CHARACTERS: usize = 30;
 
-/// Searches below the node of `request`, which is a consistent view, until the end or a limit.
-pub(super) fn search(request: &Request<'_>) -> Result<Value, ApiError> {
+/// Searches the descendants of the requested node, in a consistent view of the tree. If a limit ends the
+/// search early, the response says which one in its field `stopped`.
+pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let text = request.parameters.0.first("q").and_then(|text| str::from_utf8(text).ok());
     let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(str::to_ascii_lowercase);
     let invalid = || ApiError::bad_request(209, format!("\"q\" needs 1 to {TEXT_BYTES_MAX} bytes of UTF-8"));
     let text = text.ok_or_else(invalid)?;
-    let (mut matches, mut searched, mut bytes, mut stopped) = (Vec::new(), 0, 0, None);
+
+    let mut matches = Vec::new();
+    let mut searched = 0;
+    let mut bytes = 0;
+    let mut stopped = None;
     for node in request.visible.below(request.node) {
         if searched >= NODES_MAX || bytes >= BYTES_MAX {
             stopped = Some("work");
@@ -33,11 +41,16 @@ pub(super) fn search(request: &Request<'_>) -> Result<Value, ApiError> {
         }
         searched += 1;
         bytes += node.key().len() + node.value().len();
-        // A match in a secret would let a client guess its value.
-        let excerpt = excerpt(node, &text).filter(|_| !request.settings.is_secret(node.key()));
+
+        // Ignore matches in secret values, because repeated searches would let a client guess the secret.
+        let mut excerpt = excerpt(node, &text);
+        if excerpt.is_some() && request.settings.is_secret(node.key()) {
+            excerpt = None;
+        }
         if excerpt.is_none() && !ends_in_name(node, &text) {
             continue;
         }
+
         if matches.len() == request.limit {
             stopped = Some("matches");
             break;
@@ -49,7 +62,9 @@ pub(super) fn search(request: &Request<'_>) -> Result<Value, ApiError> {
     Ok(json!({"matches": matches, "searched": searched, "stopped": stopped}))
 }
 
-/// Whether the key of `node` has `text`, which is in lower case, ending in the name or at the slash before it.
+/// Returns true if the key of `node` contains `text`, and the match ends in the key's last segment or at the
+/// slash before it. This keeps a match in a directory's name from also matching everything below the
+/// directory. `text` must be in lower case.
 fn ends_in_name(node: &Node, text: &str) -> bool {
     let start = node.key().len().saturating_sub(node.name().len() + text.len());
     node.key().to_ascii_lowercase().rfind(text).is_some_and(|found| found >= start)

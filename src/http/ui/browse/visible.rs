@@ -9,20 +9,23 @@ use crate::http::auth::KeyRights;
 use crate::http::context::ApiContext;
 use crate::http::v2::error::ApiError;
 
-/// The keys that a user may read, and the directories that lead to them. The reserved directory is never among them.
+/// Decides which nodes a user may see: the keys that the user may read, and the directories on the way to
+/// them. The store's internal directory `/_spinney` is never visible.
 pub(super) struct Visible(KeyRights);
 
 impl Visible {
-    /// Fails if the credentials are wrong, or allow no read at all.
+    /// Looks up what the request's user may see. Fails if the credentials are wrong, or do not allow reading
+    /// any key.
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, ApiError> {
         let rights =
             KeyRights::of(context, parts).await.filter(|rights| rights.patterns(false).next().is_some());
         rights.map(Self).ok_or_else(ApiError::unauthorized)
     }
 
-    /// Whether the user sees at least the key of `node`.
-    pub(super) fn has(&self, node: &Node) -> bool {
-        self.may_read(node.key()) || node.is_dir() && self.leads_further(node.key())
+    /// Returns true if the user may see that `node` exists: either it is readable, or it is a directory on
+    /// the way to readable keys.
+    pub(super) fn contains(&self, node: &Node) -> bool {
+        self.may_read(node.key()) || node.is_dir() && self.may_read_some_below(node.key())
     }
 
     pub(super) fn may_read(&self, key: &Key) -> bool {
@@ -30,23 +33,26 @@ impl Visible {
     }
 
     /// Whether the user may read every key below `dir`.
-    pub(super) fn may_read_below(&self, dir: &Key) -> bool {
+    pub(super) fn may_read_all_below(&self, dir: &Key) -> bool {
         self.0.allow(&with_slash(dir), false, true)
     }
 
-    /// Whether the user may read any key below `dir`.
-    pub(super) fn leads_further(&self, dir: &Key) -> bool {
+    /// Returns true if the user's permissions allow reading at least one key below `dir`, whether or not it
+    /// exists.
+    pub(super) fn may_read_some_below(&self, dir: &Key) -> bool {
         let prefix = with_slash(dir);
         let is_below = |pattern: &str| pattern.as_bytes().starts_with(&prefix);
-        !key_encoding::is_own(dir) && (self.may_read_below(dir) || self.0.patterns(false).any(is_below))
+        !key_encoding::is_own(dir) && (self.may_read_all_below(dir) || self.0.patterns(false).any(is_below))
     }
 
-    /// Iterates over the visible nodes below `dir`, each directory before its content. It enters no other directory.
+    /// Iterates depth-first over the visible nodes below `dir`, yielding each directory before its content.
+    /// Directories that the user cannot see are skipped entirely.
     pub(super) fn below<'a>(&'a self, dir: &'a Node) -> impl Iterator<Item = &'a Node> {
+        // A stack with one iterator for each directory that is being visited.
         let mut levels = Vec::from_iter(dir.entries().map(Children::iter));
         std::iter::from_fn(move || {
             loop {
-                if let Some(node) = levels.last_mut()?.find(|node| self.has(node)) {
+                if let Some(node) = levels.last_mut()?.find(|node| self.contains(node)) {
                     levels.extend(node.entries().map(Children::iter));
                     return Some(node);
                 }
@@ -56,7 +62,7 @@ impl Visible {
     }
 }
 
-/// Returns the start that the paths of all keys below `dir` share.
+/// Returns the path of `dir` with a trailing slash, which is the common prefix of all keys below it.
 fn with_slash(dir: &Key) -> Vec<u8> {
     [&*key_encoding::to_wire(dir), if dir.is_root() { b"" } else { b"/" }].concat()
 }

@@ -1,4 +1,5 @@
-//! `/spinney/v1/history` and `/spinney/v1/revert`: earlier content, which etcd's v2 API cannot show.
+//! `/spinney/v1/history` and `/spinney/v1/revert`: show and restore earlier content of keys. etcd's v2 API
+//! offers neither. An *edit* is the group of changes that one write made, with its author and note.
 //!
 //! ```text
 //!   GET  /spinney/v1/history/KEY            {"oldest": 3, "changes": [{"action": "set", "node": {…}, "time": …}, …]}
@@ -6,14 +7,15 @@
 //!   GET  /spinney/v1/history/KEY?index=7    the node after change 7, as from /v2/keys
 //!   POST /spinney/v1/revert/KEY?index=7     {"index": 9, "changes": [{"action": "set", "node": {…}}, …]}
 //! ```
-//! Parameters and permissions are those of `/v2/keys`. A revert needs the permission to read, too.
+//! These routes take the same parameters and require the same permissions as `/v2/keys`. A revert requires
+//! both write and read permission.
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
-use super::listing::{self, Scope};
-use super::request::{KeysRequest, Reader, parse_key};
+use super::listing::{self, ListingScope};
+use super::request::{KeysRequest, ParameterReader, parse_key};
 use super::{parse, success};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -48,6 +50,7 @@ pub(crate) async fn revert(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
     finish(context, revert_key(context, parts, path).await)
 }
 
+/// Turns a handler's result into a response, and adds the header with the cluster's id.
 fn finish(context: &ApiContext, result: Result<ApiResponse, ApiError>) -> ApiResponse {
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
@@ -56,36 +59,44 @@ fn finish(context: &ApiContext, result: Result<ApiResponse, ApiError>) -> ApiRes
 
 async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<ApiResponse, ApiError> {
     let query = query(parts)?;
-    let read = Reader(&query);
+    let read = ParameterReader(&query);
     let at = read.number("index", 203)?.map(Index::new);
     let (KeysRequest::Get { key, scope, linearizable }, _) =
         parse(context, parts, path, &mut Body::empty()).await?
     else {
         return Err(ApiError::bad_request(209, "a history cannot be watched: use /v2/keys with waitIndex"));
     };
-    // Another member may have told the client the index.
+
+    // The client may have learned the index from another member that is ahead. In that case, catch up first.
     let is_ahead = at.is_some_and(|at| at > context.store().index());
     if (linearizable || is_ahead)
         && let Some(latest) = context.store().linearizable_read()
     {
         latest.await?;
     }
+
     if let Some(index) = at {
         return read_at(context, key, scope, index).await;
     }
-    let (store, filter) = (context.store(), Filter { key, recursive: scope.recursive, hidden: scope.hidden });
+
+    let store = context.store();
+    let filter = Filter { key, recursive: scope.recursive, hidden: scope.hidden };
     let index = store.index();
     let body: Body = if read.flag("edits")? {
         let until = read.number("until", 203)?.map_or(index, Index::new);
         let limit = read.number("limit", 209)?.unwrap_or(EDITS_PER_PAGE).try_into().unwrap_or(usize::MAX);
+
+        // Fetch one edit more than requested, to find out whether there is another page.
         let (oldest, mut edits) = store.newest_edits(&filter, until, limit.saturating_add(1));
         let has_more = edits.len() > limit;
         edits.truncate(limit);
         encode::edits(oldest, has_more, edits).into()
     } else {
+        // The edit log can reach further back than the history of recent changes, so combine the two.
         let recent = store.recorded_changes(&filter.key, scope.recursive);
         let (oldest, edits) = store.newest_edits(&Filter { hidden: false, ..filter }, index, usize::MAX);
-        let (oldest, changes) = (oldest.min(recent.0), Store::prepend_edits(edits.into_iter().rev(), recent));
+        let oldest = oldest.min(recent.0);
+        let changes = Store::prepend_edits(edits.into_iter().rev(), recent);
         encode::changes("oldest", oldest, changes, true).into()
     };
     Ok(success(context, StatusCode::OK, body, index))
@@ -95,10 +106,11 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
 async fn read_at(
     context: &ApiContext,
     key: Key,
-    scope: Scope,
+    scope: ListingScope,
     index: Index,
 ) -> Result<ApiResponse, ApiError> {
-    let (store, wanted) = (context.store().clone(), key.clone());
+    let store = context.store().clone();
+    let wanted = key.clone();
     let found = context.threads().run(move || store.get_at(&wanted, index)).await??;
     let found = found.ok_or_else(|| ApiError::new(100, key_encoding::to_wire(&key), index))?;
     let body = listing::encode(found, scope, context.store().now());
@@ -107,37 +119,49 @@ async fn read_at(
 
 async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<ApiResponse, ApiError> {
     let query = query(parts)?;
-    let read = Reader(&query);
+    let read = ParameterReader(&query);
     let index = read.number("index", 203)?;
     let index = index.ok_or_else(|| ApiError::bad_request(203, "the parameter \"index\" is missing"))?;
-    let (note, is_dry_run) = (read.note()?.unwrap_or_default(), read.flag("dry_run")?);
+    let note = read.note()?.unwrap_or_default();
+    let is_dry_run = read.flag("dry_run")?;
     let since = read.number("unchanged_since", 203)?.map(Index::new);
+
     let user = auth::authorize(context, parts, path, true).await?;
-    // The response shows the old content.
+    // The response reveals the old content, so the user needs read permission as well.
     let mut reading = parts.clone();
     reading.method = Method::GET;
     auth::authorize(context, &reading, path, true).await?;
 
-    let (store, key) = (context.store().clone(), parse_key(path)?);
+    let store = context.store().clone();
+    let key = parse_key(path)?;
     let is_edited = move |store: &Store, key: &Key| {
         since.is_some_and(|since| store.view_without_edits(key, since).is_none())
     };
     let dir = key.clone();
     let revert = context.store().revert_with(Ok(key.clone()), Index::new(index), note, move |command| {
-        // The command has a condition of its own, for the time from its view on.
-        std::future::ready(match is_dry_run {
-            _ if is_edited(&store, &dir) => Err(Error::Busy),
-            true => store.preview_changes(command),
-            false => store.engine().submit(store.sign(command, user.clone(), None)).wait(),
-        })
+        // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
+        // itself, which fails if the key has changed since the command was built.
+        let result = if is_edited(&store, &dir) {
+            Err(Error::Busy)
+        } else if is_dry_run {
+            store.preview_changes(command)
+        } else {
+            store.engine().submit(store.sign(command, user.clone(), None)).wait()
+        };
+        std::future::ready(result)
     });
     let changes = context.threads().run(move || revert.wait()).await?;
+
+    // `Busy` can also come from the store itself, so check again before reporting a failed comparison.
     if matches!(changes, Err(Error::Busy)) && is_edited(context.store(), &key) {
         return Err(ApiError::new(101, key_encoding::to_wire(&key), context.store().index()));
     }
+
     let changes = changes.inspect_err(|error| context.stats().count_failed_proposal(error))?;
-    let last = changes.last().filter(|_| !is_dry_run);
-    let index = last.map_or_else(|| context.store().index(), |change| change.index());
+    let index = match changes.last() {
+        Some(last) if !is_dry_run => last.index(),
+        _ => context.store().index(),
+    };
     let body = encode::changes("index", index, changes.clone(), false);
     let mut response = success(context, StatusCode::OK, body, index);
     if !is_dry_run {

@@ -1,5 +1,7 @@
-//! Response bodies of reads. A large one is encoded in pieces, while the client receives it. So a slow client
-//! costs the memory of a piece, and of the nodes at the time of the read.
+//! Encodes the response to a read of a key or directory.
+//!
+//! A large listing is encoded in pieces while the client receives it. A slow client therefore never holds the
+//! whole JSON in memory: only one piece, and the nodes as they were at the time of the read.
 
 use std::borrow::Cow;
 use std::vec;
@@ -10,26 +12,28 @@ use crate::compat::key_encoding;
 use crate::http::transport::pieces::{Encoder, Output, Pieces};
 use crate::http::v2::encode::{begin_node, end_node, field};
 
-/// Number of children that one step looks at, or copies from a directory.
+/// Maximum number of a directory's children that are scanned or copied at once, so that each encoding step is
+/// short.
 const CHILDREN_BATCH: usize = 64;
 
 /// Which nodes below a directory are in a response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scope {
+pub(super) struct ListingScope {
     /// Whether the contents of all directories below are included.
     pub(super) recursive: bool,
-    /// Whether hidden nodes are included. The response has a field for that, since etcd ignores the parameter.
+    /// Whether hidden nodes (names that start with `_`) are included. etcd silently ignores this parameter,
+    /// so the response confirms it with `"hidden":true`.
     pub(super) hidden: bool,
 }
 
-impl Scope {
+impl ListingScope {
     fn includes(self, child: &Node) -> bool {
         !child.is_hidden() || self.hidden && !key_encoding::is_own(child.key())
     }
 }
 
 /// Encodes the response to a read of `found`.
-pub(super) fn encode(found: Node, scope: Scope, now: Timestamp) -> Pieces<Listing> {
+pub(super) fn encode(found: Node, scope: ListingScope, now: Timestamp) -> Pieces<Listing> {
     let mut out = Output::for_values(found.value().len());
     out.text().extend_from_slice(br#"{"action":"get","node":"#);
     let mut listing = Listing { open: Vec::new(), scope, now };
@@ -37,20 +41,21 @@ pub(super) fn encode(found: Node, scope: Scope, now: Timestamp) -> Pieces<Listin
     Pieces::new(out, listing)
 }
 
-/// Encoder of the nodes below a directory, and of the end of the response.
+/// An encoder that writes the nodes below a directory depth-first, and then closes the response.
 pub(super) struct Listing {
-    /// The directory that is being encoded, after its parents.
-    open: Vec<Directory>,
-    scope: Scope,
+    /// The stack of directories whose JSON is not finished yet. The innermost directory is last.
+    open: Vec<DirectoryCursor>,
+    scope: ListingScope,
     now: Timestamp,
 }
 
 impl Listing {
-    /// Encodes a node. A directory with `lists` is only begun, and pushed to `open`.
-    fn add(&mut self, out: &mut Output, node: Node, lists: bool) {
+    /// Writes the JSON of `node`. If `with_children` is true and the node is a non-empty directory, its
+    /// object is left open and pushed onto `self.open`, so that later steps write the children.
+    fn add(&mut self, out: &mut Output, node: Node, with_children: bool) {
         begin_node(out, &node, true, self.now);
-        if lists && node.entries().is_some_and(|entries| !entries.is_empty()) {
-            self.open.push(Directory::new(node));
+        if with_children && node.entries().is_some_and(|entries| !entries.is_empty()) {
+            self.open.push(DirectoryCursor::new(node));
         } else {
             end_node(out.text(), &node);
         }
@@ -64,16 +69,17 @@ impl Encoder for Listing {
             return false;
         };
         match directory.next(self.scope) {
-            Next::Later => {}
-            Next::Child(child) => {
-                if std::mem::replace(&mut directory.has_listed, true) {
+            NextChild::Later => {}
+            NextChild::Child(child) => {
+                if directory.has_listed {
                     out.text().push(b',');
                 } else {
                     field(out.text(), "nodes").push(b'[');
+                    directory.has_listed = true;
                 }
                 self.add(out, child, self.scope.recursive);
             }
-            Next::End => {
+            NextChild::End => {
                 if directory.has_listed {
                     out.text().push(b']');
                 }
@@ -85,67 +91,77 @@ impl Encoder for Listing {
     }
 }
 
-/// Cursor over the children of a directory, in the order of their names on the wire.
+/// A cursor over the children of a directory, sorted by their names as the client sees them.
 ///
-/// The tree has that order, except for names that are not UTF-8. A first pass collects those, and the second pass
-/// merges them with the others.
-struct Directory {
+/// The tree stores names that are not UTF-8 in an escaped form (see [`key_encoding`]), which sorts
+/// differently. All other names are already in the right order. So a first pass collects and sorts the
+/// children with escaped names, and a second pass merges them with the rest.
+struct DirectoryCursor {
     node: Node,
-    /// Number of children that the first pass has seen.
+    /// How many children have been scanned for escaped names (the first pass).
     scanned: usize,
-    /// Children with such names. After the first pass they are sorted, and the next one is the last.
-    encoded: Vec<Node>,
-    /// Number of children that the second pass has seen.
+    /// The children whose names the tree stores in escaped form. Once all are collected, they are sorted in
+    /// descending order, so that `pop` returns the next one.
+    escaped: Vec<Node>,
+    /// The position in the directory from which `batch` is refilled next (the second pass).
     copied: usize,
-    /// Copies of the next children with other names.
+    /// The next few children whose names are not escaped, in order.
     batch: vec::IntoIter<Node>,
-    /// Whether the output has a child.
+    /// True once a child has been written, which means that the JSON list `nodes` is open.
     has_listed: bool,
 }
 
-/// Result of a step in a directory.
-enum Next {
+/// The result of advancing a cursor over a directory's children.
+enum NextChild {
     Child(Node),
-    /// The step has done its share of work without reaching a child.
+    /// The cursor has examined a batch of children, but cannot return one yet. Call it again.
     Later,
     End,
 }
 
-impl Directory {
+impl DirectoryCursor {
     fn new(node: Node) -> Self {
         let batch = vec::IntoIter::default();
-        Self { node, scanned: 0, encoded: Vec::new(), copied: 0, batch, has_listed: false }
+        Self { node, scanned: 0, escaped: Vec::new(), copied: 0, batch, has_listed: false }
     }
 
-    fn next(&mut self, scope: Scope) -> Next {
-        let Some(entries) = self.node.entries() else { return Next::End };
-        let batch_at = |position, is_encoded| {
+    fn next(&mut self, scope: ListingScope) -> NextChild {
+        let Some(entries) = self.node.entries() else { return NextChild::End };
+        let batch_at = |position, is_escaped| {
             let batch = entries.iter_from(position).take(CHILDREN_BATCH);
-            let batch = batch.filter(move |child| matches!(wire_name(child), Cow::Owned(_)) == is_encoded);
+            let batch = batch.filter(move |child| matches!(wire_name(child), Cow::Owned(_)) == is_escaped);
             batch.filter(move |child| scope.includes(child)).cloned()
         };
+
+        // First pass: collect the children with escaped names.
         if self.scanned < entries.len() {
-            self.encoded.extend(batch_at(self.scanned, true));
+            self.escaped.extend(batch_at(self.scanned, true));
             self.scanned += CHILDREN_BATCH;
             if self.scanned < entries.len() {
-                return Next::Later;
+                return NextChild::Later;
             }
-            self.encoded.sort_by_cached_key(|child| std::cmp::Reverse(wire_name(child).into_owned()));
+            self.escaped.sort_by_cached_key(|child| std::cmp::Reverse(wire_name(child).into_owned()));
         }
+
+        // Second pass: fetch the next batch of the remaining children.
         if self.batch.len() == 0 && self.copied < entries.len() {
             self.batch = batch_at(self.copied, false).collect::<Vec<_>>().into_iter();
             self.copied += CHILDREN_BATCH;
             if self.batch.len() == 0 {
-                return Next::Later;
+                return NextChild::Later;
             }
         }
+
+        // Merge the two sorted sequences by taking the smaller name.
         let plain = self.batch.as_slice().first();
-        let encoded =
-            self.encoded.pop_if(|encoded| plain.is_none_or(|plain| wire_name(encoded) < wire_name(plain)));
-        encoded.or_else(|| self.batch.next()).map_or(Next::End, Next::Child)
+        let escaped =
+            self.escaped.pop_if(|escaped| plain.is_none_or(|plain| wire_name(escaped) < wire_name(plain)));
+        escaped.or_else(|| self.batch.next()).map_or(NextChild::End, NextChild::Child)
     }
 }
 
+/// Returns the name of `node` as the client sees it. The result is `Cow::Owned` if the stored name is
+/// escaped.
 fn wire_name(node: &Node) -> Cow<'_, [u8]> {
     key_encoding::to_wire(node.name())
 }
@@ -159,7 +175,7 @@ mod tests {
     use crate::store::Store;
 
     /// Encodes a response in pieces of this size.
-    fn encode_in_pieces(node: &Node, scope: Scope, piece: usize) -> String {
+    fn encode_in_pieces(node: &Node, scope: ListingScope, piece: usize) -> String {
         String::from_utf8(encode(node.clone(), scope, Timestamp::default()).concat(piece)).unwrap()
     }
 
@@ -175,12 +191,13 @@ mod tests {
             for name in &names {
                 store.set(key_encoding::to_tree(&[b"/", &name[..]].concat()), "").unwrap();
             }
-            let (mut directory, mut listed) = (Directory::new(store.view().root().clone()), Vec::new());
+            let mut directory = DirectoryCursor::new(store.view().root().clone());
+            let mut listed = Vec::new();
             loop {
-                match directory.next(Scope { recursive: false, hidden: false }) {
-                    Next::Child(child) => listed.push(wire_name(&child).into_owned()),
-                    Next::Later => {}
-                    Next::End => break,
+                match directory.next(ListingScope { recursive: false, hidden: false }) {
+                    NextChild::Child(child) => listed.push(wire_name(&child).into_owned()),
+                    NextChild::Later => {}
+                    NextChild::End => break,
                 }
             }
             prop_assert_eq!(listed, Vec::from_iter(names.into_iter().filter(|name| name[0] != b'_')));
@@ -199,7 +216,7 @@ mod tests {
         store.set("/odd/a\u{10FF00}", "first on the wire").unwrap();
         store.set("/odd/ab", "second").unwrap();
         let root = store.view();
-        let scope = Scope { recursive: true, hidden: false };
+        let scope = ListingScope { recursive: true, hidden: false };
         let whole = encode_in_pieces(root.root(), scope, usize::MAX);
         let parsed: serde_json::Value = serde_json::from_str(&whole).unwrap();
         let children = |node: &serde_json::Value| node["nodes"].as_array().map_or(0, Vec::len);
@@ -211,11 +228,11 @@ mod tests {
         for piece in [1, 100, 5_000] {
             assert!(encode_in_pieces(root.root(), scope, piece) == whole, "pieces of {piece}");
         }
-        let top_only = encode_in_pieces(root.root(), Scope { recursive: false, ..scope }, 100);
+        let top_only = encode_in_pieces(root.root(), ListingScope { recursive: false, ..scope }, 100);
         assert!(top_only.contains("/wide") && !top_only.contains("/wide/000"));
 
         store.set("/_spinney/auth/users/root", "internal").unwrap();
-        let all = encode_in_pieces(store.view().root(), Scope { hidden: true, ..scope }, 100);
+        let all = encode_in_pieces(store.view().root(), ListingScope { hidden: true, ..scope }, 100);
         let parsed: serde_json::Value = serde_json::from_str(&all).unwrap();
         let counts: Vec<_> = parsed["node"]["nodes"].as_array().unwrap().iter().map(children).collect();
         assert_eq!((counts, &parsed["hidden"]), (vec![1, 0, 2, 600], &true.into()));

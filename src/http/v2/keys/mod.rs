@@ -5,8 +5,12 @@
 //!                                                  ├─► write ─► submitted, awaited ───► change
 //!                                                  └─► watch ─► history ─► open body ─► changes
 //! ```
-//! No handler blocks its thread: a write is awaited, and a watch is a response body that is polled. The
-//! exception is a write for a single client; see [`busy_poll`](crate::http::transport::busy_poll).
+//! Start reading at [`handle`]. [`request`] parses the parameters, [`listing`] encodes the result of a read,
+//! and [`mod@watch`] streams changes.
+//!
+//! Handlers do not block their thread: a write is awaited, and a watch is a response body that is polled. The
+//! exception is a write while only one client is active, which may run on the connection's thread to reduce
+//! latency. See [`busy_poll`](crate::http::transport::busy_poll).
 
 pub(crate) mod history;
 mod listing;
@@ -38,7 +42,7 @@ use crate::http::transport::waiting::Waits;
 use crate::state::tree::{Command, Condition, PutMode};
 use crate::store::ReadResult;
 use request::{KeysRequest, RequestParameters, WatchParams};
-pub(crate) use request::{Reader, parse_key};
+pub(crate) use request::{ParameterReader, parse_key};
 use watch::WatchStart;
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
@@ -54,27 +58,33 @@ pub(crate) async fn handle(
     if let Some(response) = response::unless_allowed(&parts.method, METHODS) {
         return response;
     }
+
     let started = Instant::now();
     let result = match parse(context, parts, path, body).await {
         Ok((request, user)) => execute(context, parts, request, user, load).await,
         Err(error) => Err(error),
     };
+
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
-    // Only clients that ask get the lineage, so that other responses stay those of etcd.
+    // The lineage identifies the history that this member's data belongs to. It is sent only on request, so
+    // that all other responses remain identical to etcd's.
     if parts.headers.contains_key(X_SPINNEY_LINEAGE)
         && let Some(lineage) = context.store().served_lineage()
         && let Ok(value) = lineage.to_string().try_into()
     {
         response.headers_mut().insert(X_SPINNEY_LINEAGE, value);
     }
+
+    // Open watches are left out of the latency metric.
     if response.status().is_success() && response.extensions().get::<Waits>().is_none() {
         context.request_metrics().record_duration(&parts.method, started.elapsed());
     }
     response
 }
 
-/// Parses and authorizes a request. Also returns its user, if it has one.
+/// Parses a request and checks the user's permission. For a write by an authenticated user, also returns that
+/// user, who is recorded as the author.
 async fn parse(
     context: &ApiContext,
     parts: &Parts,
@@ -103,7 +113,9 @@ async fn read_form(
     if !form::is_form(content_type).map_err(|cause| ApiError::bad_request(210, cause))? {
         return Ok(Bytes::new());
     }
-    // A client without rights gets no buffers. For other requests, invalid parameters come first, as in etcd.
+
+    // Check permissions before reading a large body, so that unauthorized clients cannot use up buffer
+    // memory. Small requests are authorized later, because etcd reports invalid parameters first.
     if !memory::is_small(body) {
         auth::authorize(context, parts, path, false).await?;
     }
@@ -155,7 +167,9 @@ async fn write(
     no_value: bool,
     load: Load,
 ) -> Result<ApiResponse, ApiError> {
-    let (kind, condition) = (kind_of(&command), condition_of(&command).cloned());
+    let kind = kind_of(&command);
+    let condition = condition_of(&command).cloned();
+
     let command = context.store().sign(command, signature.author, signature.note);
     let pending = match load {
         Load::SingleClient => context.store().write_or_submit(command),
@@ -163,10 +177,12 @@ async fn write(
     };
     let result = pending.await;
     context.stats().count_write(kind, &result);
+
     let change = result.map_err(|error| match &condition {
         Some(condition) => error::with_condition(error, condition),
         None => error.into(),
     })?;
+
     let is_created =
         change.action == Action::Create || change.action == Action::Set && change.prev_node.is_none();
     let body: Body = if no_value && !change.action.is_removal() {
@@ -180,7 +196,8 @@ async fn write(
     Ok(response)
 }
 
-/// Creates a successful response, with the indexes of the store and of the log in its headers.
+/// Creates a successful JSON response with etcd's headers: `X-Etcd-Index` is set to `index`, and
+/// `X-Raft-Index` and `X-Raft-Term` describe the last applied log entry.
 fn success(context: &ApiContext, status: StatusCode, body: impl Into<Body>, index: Index) -> ApiResponse {
     let mut response = response::json(status, body);
     let headers = response.headers_mut();

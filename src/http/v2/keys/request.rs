@@ -1,8 +1,8 @@
-//! Parameters of requests to `/v2/keys`, and the commands that they stand for.
+//! Parses the parameters of a request to `/v2/keys`, and turns them into a read, a watch or a write command.
 
 use axum::http::Method;
 
-use super::listing::Scope;
+use super::listing::ListingScope;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::compat::form::Parameters;
@@ -12,7 +12,8 @@ use crate::error::Error;
 use crate::http::v2::error::ApiError;
 use crate::state::tree::{Command, Condition, CreateInOrder, Delete, Put, PutMode, Value};
 
-/// Maximum TTL: etcd counts in nanoseconds. A longer one means that the key never expires.
+/// The largest TTL that etcd can represent, because it counts nanoseconds in an `i64`. A key with a longer
+/// TTL never expires.
 const TTL_SECONDS_MAX: u64 = i64::MAX as u64 / 1_000_000_000;
 
 /// A parsed request to `/v2/keys`.
@@ -20,7 +21,7 @@ const TTL_SECONDS_MAX: u64 = i64::MAX as u64 / 1_000_000_000;
 pub(super) enum KeysRequest {
     Get {
         key: Key,
-        scope: Scope,
+        scope: ListingScope,
         linearizable: bool,
     },
     Watch(WatchParams),
@@ -63,9 +64,10 @@ pub(super) struct RequestParameters {
 }
 
 impl RequestParameters {
-    /// Checks the parameters in etcd's order, so that the first error is the same.
+    /// Validates the parameters in the same order as etcd, so that a request with several mistakes gets the
+    /// same error from both.
     pub(super) fn parse(method: &Method, parameters: &Parameters<'_>) -> Result<Self, ApiError> {
-        let read = Reader(parameters);
+        let read = ParameterReader(parameters);
         let prev_index = read.number("prevIndex", 203)?.filter(|&index| index > 0);
         let since = read.number("waitIndex", 203)?.filter(|&index| index > 0);
         let recursive = read.flag("recursive")?;
@@ -78,15 +80,18 @@ impl RequestParameters {
         if wait && method != Method::GET {
             return Err(ApiError::bad_request(209, r#""wait" can only be used with GET requests"#));
         }
+
         let prev_value = parameters.first("prevValue");
         if prev_value == Some(b"") {
             return Err(ApiError::bad_request(201, r#""prevValue" cannot be empty"#));
         }
+
         let no_value = read.flag("noValueOnSuccess")?;
         let ttl = match parameters.first("ttl") {
             Some(b"") => None,
             _ => read.number("ttl", 202)?,
         };
+
         let prev_exist = read.nullable_flag("prevExist")?;
         let refresh = read.nullable_flag("refresh")?.unwrap_or(false);
         let value = parameters.first("value").unwrap_or_default();
@@ -96,8 +101,12 @@ impl RequestParameters {
         if refresh && ttl.is_none() {
             return Err(ApiError::bad_request(212, "No TTL value set"));
         }
-        let condition = (prev_value.is_some() || prev_index.is_some())
-            .then(|| Condition { value: prev_value.map(Value::new), index: prev_index.map(Index::new) });
+
+        let condition = if prev_value.is_some() || prev_index.is_some() {
+            Some(Condition { value: prev_value.map(Value::new), index: prev_index.map(Index::new) })
+        } else {
+            None
+        };
         Ok(Self {
             method: method.clone(),
             recursive,
@@ -112,13 +121,13 @@ impl RequestParameters {
             ttl_ms: ttl.filter(|&seconds| seconds <= TTL_SECONDS_MAX).map(|seconds| seconds * 1000),
             prev_exist,
             refresh,
-            // Other values are ignored, as in etcd.
+            // Values other than `true` are not an error, because etcd ignores this parameter.
             hidden: parameters.first("hidden") == Some(b"true"),
             note: read.note()?,
         })
     }
 
-    /// Creates the request for the node at `path`, which is decoded and clean.
+    /// Creates the request for the key at `path`, which must already be percent-decoded and normalized.
     pub(super) fn into_request(self, path: &[u8]) -> Result<KeysRequest, ApiError> {
         let Self { recursive, dir, ttl_ms, no_value, .. } = self;
         let key = parse_key(path)?;
@@ -129,7 +138,7 @@ impl RequestParameters {
             }
             Method::GET | Method::HEAD => {
                 let linearizable = self.quorum && self.method == Method::GET;
-                let scope = Scope { recursive, hidden: self.hidden };
+                let scope = ListingScope { recursive, hidden: self.hidden };
                 return Ok(KeysRequest::Get { key, scope, linearizable });
             }
             Method::DELETE => Command::Delete(Delete { key, dir, recursive, condition: self.condition }),
@@ -144,8 +153,8 @@ impl RequestParameters {
                     (Some(true), None) => PutMode::Update,
                     (None, None) => PutMode::Set,
                 };
-                let (value, refresh) = (Value::new(self.value), self.refresh);
-                Command::Put(Put { key, mode, value, ttl_ms, dir, refresh })
+                let value = Value::new(self.value);
+                Command::Put(Put { key, mode, value, ttl_ms, dir, refresh: self.refresh })
             }
         };
         Ok(KeysRequest::Write { command, no_value, note: self.note })
@@ -160,40 +169,47 @@ pub(crate) fn parse_key(path: &[u8]) -> Result<Key, ApiError> {
         .map_err(ApiError::from)
 }
 
-/// Reads parameters as numbers and flags.
-pub(crate) struct Reader<'a>(pub(in crate::http) &'a Parameters<'a>);
+/// Reads query and form parameters as numbers or booleans, and reports invalid values with etcd's errors.
+pub(crate) struct ParameterReader<'a>(pub(in crate::http) &'a Parameters<'a>);
 
-impl Reader<'_> {
-    /// `code` is that of the error for an invalid number.
+impl ParameterReader<'_> {
+    /// Reads the parameter `name` as an unsigned number, or returns `None` if it is absent. An invalid value
+    /// fails with the etcd error code `code`.
     pub(crate) fn number(&self, name: &str, code: u16) -> Result<Option<u64>, ApiError> {
         let parse = |value: &[u8]| {
-            let digits = value.iter().all(u8::is_ascii_digit).then_some(value)?;
-            str::from_utf8(digits).ok()?.parse().ok()
+            // Rust's parser would also accept a leading `+`.
+            if !value.iter().all(u8::is_ascii_digit) {
+                return None;
+            }
+            str::from_utf8(value).ok()?.parse().ok()
         };
         self.read(name, parse)
             .map_err(|()| ApiError::bad_request(code, format!("invalid value for \"{name}\"")))
     }
 
-    /// Reads the parameter `note`. An empty one counts as none.
+    /// Reads the parameter `note`, in which a user explains a write. Returns `None` if it is absent or empty.
     pub(super) fn note(&self) -> Result<Option<String>, ApiError> {
         let note = self.read("note", |note| String::from_utf8(note.to_vec()).ok());
         let note = note.map_err(|()| ApiError::bad_request(209, "the note is not UTF-8"))?;
         Ok(note.filter(|note| !note.is_empty()))
     }
 
+    /// Reads a boolean parameter. An absent parameter counts as false.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         let flag = self.read(name, parse_bool);
         let flag = flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for \"{name}\"")))?;
         Ok(flag.unwrap_or(false))
     }
 
-    /// Reads a flag whose absence has a meaning of its own. In etcd's error for these, the name has no
-    /// quotes.
+    /// Reads a boolean parameter, or returns `None` if it is absent. Unlike in [`Self::flag`], the error
+    /// message does not quote the name, because etcd's message for these parameters does not.
     fn nullable_flag(&self, name: &str) -> Result<Option<bool>, ApiError> {
         let flag = self.read(name, parse_bool);
         flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for {name}")))
     }
 
+    /// Parses the first value of the parameter `name`. Returns `Ok(None)` if it is absent, and `Err` if it is
+    /// invalid.
     fn read<T>(&self, name: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<Option<T>, ()> {
         self.0.first(name).map(|value| parse(value).ok_or(())).transpose()
     }

@@ -1,4 +1,8 @@
-//! Watches: a search of the history, then a response body that sends new events.
+//! Watches of the v2 API (`GET /v2/keys/KEY?wait=true`).
+//!
+//! A watch is either a *long poll*, which ends after one change, or a *stream*, which stays open. With
+//! `waitIndex`, it first searches the store's history of recent changes. After that, the response body
+//! delivers new changes as they happen.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,22 +25,25 @@ use crate::http::v2::error::ApiError;
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
 
-/// Maximum number of changes that are read from the history at a time, while the hub is locked.
+/// Maximum number of changes that are read from the history at once, because the history is locked during
+/// each read.
 const HISTORY_BATCH: usize = 1_000;
 
-/// Maximum number of events queued for a stream before it is served from the history. The value is etcd's.
+/// Maximum number of events that are queued for a streaming watch. A client that falls further behind catches
+/// up from the history. etcd's queue is the same size.
 const STREAM_BUFFER: usize = 100;
 
 /// Result of starting a watch.
 pub(super) enum WatchStart {
-    /// The history has the change that a long poll waits for.
+    /// The client asked for a single change, and the history already contains a match. It can be sent at
+    /// once.
     Found(Arc<Change>),
     /// The response has to wait for events.
     Open(WatchBody),
 }
 
-/// Starts a watch. `index` is the store's index, as in the response headers. Fails with code 401 if the history
-/// lacks a change from the requested index on.
+/// Starts a watch. `index` is the store's current index, which the response headers report. Fails with etcd's
+/// error code 401 if the history no longer reaches back to the index that the client requested.
 pub(super) fn start(
     store: &Store,
     index: Index,
@@ -50,6 +57,8 @@ pub(super) fn start(
     {
         return Ok(WatchStart::Found(Arc::clone(change)));
     }
+
+    // Watch for new changes from where the search ended, so that none is missed or sent twice.
     let WatchParams { key, recursive, stream, since } = params;
     let next = next.or(since).unwrap_or(index.next());
     let capacity = if stream { STREAM_BUFFER } else { 1 };
@@ -66,8 +75,11 @@ pub(super) fn start(
     }))
 }
 
-/// Returns the matching changes since the requested index, and the index after the last one searched. For a
-/// long poll, the search ends at the first match.
+/// Searches the history for changes that match the watch, starting at `params.since`. Unless the watch is a
+/// stream, the search stops at the first match.
+///
+/// Returns the matches, and the first index that was not searched. That index is `None` if the client did not
+/// ask for past changes.
 fn search_history(
     store: &Store,
     index: Index,
@@ -75,12 +87,14 @@ fn search_history(
 ) -> Result<(VecDeque<Arc<Change>>, Option<Index>), ApiError> {
     let mut found = VecDeque::new();
     let Some(since) = params.since else { return Ok((found, None)) };
+
     let mut next = since;
     loop {
         let past = store.past(next, HISTORY_BATCH);
         if next < past.first {
             return Err(ApiError::history_cleared(past.first, since, index));
         }
+
         let is_complete = past.changes.len() < HISTORY_BATCH;
         for change in past.changes {
             next = change.index().next();
@@ -97,28 +111,33 @@ fn search_history(
     }
 }
 
-/// Whether a change in the history matches a watch. As in etcd, this differs from new events in two ways:
-/// hidden keys match, and a removed directory matches each watched key that begins with its path as text.
+/// Returns true if a change from the history matches the watch. As in etcd, the rules differ from the rules
+/// for live events in two ways: hidden keys match, and the removal of a directory matches by string prefix,
+/// so that removing `/a` also matches a watch on `/ab`.
 fn matches_past(change: &Change, params: &WatchParams) -> bool {
-    let (key, watched) = (change.key(), &params.key);
+    let key = change.key();
+    if change.refresh || key_encoding::is_own(key) {
+        return false;
+    }
+
+    let watched = &params.key;
     let removed_directory = change.action.is_removal() && change.node.is_dir();
-    !change.refresh
-        && !key_encoding::is_own(key)
-        && (key == watched
-            || params.recursive && key.is_below(watched)
-            || removed_directory && watched.as_str().starts_with(key.as_str()))
+    key == watched
+        || (params.recursive && key.is_below(watched))
+        || (removed_directory && watched.as_str().starts_with(key.as_str()))
 }
 
 /// Response body that sends the events of a watch. When the client disconnects, hyper drops the body, which
 /// ends the watch.
 pub(super) struct WatchBody {
     watch: Watch,
-    /// Changes that are sent before the next event: those from the history, and a duplicate.
+    /// Changes to send before the next live event. These are matches from the history, or the second copy of
+    /// a removal that is sent twice in order to imitate etcd.
     past: VecDeque<Arc<Change>>,
-    /// Rest of a large change that is being sent.
+    /// The unsent remainder of a large change that is being sent in pieces.
     large: Option<Box<Pieces<LineEnd>>>,
     stream: bool,
-    /// Whether the last event was received.
+    /// True once the watch has received its final event. The body ends when that event has been sent.
     is_finished: bool,
     event_cache: Arc<EncodedEventCache>,
     _permit: WatchPermit,
@@ -153,20 +172,21 @@ impl WatchBody {
         }
         self.watch.poll_recv(context).map(|event| match event {
             Some(event) => Some(Ok(self.encode(&event))),
-            // The store has closed. A regular end of the body would tell the client that no event will
-            // follow.
+            // The store has closed. Abort the connection, because a normal end of the body would tell the
+            // client that no event will follow.
             None => Some(Err(connection_aborted())),
         })
     }
 
-    /// Returns the JSON of a change, or its first piece.
+    /// Returns the JSON of a change. For a large change, returns the first piece and keeps the rest in
+    /// `self.large`.
     fn encode_change(&mut self, change: &Arc<Change>) -> Bytes {
         self.event_cache.encode(change).unwrap_or_else(|| self.next_piece(Box::new(encode::change(change))))
     }
 
     fn next_piece(&mut self, mut large: Box<Pieces<LineEnd>>) -> Bytes {
         let piece = large.next(PIECE_BYTES);
-        self.large = (!large.is_finished()).then_some(large);
+        self.large = if large.is_finished() { None } else { Some(large) };
         piece.into()
     }
 
@@ -174,7 +194,8 @@ impl WatchBody {
         match event {
             Event::Change(change) => {
                 self.is_finished = !self.stream;
-                // etcd sends the removal of the watched key to a stream twice.
+                // When the watched key itself is removed, etcd sends the event to a stream twice. Do the
+                // same.
                 if self.stream && change.action.is_removal() && change.key() == self.watch.key() {
                     self.past.push_back(Arc::clone(change));
                 }
@@ -182,8 +203,7 @@ impl WatchBody {
             }
             Event::Resync(resync) => {
                 self.is_finished = true;
-                let (first, requested) = (resync.history_from, resync.missed_from);
-                ApiError::history_cleared(first, requested, resync.index).body().into()
+                ApiError::history_cleared(resync.history_from, resync.missed_from, resync.index).body().into()
             }
         }
     }

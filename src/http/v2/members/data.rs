@@ -20,20 +20,21 @@ pub(in crate::http) struct MemberEntry {
     pub(in crate::http) name: String,
     pub(in crate::http) peer_urls: Vec<String>,
     pub(in crate::http) client_urls: Vec<String>,
-    /// Number of committed log entries that the member lacks, if this member knows it.
+    /// How many committed log entries the member is behind. `None` if the local member does not know.
     pub(in crate::http) lag: Option<u64>,
     pub(super) is_voter: bool,
-    /// Whether it is this member, or connected to this member.
+    /// True if this entry describes the local member, or a member that is connected to it.
     pub(super) is_reachable: bool,
 }
 
-/// The members and the leader, as this member knows them.
+/// The cluster's members and its leader, as the local member currently sees them.
 #[derive(Clone, Debug)]
 pub(in crate::http) struct Membership {
     /// Sorted by id.
     pub(in crate::http) members: Vec<MemberEntry>,
     pub(in crate::http) leader: Option<MemberId>,
-    /// Time since `leader` last changed. `None` without a cluster: the leader never changed.
+    /// Time since `leader` last changed. `None` for a store without a cluster, which is always its own
+    /// leader.
     pub(in crate::http) leader_for: Option<Duration>,
 }
 
@@ -49,7 +50,7 @@ pub(super) enum MemberChange {
         member: MemberId,
         peer_urls: Vec<String>,
     },
-    /// Transfers leadership. `None` leaves the choice to the leader.
+    /// Transfers leadership to the given member. With `None`, the current leader chooses its successor.
     Transfer(Option<MemberId>),
 }
 
@@ -67,7 +68,9 @@ impl Membership {
                 leader_for: Some(cluster.leader_for()),
             };
         }
-        let (id, info) = (context.member_id(), context.info());
+
+        let id = context.member_id();
+        let info = context.info();
         let member = MemberEntry {
             id,
             name: info.name.clone(),
@@ -85,7 +88,8 @@ impl Membership {
     }
 }
 
-/// Returns all members, including the absent standbys that [`Membership::of`] hides from clients.
+/// Returns all members. Unlike [`Membership::of`], this includes standbys (non-voting spare members) that are
+/// currently absent.
 pub(super) fn all_members(context: &ApiContext) -> Vec<MemberEntry> {
     #[cfg(feature = "cluster")]
     if let Some(cluster) = context.store().cluster() {
@@ -114,15 +118,16 @@ fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::Memb
     }
 }
 
-/// Result of a change of the membership, with the id of an added member.
-type Changed = Result<Option<MemberId>, Error>;
+/// The result of a membership change. On success, contains the new member's id if one was added.
+type MemberChangeResult = Result<Option<MemberId>, Error>;
 
-/// Changes the membership. The outer error says that no thread can be started; the inner one is the store's.
+/// Changes the membership, and waits for the change to complete on a separate thread. The outer `Err` is the
+/// response to send if that thread cannot be started. The inner result is the outcome of the change.
 #[cfg(feature = "cluster")]
 pub(super) async fn change_members(
     context: &ApiContext,
     change: MemberChange,
-) -> Result<Changed, ApiResponse> {
+) -> Result<MemberChangeResult, ApiResponse> {
     use axum::http::StatusCode;
 
     let Some(cluster) = context.store().cluster() else { return Ok(Err(Error::Alone)) };
@@ -135,6 +140,7 @@ pub(super) async fn change_members(
         }
         MemberChange::Transfer(successor) => cluster.transfer(successor).map(|()| None),
     };
+
     // These calls block until the change is complete.
     let changed = context.threads().run(change).await;
     changed.map_err(|error| {
@@ -144,18 +150,28 @@ pub(super) async fn change_members(
 
 #[cfg(not(feature = "cluster"))]
 #[allow(clippy::unused_async, reason = "the same signature as with the feature `cluster`")]
-pub(super) async fn change_members(_: &ApiContext, _: MemberChange) -> Result<Changed, ApiResponse> {
+pub(super) async fn change_members(
+    _: &ApiContext,
+    _: MemberChange,
+) -> Result<MemberChangeResult, ApiResponse> {
     Ok(Err(Error::Alone))
 }
 
-/// Number of rejected connections and of bad messages at the port for members. `None` without a cluster.
+/// Returns two counters of the port on which members talk to each other: the rejected connections, and the
+/// invalid messages. Returns `None` for a store without a cluster.
 #[cfg(feature = "cluster")]
 pub(in crate::http) fn rejected_connections(store: &Store) -> Option<(u64, u64)> {
     let rejected = store.cluster()?.rejected_connections();
-    let is_bad_message = |entry: &&RejectedConnections| entry.rejection == Rejection::Nonsense;
-    let (bad_messages, connections): (Vec<_>, Vec<_>) = rejected.iter().partition(is_bad_message);
-    let sum = |entries: Vec<&RejectedConnections>| entries.iter().map(|entry| entry.count).sum();
-    Some((sum(connections), sum(bad_messages)))
+    let mut connections = 0;
+    let mut bad_messages = 0;
+    for RejectedConnections { rejection, count, .. } in rejected {
+        if rejection == Rejection::Nonsense {
+            bad_messages += count;
+        } else {
+            connections += count;
+        }
+    }
+    Some((connections, bad_messages))
 }
 
 #[cfg(not(feature = "cluster"))]
@@ -163,7 +179,8 @@ pub(in crate::http) fn rejected_connections(_: &Store) -> Option<(u64, u64)> {
     None
 }
 
-/// Removes the scheme of each URL, as in `127.0.0.1:7001`: members speak no HTTP with each other.
+/// Converts peer URLs to plain addresses such as `127.0.0.1:7001`. The scheme is dropped because members do
+/// not use HTTP among themselves.
 #[cfg(feature = "cluster")]
 fn addresses(urls: &[String]) -> Vec<String> {
     urls.iter().map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest).to_owned()).collect()

@@ -1,4 +1,8 @@
 //! `/v2/members`: lists and changes the members of the cluster.
+//!
+//! Anyone may list the members, but changes require root permissions. This file parses the requests and
+//! writes etcd's JSON. [`data`] reads and changes the actual membership, and [`transfer`] moves the
+//! leadership.
 
 mod data;
 pub(crate) mod transfer;
@@ -28,7 +32,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
     let mut response = match parts.method {
         Method::GET => list(context, path, parts.uri.query()),
         _ if !auth::is_root(context, parts).await => {
-            // As in etcd, this response lacks the cluster's id.
+            // Return early, because etcd sends this error without the `X-Etcd-Cluster-Id` header.
             return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
         }
         Method::POST => add(context, parts, body).await.unwrap_or_else(|error| error),
@@ -43,7 +47,7 @@ fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
     let mut out = Vec::new();
     match path {
         b"" | b"/" => {
-            // Without the parameter, the response is exactly that of etcd.
+            // `roles=true` is Spinney's extension. Without it, the response is identical to etcd's.
             let with_roles = query.is_some_and(|query| query.split('&').any(|pair| pair == "roles=true"));
             let members = if with_roles { all_members(context) } else { membership.members };
             out.extend_from_slice(b"{\"members\":[");
@@ -77,6 +81,7 @@ async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Api
     if members.iter().any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
         return Err(url_exists());
     }
+
     match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() }).await? {
         Ok(Some(id)) => {
             let added = MemberEntry {
@@ -109,11 +114,10 @@ async fn change(
     if name.is_empty() {
         return Err(response::method_not_allowed());
     }
-    let id = str::from_utf8(name).ok().and_then(|name| u64::from_str_radix(name, 16).ok());
-    let Some(id) = id.filter(|_| !name.starts_with(b"+")) else {
+    let Some(member) = parse_member_id(name) else {
         return Err(response::message(StatusCode::NOT_FOUND, [b"No such member: ", name].concat()));
     };
-    let member = MemberId::new(id);
+
     let change = if parts.method == Method::PUT {
         MemberChange::Update { member, peer_urls: read_peer_urls(context, parts, body).await? }
     } else {
@@ -122,14 +126,25 @@ async fn change(
     if Membership::of(context).member(member).is_none() {
         return Err(no_such_member(member));
     }
+
     match change_members(context, change).await? {
         Ok(_) => Ok(no_content()),
-        // The member has these URLs already.
+        // The member already uses these URLs, which counts as success.
         Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => {
             Ok(no_content())
         }
         Err(error) => Err(error_response(context, &error, member)),
     }
+}
+
+/// Parses a member id that is written in hexadecimal.
+fn parse_member_id(text: &[u8]) -> Option<MemberId> {
+    // `from_str_radix` would accept a leading plus sign.
+    if text.starts_with(b"+") {
+        return None;
+    }
+    let text = str::from_utf8(text).ok()?;
+    u64::from_str_radix(text, 16).ok().map(MemberId::new)
 }
 
 /// Reads the peer URLs from the body of a request, and sorts them.
@@ -141,6 +156,7 @@ async fn read_peer_urls(
     let content_type = parts.headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
     check_content_type(content_type)
         .map_err(|message| response::message(StatusCode::UNSUPPORTED_MEDIA_TYPE, message))?;
+
     let body = context
         .read_body(body)
         .await
@@ -149,13 +165,14 @@ async fn read_peer_urls(
     urls.map_err(|message| response::message(StatusCode::BAD_REQUEST, message))
 }
 
-/// Parses `{"peerURLs": […]}`. Errors are in Go's words.
+/// Parses `{"peerURLs": […]}`. The error messages imitate Go's JSON decoder, so that they match etcd's.
 fn parse_peer_urls(body: &[u8]) -> Result<Vec<String>, String> {
     let value = JsonValue::parse(body)?;
     if !matches!(value, JsonValue::Object(_) | JsonValue::Null) {
         let shape = r#"struct { PeerURLs []string "json:\"peerURLs\"" }"#;
         return Err(format!("json: cannot unmarshal {} into Go value of type {shape}", value.kind()));
     }
+
     let mut urls: Option<Vec<String>> = None;
     let read =
         value.each_field(|name, value| if name == "peerurls" { urls.unmarshal(value) } else { Ok(()) });
@@ -201,8 +218,8 @@ fn url_exists() -> ApiResponse {
     response::message(StatusCode::CONFLICT, "membership: peerURL exists")
 }
 
-/// Response to a failed change of the membership. The statuses are etcd's. For status 500, etcd hides the
-/// reason; this response has it.
+/// Creates the response to a failed membership change, with the same HTTP status as etcd. Unlike etcd, it
+/// also states the reason when the status is 500.
 fn error_response(context: &ApiContext, error: &Error, member: MemberId) -> ApiResponse {
     match error {
         Error::Alone => {

@@ -19,10 +19,11 @@ use crate::http::auth;
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 
-/// Body of a request.
+/// The JSON body of a request to transfer leadership.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TransferRequest {
+    /// The id or name of the new leader. With `None`, the current leader chooses.
     member: Option<String>,
 }
 
@@ -50,13 +51,15 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
         body => serde_json::from_slice(body)
             .map_err(|error| response::message(StatusCode::BAD_REQUEST, error.to_string()))?,
     };
+
     let find = |name: String| {
         let member = find_member(&Membership::of(context), &name);
         member.ok_or_else(|| response::message(StatusCode::NOT_FOUND, format!("No such member: {name}")))
     };
     let successor = request.member.map(find).transpose()?;
+
     match change_members(context, MemberChange::Transfer(successor)).await? {
-        // The member is the leader already.
+        // `Pointless` means that the requested member is already the leader, which counts as success.
         Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader", None)),
         Err(error) => Err(error_response(context, &error, successor.unwrap_or_default())),
     }

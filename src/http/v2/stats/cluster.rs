@@ -1,7 +1,8 @@
 //! Replication statistics in the JSON of `/v2/stats/self` and `/v2/stats/leader`.
 //!
-//! As in etcd, latencies are in milliseconds and cover the time since the server started. Here a latency ends
-//! when the entries are durable on the follower. In etcd it ends when they are handed to a connection.
+//! As in etcd, latencies are in milliseconds and cover the time since the server started. Spinney measures
+//! until the log entries are durable on the follower, whereas etcd stops when they are handed to a
+//! connection.
 
 use crate::base::model::ids::MemberId;
 use crate::store::Store;
@@ -19,7 +20,8 @@ impl ClusterStats {
         store.cluster().map_or_else(Self::default, |cluster| Self { traffic: cluster.traffic() })
     }
 
-    /// Adds the fields about messages with entries to a JSON object. As in etcd, a rate of 0 is omitted.
+    /// Writes the counts and rates of received and sent Raft append messages, as fields of a JSON object. As
+    /// in etcd, a rate of 0 is omitted.
     pub(crate) fn write_messages(&self, out: &mut Vec<u8>) {
         let crate::traffic::Traffic { received, sent, .. } = &self.traffic;
         for (messages, name, comma) in [(received, "recv", ""), (sent, "send", ",")] {

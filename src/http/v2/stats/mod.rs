@@ -1,4 +1,5 @@
-//! Counters of `/v2/stats`: of the requests to the store, and of the messages between members.
+//! The statistics of `/v2/stats`. [`Stats`] counts the requests to the store, and [`ClusterStats`] describes
+//! the replication messages between members. The handlers are in [`status`](crate::http::routes::status).
 
 mod cluster;
 mod store;

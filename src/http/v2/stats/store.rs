@@ -1,13 +1,13 @@
 //! Request counters of `/v2/stats/store`, since the server started.
 //!
-//! Failures are counted as etcd counts them: some as successes, and some twice.
+//! The counters reproduce etcd's quirks: some failures count as successes, and some are counted twice.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::Error;
 use crate::store::Store;
 
-/// Kind of a request to the store. The order is that of [`NAMES`].
+/// The kind of a request to the store. The variants index into [`NAMES`], so both must be in the same order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     Get,
@@ -25,16 +25,16 @@ const NAMES: [&str; 7] = ["gets", "sets", "delete", "update", "create", "compare
 /// Number of successful and failed requests of each kind.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
-    /// By kind: successes, then failures.
+    /// A pair `[successes, failures]` for each [`RequestKind`].
     counts: [[AtomicU64; 2]; NAMES.len()],
-    /// Number of writes that failed in the store, in the order of [`REASONS`].
+    /// The number of writes that the store could not process, with one counter for each entry of [`REASONS`].
     failed_proposals: [AtomicU64; REASONS.len()],
 }
 
-/// Labels for the reasons of [`Stats::failed_proposals`].
+/// The reasons why the store may be unable to process a write, as they appear in metric labels.
 const REASONS: [&str; 6] = ["no_space", "no_leader", "timed_out", "busy", "stopped", "other"];
 
-/// Returns the label for an error of the store.
+/// Returns the metric label from [`REASONS`] under which `error` is counted.
 fn reason_of(error: &Error) -> &'static str {
     match error {
         Error::Unavailable { cause, .. } => reason_of(cause),
@@ -55,6 +55,7 @@ impl Stats {
     pub(crate) fn count_write<T>(&self, kind: RequestKind, result: &Result<T, Error>) {
         let Err(error) = result else { return self.count(kind, true) };
         self.count_failed_proposal(error);
+
         // etcd counts these failures as successes.
         let counts_as_success = match error {
             Error::RootReadOnly { .. } => !matches!(kind, RequestKind::Set | RequestKind::Create),
@@ -63,13 +64,15 @@ impl Stats {
             _ => false,
         };
         self.count(kind, counts_as_success);
+
+        // etcd counts this failure a second time, as a failed `set`.
         if kind == RequestKind::Create && matches!(error, Error::NotADirectory { .. }) {
             self.count(RequestKind::Set, false);
         }
     }
 
-    /// Counts a write that failed in the store. Does nothing if the tree refused it, as after a failed
-    /// comparison.
+    /// Counts a write that the store could not process, for example because there is no leader or the disk is
+    /// full. Ordinary rejections, such as a failed comparison or a missing key, are not counted.
     pub(crate) fn count_failed_proposal(&self, error: &Error) {
         if error.code().is_none_or(|code| code == 300)
             && let Some(position) = REASONS.iter().position(|reason| *reason == reason_of(error))
@@ -84,7 +87,7 @@ impl Stats {
         REASONS.into_iter().zip(counts)
     }
 
-    /// Returns the name, the successes and the failures of each kind.
+    /// Returns `(name, number of successes, number of failures)` for each kind of request.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
         NAMES.iter().zip(&self.counts).map(|(name, [successes, failures])| {
             (*name, successes.load(Ordering::Relaxed), failures.load(Ordering::Relaxed))
