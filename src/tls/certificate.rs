@@ -1,4 +1,4 @@
-//! Fields of an X.509 certificate (RFC 5280, section 4.1), which rustls does not expose.
+//! Parses the fields of an X.509 certificate (RFC 5280, section 4.1) that rustls does not expose.
 //!
 //! ```text
 //!   certificate │ signed part │ algorithm │ signature │
@@ -9,44 +9,53 @@
 use super::pem::field;
 use crate::base::model::ids::Timestamp;
 
-/// Tags of the optional fields of the signed part.
+/// DER tags of a certificate's optional fields for the version and the extensions.
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
 
-/// Tags of the two forms of a time: `YYMMDDHHMMSSZ` and `YYYYMMDDHHMMSSZ`.
+/// DER tags of the two time formats, `YYMMDDHHMMSSZ` and `YYYYMMDDHHMMSSZ`.
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// Content of the object identifier of the subject's alternative names, 2.5.29.17.
+/// The object identifier of the extension `subjectAltName` (2.5.29.17), in DER without tag and length.
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 
-/// Tags of the alternative names that are hosts.
+/// DER tags of the two kinds of `subjectAltName` entries that identify a host.
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 
-/// A certificate of any version.
+/// Selected fields of an X.509 certificate. Unlike rustls, this parser accepts every X.509 version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Certificate<'a> {
-    /// Content of the issuer's name, in DER.
+    /// The issuer's distinguished name, in DER without the outer tag and length.
     pub(crate) issuer: &'a [u8],
-    /// Content of the subject's name, in DER.
+    /// The subject's distinguished name, in DER without the outer tag and length.
     pub(crate) subject: &'a [u8],
-    /// Start of the validity. Times before 1970 count as its start.
+    /// The start of the validity period (`notBefore`). A time before 1970 is clamped to the start of 1970.
     pub(crate) begin: Timestamp,
+    /// The end of the validity period (`notAfter`).
     pub(crate) end: Timestamp,
-    /// Whether the subject has a DNS name or an IP address.
+    /// True if `subjectAltName` contains a DNS name or an IP address.
     #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only members need a host"))]
     pub(crate) names_host: bool,
 }
 
 impl<'a> Certificate<'a> {
-    /// Returns `None` if `der` is no certificate.
+    /// Parses a DER-encoded certificate. Returns `None` if it is malformed.
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
-        let mut parts = fields(content(content(der)?)?).peekable();
+        let signed_part = content(content(der)?)?;
+        let mut parts = fields(signed_part).peekable();
         parts.next_if(|(tag, _)| *tag == VERSION);
-        let ((_, issuer), (_, validity), (_, subject)) = (parts.nth(2)?, parts.next()?, parts.next()?);
+        let _serial = parts.next()?;
+        let _algorithm = parts.next()?;
+        let (_, issuer) = parts.next()?;
+        let (_, validity) = parts.next()?;
+        let (_, subject) = parts.next()?;
+
         let mut times = fields(validity).map(|(tag, text)| time(tag, text));
-        let (begin, end) = (times.next()??, times.next()??);
+        let begin = times.next()??;
+        let end = times.next()??;
+
         let extensions = parts.find(|(tag, _)| *tag == EXTENSIONS).and_then(|(_, list)| content(list));
         let names = extensions.and_then(alternative_names).unwrap_or_default();
         let names_host = fields(names).any(|(tag, _)| tag == DNS_NAME || tag == IP_ADDRESS);
@@ -68,24 +77,27 @@ fn content(der: &[u8]) -> Option<&[u8]> {
     field(der).map(|(_, content, _)| content)
 }
 
-/// Returns the fields of the subject's alternative names.
+/// Finds `subjectAltName` among a certificate's extensions, and returns its DER-encoded entries.
 fn alternative_names(extensions: &[u8]) -> Option<&[u8]> {
-    // An extension has an identifier, perhaps a flag, and a value.
+    // An extension consists of an object identifier, an optional "critical" flag, and a value.
     let (_, extension) =
         fields(extensions).find(|(_, extension)| content(extension) == Some(ALTERNATIVE_NAMES))?;
     content(fields(extension).last()?.1)
 }
 
-/// Parses a time of the validity.
+/// Parses a certificate's `notBefore` or `notAfter` time. The DER tag `tag` selects the format.
 fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
     let digits = text.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
     let number = |digits: &[u8]| digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
+
     let (year, rest) = digits.split_at(digits.len().checked_sub(10)?);
     let year = match (tag, year.len()) {
+        // Two-digit years stand for 1950 to 2049.
         (UTC_TIME, 2) => 1950 + (number(year) + 50) % 100,
         (GENERALIZED_TIME, 4) => number(year),
         _ => return None,
     };
+
     let [month, day, hour, minute, second] = std::array::from_fn(|part| number(&rest[2 * part..][..2]));
     if !(1..=12).contains(&month) || day == 0 {
         return None;
@@ -93,6 +105,7 @@ fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
     if year < 1970 {
         return Some(Timestamp::default());
     }
+
     let days = days_before(year, month) + day - 1;
     Some(Timestamp::new((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000))
 }
@@ -120,12 +133,13 @@ mod tests {
     }
 
     proptest! {
-        /// The range has both forms of a time, and the years 2000 and 2100.
+        /// The ranges cover both DER time formats, and the special leap year rules for 2000 and 2100.
         #[test]
         fn dates_are_those_that_were_signed(begin in 0..5_000_000_000_u64, end in 0..250_000_000_000_u64) {
             let mut params = CertificateParams::default();
             let time = |seconds| (UNIX_EPOCH + Duration::from_secs(seconds)).into();
-            (params.not_before, params.not_after) = (time(begin), time(end));
+            params.not_before = time(begin);
+            params.not_after = time(end);
             let der = signed(&params);
             let certificate = Certificate::parse(&der).unwrap();
             prop_assert_eq!((certificate.begin.get(), certificate.end.get()), (begin * 1000, end * 1000));

@@ -1,4 +1,4 @@
-//! TLS for clients: trusted CAs, and the client certificate.
+//! The client side of TLS: which certificate authorities (CAs) to trust, and which certificate to present.
 
 use std::fmt;
 use std::io;
@@ -18,19 +18,21 @@ use super::{provider, server_name, system_cas, verifier};
 #[derive(Clone)]
 pub(crate) struct TlsClient(Arc<ClientConfig>);
 
-/// Certificates in the files of a [`TlsClient`].
+/// The certificates that were read from files when a [`TlsClient`] was created.
 #[derive(Default)]
 pub(crate) struct ClientCertificates {
     /// The client's certificate, then the intermediate ones.
     pub(crate) chain: Vec<CertificateDer<'static>>,
-    /// The trusted CAs. Empty if they are those of the system.
+    /// The certificates from the CA file. Empty if the client uses the system's CAs instead.
     pub(crate) trusted: Vec<CertificateDer<'static>>,
 }
 
 impl TlsClient {
-    /// Reads the settings. `ca_file` is a file with the trusted CAs. The default is those of the
-    /// system, which `SSL_CERT_FILE` and `SSL_CERT_DIR` can override. `client_certificate` has the files of a
-    /// certificate and its key.
+    /// Creates a client configuration from PEM files.
+    ///
+    /// `ca_file` contains the CAs to trust. With `None`, the client trusts the system's CAs, which
+    /// `SSL_CERT_FILE` and `SSL_CERT_DIR` can override. `client_certificate` contains the paths of the
+    /// client's certificate and of its private key.
     pub(crate) fn new(
         ca_file: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,
@@ -38,7 +40,7 @@ impl TlsClient {
         Self::with_certificates(ca_file, client_certificate).map(|(client, _)| client)
     }
 
-    /// The same as [`TlsClient::new`], and returns the certificates that were read.
+    /// Like [`TlsClient::new`], but also returns the certificates that were read from the files.
     pub(crate) fn with_certificates(
         ca_file: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,
@@ -51,6 +53,7 @@ impl TlsClient {
             }
             None => system_cas(),
         };
+
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let builder = match verifier::of_servers(trusted) {
@@ -58,13 +61,16 @@ impl TlsClient {
             // Without CAs, the client trusts no server.
             Err(_) => builder.with_root_certificates(RootCertStore::empty()),
         };
+
         let mut config = match client_certificate {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
-                let (chain, private_key) = (certificates(certificate)?, private_key(key)?);
+                let chain = certificates(certificate)?;
+                let private_key = private_key(key)?;
                 read.chain.clone_from(&chain);
                 match builder.clone().with_client_auth_cert(chain.clone(), private_key.clone_key()) {
-                    // etcd accepts certificates of version 1, which rustls cannot read.
+                    // etcd accepts X.509 version 1 certificates, but rustls cannot parse them. Present such a
+                    // certificate without checking that it matches the key.
                     Err(error) if verifier::is_old_version(&error) => {
                         let signer = any_supported_type(&private_key).map_err(io::Error::other)?;
                         let unchecked = SingleCertAndKey::from(CertifiedKey::new(chain, signer));
@@ -74,7 +80,9 @@ impl TlsClient {
                 }
             }
         };
-        // A resumed session skips the verifier, so a server's certificate would outlive its end.
+
+        // A resumed session skips certificate verification, so the client would keep accepting a server whose
+        // certificate has expired.
         config.resumption = Resumption::disabled();
         Ok((Self(Arc::new(config)), read))
     }

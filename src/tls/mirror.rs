@@ -1,4 +1,5 @@
-//! TLS of a mirror: its settings, and a blocking stream that needs no async runtime.
+//! TLS for a mirror (a store that follows a remote member): its settings, and a blocking stream that needs no
+//! async runtime.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -29,31 +30,33 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 /// ```
 #[derive(Clone)]
 pub struct ClientTls {
-    files: Arc<Files>,
+    files: Arc<ClientFiles>,
     last_valid: Arc<Mutex<TlsClient>>,
 }
 
-/// The paths are absolute, so that they stay valid if the program changes its working directory.
-struct Files {
-    /// `None` for the CAs of the system.
+/// The PEM files of a TLS client. The public constructors make the paths absolute, so that the files can
+/// still be reloaded after the process changes its working directory.
+struct ClientFiles {
+    /// The file with the trusted CAs. With `None`, the system's CAs are trusted.
     ca: Option<PathBuf>,
     /// The client's certificate and its key.
     own: Option<(PathBuf, PathBuf)>,
 }
 
 impl ClientTls {
-    /// Trusts the CAs in the PEM file `ca_file`, and no others. For those of the system, name its bundle, such as
-    /// `/etc/ssl/certs/ca-certificates.crt`.
+    /// Trusts only the CAs in the PEM file `ca_file`. To trust the system's CAs, pass the path of its bundle,
+    /// such as `/etc/ssl/certs/ca-certificates.crt`.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read, or has no certificate.
+    /// Fails if the file cannot be read, or contains no certificate.
     pub fn new(ca_file: impl AsRef<Path>) -> io::Result<Self> {
-        Self::from_files(Files { ca: Some(path::absolute(ca_file)?), own: None })
+        Self::from_files(ClientFiles { ca: Some(path::absolute(ca_file)?), own: None })
     }
 
-    /// The same as [`ClientTls::new`], with a certificate for servers that require one. With `--client-cert-auth`, its
-    /// common name is the mirror's user.
+    /// Like [`ClientTls::new`], but also presents a client certificate to servers that require one. If the
+    /// server runs with `--client-cert-auth`, the mirror is logged in as the user in the certificate's common
+    /// name.
     ///
     /// # Errors
     ///
@@ -64,42 +67,48 @@ impl ClientTls {
         ca_file: impl AsRef<Path>,
     ) -> io::Result<Self> {
         let own = Some((path::absolute(cert_file)?, path::absolute(key_file)?));
-        Self::from_files(Files { ca: Some(path::absolute(ca_file)?), own })
+        Self::from_files(ClientFiles { ca: Some(path::absolute(ca_file)?), own })
     }
 
-    /// Returns the settings for the flags of the program, which never changes its working directory.
+    /// Creates the settings from the command-line flags of `spinney`. The paths may stay relative, because
+    /// that program never changes its working directory.
     #[cfg(feature = "client")]
     pub(crate) fn of_program(ca: Option<PathBuf>, own: Option<(PathBuf, PathBuf)>) -> io::Result<Self> {
-        Self::from_files(Files { ca, own })
+        Self::from_files(ClientFiles { ca, own })
     }
 
-    fn from_files(files: Files) -> io::Result<Self> {
+    fn from_files(files: ClientFiles) -> io::Result<Self> {
         Ok(Self { last_valid: Arc::new(Mutex::new(files.read()?)), files: Arc::new(files) })
     }
 
-    /// Whether the mirror has a certificate of its own.
+    /// Returns true if a client certificate is configured.
     pub(crate) fn has_certificate(&self) -> bool {
         self.files.own.is_some()
     }
 
     /// Runs the handshake with the server called `host`, within the timeouts of `socket`.
     ///
-    /// With TLS 1.3, the first read reports that the server refuses the client's certificate.
+    /// With TLS 1.3, this call succeeds even if the server rejects the client's certificate. The rejection is
+    /// reported by the first read from the stream.
     pub(crate) fn connect(&self, host: &str, socket: TcpStream) -> io::Result<TlsStream> {
+        // Pick up renewed certificates. If the files are invalid, keep using the last valid configuration.
         if let Ok(renewed) = self.files.read() {
             *self.last_valid.lock() = renewed;
         }
+
         let session = self.last_valid.lock().session(host)?;
-        let shared = Shared { socket, session, records: Mutex::default(), files: Arc::clone(&self.files) };
+        let shared =
+            TlsStreamInner { socket, session, records: Mutex::default(), files: Arc::clone(&self.files) };
         shared.handshake().map_err(|error| self.files.explain(error))?;
         Ok(TlsStream(Arc::new(shared)))
     }
 }
 
-/// A panic leaves no half-made change: a configuration is replaced as a whole.
+/// A panic cannot leave the configuration half updated, because it is always replaced as a whole.
 impl UnwindSafe for ClientTls {}
 
-/// As above.
+/// A shared reference never sees a half updated configuration after a panic, because it is replaced as a
+/// whole.
 impl RefUnwindSafe for ClientTls {}
 
 impl fmt::Debug for ClientTls {
@@ -108,7 +117,7 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-impl Files {
+impl ClientFiles {
     fn read(&self) -> io::Result<TlsClient> {
         TlsClient::new(
             self.ca.as_deref(),
@@ -116,7 +125,8 @@ impl Files {
         )
     }
 
-    /// Adds the cause and the way out to an error of TLS. Errors of the socket stay as they are.
+    /// Replaces a TLS error with a message that explains the cause and, where possible, how to fix it. Other
+    /// I/O errors are returned unchanged.
     fn explain(&self, error: io::Error) -> io::Error {
         use AlertDescription::{BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown};
         use AlertDescription::{DecryptError, UnknownCA, UnsupportedCertificate};
@@ -163,31 +173,33 @@ impl Files {
 
 /// Encrypted connection to a member. Clones share it: one thread may read while others write.
 ///
-/// A read may time out or be interrupted, and be repeated. After a failed write, the connection is of no use.
+/// A read that timed out or was interrupted can be retried. After a failed write, the connection is unusable.
 #[derive(Clone)]
-pub(crate) struct TlsStream(Arc<Shared>);
+pub(crate) struct TlsStream(Arc<TlsStreamInner>);
 
-struct Shared {
+struct TlsStreamInner {
     socket: TcpStream,
     session: TlsSession,
-    /// Buffer of the writer. Its lock keeps records in the order in which they were encrypted.
+    /// The buffer for outgoing TLS records. A writer holds this lock while it encrypts and sends, so that
+    /// records reach the socket in the order in which they were encrypted.
     records: Mutex<Vec<u8>>,
-    files: Arc<Files>,
+    files: Arc<ClientFiles>,
 }
 
 impl TlsStream {
-    /// Returns the socket, for timeouts and for a shutdown.
+    /// Returns the underlying socket, so that the caller can set timeouts or shut it down.
     pub(crate) fn socket(&self) -> &TcpStream {
         &self.0.socket
     }
 }
 
-impl Shared {
+impl TlsStreamInner {
     fn handshake(&self) -> io::Result<()> {
         self.send(&[])?;
         while self.session.is_handshaking() {
             let received = self.session.receive(&self.socket);
-            // After an error, this sends the alert that tells the server why.
+            // Send even if receiving has failed, so that the server gets the TLS alert that explains the
+            // failure.
             let sent = self.send(&[]);
             match received {
                 Ok(0) => {
@@ -201,7 +213,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Sends the records that are due, and then `bytes`.
+    /// Sends any pending TLS records, such as handshake messages or alerts, followed by the encrypted
+    /// `bytes`.
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
         let mut records = self.records.lock();
         records.clear();

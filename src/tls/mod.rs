@@ -1,5 +1,22 @@
-//! TLS for the server and the client of the HTTP API, for members and for mirrors: rustls, with certificates and keys
-//! from PEM files.
+//! TLS for all of Spinney's connections, based on rustls, with certificates and keys from PEM files.
+//!
+//! Each kind of connection has its own configuration. Start reading at the one that interests you:
+//!
+//! | connection | file |
+//! | --- | --- |
+//! | between members (*peers*) | `peers.rs`, with `peer_verifier.rs` and `peer_certificate.rs` |
+//! | from a client to a server | `client.rs`, on which the next two build |
+//! | from a mirror to a member | `mirror.rs` |
+//! | from the proxy to a member | `member_tls.rs` |
+//! | accepted by the HTTP server | `src/http/transport/tls.rs` |
+//!
+//! They share these parts:
+//!
+//! - `pem.rs` reads the files, and `renewal.rs` reloads them after they have been replaced.
+//! - `verifier.rs` checks a certificate against the trusted certificate authorities (CAs).
+//! - `certificate.rs` and `subject.rs` parse a certificate's dates and names. `validity.rs` uses them to warn
+//!   before a certificate expires.
+//! - `session.rs` runs TLS over a blocking socket that a reading and a writing thread share.
 
 #[cfg(feature = "tls")]
 pub(crate) mod certificate;
@@ -36,13 +53,15 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Returns the name that the certificate of the server at `host` must have.
+/// Converts `host` to the name against which the server's certificate is verified. Brackets around an IPv6
+/// address are removed.
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect-tls"))]
 fn server_name(host: &str) -> std::io::Result<rustls::pki_types::ServerName<'static>> {
     host.trim_start_matches('[').trim_end_matches(']').to_owned().try_into().map_err(std::io::Error::other)
 }
 
-/// Returns the CAs that the system trusts. Only the program reads them.
+/// Returns the CAs that the operating system trusts. Only the command-line program needs them, so the list is
+/// empty without the feature `client`.
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect-tls"))]
 fn system_cas() -> Vec<rustls::pki_types::CertificateDer<'static>> {
     #[cfg(feature = "client")]

@@ -13,11 +13,14 @@ use rustls::{
 use super::certificate::Certificate;
 use super::verifier::forward_signature_checks;
 
-/// Verifier of a member that opens a connection.
+/// Verifies the certificate of an incoming connection, which must belong to another member.
 ///
-/// One CA often signs the certificates of members and clients. So a member needs one that is valid for clients and
-/// for servers, and names a host. Each member that accepts connections has such a certificate. The host is not compared
-/// with the source of the connection, which differs behind NAT and on machines with several addresses.
+/// One CA often signs the certificates of both members and ordinary clients. To keep such clients out, the
+/// certificate must be valid for server as well as client authentication, and must name a host. Every member
+/// that accepts connections already has such a certificate.
+///
+/// The host is not compared with the connection's source address, because the two differ behind NAT and on
+/// machines with several addresses.
 #[derive(Debug)]
 pub(super) struct MemberVerifier {
     pub(super) as_client: Arc<dyn ClientCertVerifier>,
@@ -25,15 +28,18 @@ pub(super) struct MemberVerifier {
 }
 
 impl MemberVerifier {
-    /// Returns the reason why members refuse this member's own chain, if its purposes or names are the cause.
-    pub(super) fn why_unfit(&self, chain: &[CertificateDer<'_>]) -> Option<&'static str> {
+    /// Checks this member's own certificate chain in the way that other members will. Returns the reason if
+    /// they would reject it for its extended key usage or for naming no host. Other errors yield `None`.
+    pub(super) fn why_rejected(&self, chain: &[CertificateDer<'_>]) -> Option<&'static str> {
         let (own, intermediates) = chain.split_first()?;
-        why_no_member(&self.verify_client_cert(own, intermediates, UnixTime::now()).err()?)
+        let error = self.verify_client_cert(own, intermediates, UnixTime::now()).err()?;
+        why_unsuitable_for_member(&error)
     }
 }
 
-/// Returns the reason if `error` says that a certificate is none of a member.
-pub(super) fn why_no_member(error: &Error) -> Option<&'static str> {
+/// Returns an explanation if `error` means that a certificate is unsuitable for a member, because it lacks an
+/// extended key usage or names no host. Returns `None` for all other errors.
+pub(super) fn why_unsuitable_for_member(error: &Error) -> Option<&'static str> {
     match error {
         Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
@@ -59,7 +65,9 @@ impl ClientCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.as_client.verify_client_cert(end_entity, intermediates, now)?;
-        // rustls compares the name last, after the purposes of the whole chain.
+
+        // Check that the certificate is also valid for a server, using a dummy host. A name mismatch can be
+        // ignored, because rustls compares the name last, after checking the key usages of the whole chain.
         let any_host = ServerName::from(std::net::Ipv4Addr::UNSPECIFIED);
         match self.as_server.verify_server_cert(end_entity, intermediates, &any_host, &[], now) {
             Ok(_)
@@ -68,6 +76,7 @@ impl ClientCertVerifier for MemberVerifier {
             )) => {}
             Err(error) => return Err(error),
         }
+
         if !Certificate::parse(end_entity).is_some_and(|certificate| certificate.names_host) {
             return Err(CertificateError::NotValidForName.into());
         }
@@ -77,7 +86,8 @@ impl ClientCertVerifier for MemberVerifier {
     forward_signature_checks!(as_client);
 }
 
-/// Verifier that accepts the key of any server. It checks that the server has the private part.
+/// A verifier that accepts any raw public key, for members that use TLS without certificates. It only checks
+/// that the server owns the matching private key, so it does not establish who the server is.
 #[derive(Debug)]
 pub(super) struct AnyKey(pub(super) Arc<CryptoProvider>);
 

@@ -1,4 +1,5 @@
-//! TLS between members: the configuration of a member.
+//! The TLS configuration for connections between members. Each member both opens and accepts connections, so
+//! it needs a client and a server configuration.
 
 use std::fmt;
 use std::io;
@@ -18,7 +19,7 @@ use rustls::{
     AlertDescription, ClientConfig, ClientConnection, Error, PeerIncompatible, ServerConfig, ServerConnection,
 };
 
-use super::peer_verifier::{AnyKey, MemberVerifier, why_no_member};
+use super::peer_verifier::{AnyKey, MemberVerifier, why_unsuitable_for_member};
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
 use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use super::session::TlsSession;
@@ -27,37 +28,41 @@ use super::{provider, server_name, system_cas, verifier};
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{Problem, ProblemKind};
 
-/// PKCS#8 encoding of an Ed25519 key, without its last field, the 32 bytes of the key.
+/// The fixed start of an Ed25519 private key in PKCS#8. Appending the 32 bytes of a key completes the
+/// encoding.
 const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// Reason for members of which one has files, and the other one does not.
+/// The error message for a handshake between a member that uses certificate files and one that uses TLS
+/// without them.
 const ONE_CERTIFICATE: &str = "only one of the members has a certificate";
 
 /// TLS settings for the connections between members, for [`Builder::peer_tls`](crate::Builder::peer_tls).
 ///
-/// All members need TLS, or none. After the files are replaced, new connections use the new ones.
+/// Either all members use TLS, or none does. If the certificate files are replaced, new connections use the
+/// new certificates.
 #[derive(Clone)]
-pub struct PeerTls(Arc<Shared>);
+pub struct PeerTls(Arc<PeerTlsInner>);
 
-struct Shared {
-    /// Path of the certificate. `None` without files.
+struct PeerTlsInner {
+    /// The path of this member's certificate. `None` if the member uses a generated key instead of files.
     certificate: Option<PathBuf>,
-    configs: Renewable<Configs>,
-    /// Whether a member has to show a certificate, whichever member opens the connection.
+    configs: Renewable<PeerConfigs>,
+    /// True if both ends of every connection must present a certificate (mutual TLS).
     authenticates: bool,
-    report: Mutex<Option<Report>>,
+    report: Mutex<Option<ReportCallback>>,
 }
 
-type Report = Arc<dyn Fn(&str) + Send + Sync>;
+type ReportCallback = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Configurations of a member for the connections that it opens and accepts.
 #[derive(Clone)]
-struct Configs {
+struct PeerConfigs {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     validity: Validity,
-    /// Reason why other members refuse this member's certificate.
-    why_unfit: Option<&'static str>,
+    /// Why other members will reject this member's certificate, if its key usage or host names are
+    /// unsuitable.
+    why_rejected: Option<&'static str>,
 }
 
 impl PeerTls {
@@ -65,9 +70,10 @@ impl PeerTls {
     /// signed the certificates of all members. Each certificate must be valid for the host in the member's
     /// address, and for clients as well as servers.
     ///
-    /// A connection without such a certificate is refused. So members need no [`secret`], and may listen
-    /// beyond loopback. A certificate lets a server join for the hosts that it names. If the CA also signs such
-    /// certificates for machines that must not become members, set a secret as well.
+    /// A connection without such a certificate is refused. Members therefore need no [`secret`], even if they
+    /// listen on addresses other than loopback. Any server with such a certificate can join the cluster under
+    /// the hosts that the certificate names. If the CA also signs such certificates for machines that must
+    /// not become members, set a secret as well.
     ///
     /// [`secret`]: crate::Builder::secret
     ///
@@ -89,20 +95,20 @@ impl PeerTls {
         Self::from_files(cert_file.as_ref(), key_file.as_ref(), Some(ca_file.as_ref()))
     }
 
-    /// The same as [`PeerTls::new`] with the CAs that the system trusts. Members that open a
-    /// connection show no certificate.
+    /// Like [`PeerTls::new`], but trusts the system's CAs. Only the member that accepts a connection presents
+    /// a certificate, so TLS does not authenticate the member that opens it.
     #[cfg(feature = "cli")]
     pub(crate) fn with_system_cas(cert_file: &Path, key_file: &Path) -> io::Result<Self> {
         Self::from_files(cert_file, key_file, None)
     }
 
-    /// Encrypts connections with a new key, without files. Members do not authenticate each other, unless
-    /// they also have a [`secret`](crate::Builder::secret). With a secret, a third party can neither read nor
-    /// change their messages.
+    /// Encrypts connections with a freshly generated key, so that no certificate files are needed. Members do
+    /// not authenticate each other, unless they also share a [`secret`](crate::Builder::secret). With a
+    /// secret, a third party can neither read nor change their messages.
     ///
     /// # Errors
     ///
-    /// When the system gives no random numbers.
+    /// Fails if the operating system cannot provide random numbers.
     ///
     /// ```no_run
     /// # use spinney::{PeerTls, Store};
@@ -115,43 +121,51 @@ impl PeerTls {
         key[..16].copy_from_slice(&ED25519_PREFIX);
         getrandom::fill(&mut key[16..])?;
         let key = any_eddsa_type(&PrivatePkcs8KeyDer::from(key.to_vec())).map_err(io::Error::other)?;
+
+        // The server presents its raw public key instead of a certificate, and the client accepts any key.
         let public = key.public_key().ok_or_else(|| io::Error::other("the new key has no public part"))?;
         let public = CertificateDer::from(public.to_vec());
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(CertifiedKey::new(vec![public], key)));
         let server = server_builder()?.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
         let client =
             client_builder()?.dangerous().with_custom_certificate_verifier(Arc::new(AnyKey(provider())));
-        let configs = Configs::new(client.with_no_client_auth(), server);
+        let configs = PeerConfigs::new(client.with_no_client_auth(), server);
+
+        // There are no files that could change, so any constant serves as their digest.
         let digest = blake3::hash(&[]);
         Self::build(None, false, move || Ok((digest, configs.clone())))
     }
 
     fn from_files(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Self> {
-        // The paths stay valid if the program changes its working directory.
+        // Make the paths absolute, so that reloading still works after the process changes its working
+        // directory.
         let certificate = std::path::absolute(certificate)?;
         let key = std::path::absolute(key)?;
         let ca_file = ca_file.map(std::path::absolute).transpose()?;
-        let (path, authenticates) = (certificate.clone(), ca_file.is_some());
+
+        let path = certificate.clone();
+        let authenticates = ca_file.is_some();
         Self::build(Some(path), authenticates, move || read(&certificate, &key, ca_file.as_deref()))
     }
 
     fn build(
         certificate: Option<PathBuf>,
         authenticates: bool,
-        read: impl Fn() -> io::Result<(blake3::Hash, Configs)> + Send + Sync + 'static,
+        read: impl Fn() -> io::Result<(blake3::Hash, PeerConfigs)> + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let configs = Renewable::new(read)?;
-        Ok(Self(Arc::new(Shared { certificate, configs, authenticates, report: Mutex::default() })))
+        Ok(Self(Arc::new(PeerTlsInner { certificate, configs, authenticates, report: Mutex::default() })))
     }
 
-    /// Sets a callback for messages: renewed files are in use or invalid. Default: no reports.
+    /// Sets a callback that receives a message when replaced certificate files are loaded, or turn out to be
+    /// invalid. By default, there is no callback.
     #[must_use]
     pub fn on_report(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         *self.0.report.lock() = Some(Arc::new(report));
         self
     }
 
-    /// Whether each connection needs valid certificates of both members.
+    /// Returns true if both ends of every connection must present a valid certificate (mutual TLS).
     pub(crate) fn authenticates(&self) -> bool {
         self.0.authenticates
     }
@@ -173,21 +187,24 @@ impl PeerTls {
     /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
     pub(crate) fn certificate_problem(&self) -> Option<Problem> {
         let file = shown(self.0.certificate.as_ref()?);
-        // Members connect seldom, so the file may have been replaced since the last connection.
-        let Configs { validity, why_unfit, .. } = self.configs(REPORT_INTERVAL);
-        let unfit = why_unfit.map(|why| format!("other members refuse the certificate in {file}: {why}"));
-        let unfit = unfit.map(|text| Problem::new(ProblemKind::CertificateRefused, text).about(file));
-        unfit.or_else(|| validity.problem())
+        // Members rarely open new connections, so check here too whether the files have been replaced.
+        let PeerConfigs { validity, why_rejected, .. } = self.configs(REPORT_INTERVAL);
+        if let Some(why) = why_rejected {
+            let text = format!("other members refuse the certificate in {file}: {why}");
+            return Some(Problem::new(ProblemKind::CertificateRefused, text).about(file));
+        }
+        validity.problem()
     }
 
-    /// Returns the files of this member's certificate and of the CAs, with the times when they expire.
+    /// Returns the paths of this member's certificate file and CA file, each with its earliest expiry time.
     pub(crate) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
         self.0.configs.current().validity.ends()
     }
 
-    /// Returns the current configurations. Checks the files if the last check was `interval` ago.
-    fn configs(&self, interval: Duration) -> Configs {
-        let Shared { certificate, configs, .. } = &*self.0;
+    /// Returns the current configurations. Reloads the certificate files first if they were last checked at
+    /// least `interval` ago.
+    fn configs(&self, interval: Duration) -> PeerConfigs {
+        let PeerTlsInner { certificate, configs, .. } = &*self.0;
         if let Some(certificate) = certificate
             && configs.is_check_due(interval)
             && let Some(message) = configs.check(certificate)
@@ -207,10 +224,11 @@ impl PeerTls {
     }
 }
 
-/// A panic leaves no half-made change: a configuration is replaced as a whole.
+/// A panic cannot leave the configuration half updated, because it is always replaced as a whole.
 impl UnwindSafe for PeerTls {}
 
-/// As above.
+/// A shared reference never sees a half updated configuration after a panic, because it is replaced as a
+/// whole.
 impl RefUnwindSafe for PeerTls {}
 
 impl fmt::Debug for PeerTls {
@@ -219,23 +237,27 @@ impl fmt::Debug for PeerTls {
     }
 }
 
-impl Configs {
+impl PeerConfigs {
     fn new(mut client: ClientConfig, mut server: ServerConfig) -> Self {
-        // Members connect seldom, and each connection should check the certificates of that moment.
+        // Disable session resumption, so that every connection verifies the current certificates. That costs
+        // little, because members rarely reconnect.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
         Self {
             client: Arc::new(client),
             server: Arc::new(server),
             validity: Validity::default(),
-            why_unfit: None,
+            why_rejected: None,
         }
     }
 }
 
-/// Reads the files of a member. Returns their digest and the configurations.
-fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(blake3::Hash, Configs)> {
+/// Reads a member's certificate, private key and CAs. Returns a hash of them, which is used to detect
+/// changes, and the rustls configurations.
+fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(blake3::Hash, PeerConfigs)> {
     let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
+
+    // `servers` verifies the other end of outgoing connections, and `members` the other end of incoming ones.
     let (servers, members) = match ca_file {
         Some(path) => {
             let as_client = verifier::of_clients(trusted.clone()).map_err(|error| unusable(path, error))?;
@@ -247,12 +269,18 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(b
             (verifier::of_servers(system_cas()).map_err(none)?, None)
         }
     };
-    let (chain, private) = (certificates(certificate)?, private_key(key)?);
+
+    let chain = certificates(certificate)?;
+    let private = private_key(key)?;
     let mut digest = blake3::Hasher::new();
-    trusted.iter().chain(&chain).for_each(|certificate| _ = digest.update(certificate));
+    for certificate in trusted.iter().chain(&chain) {
+        digest.update(certificate);
+    }
     digest.update(private.secret_der());
+
     let validity = Validity::new(Some((certificate, &chain)), ca_file.map(|path| (path, &trusted[..])));
-    let why_unfit = members.as_ref().and_then(|members| members.why_unfit(&chain));
+    let why_rejected = members.as_ref().and_then(|members| members.why_rejected(&chain));
+
     let server = match members {
         Some(members) => server_builder()?.with_client_cert_verifier(members),
         None => server_builder()?.with_no_client_auth(),
@@ -261,7 +289,7 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(b
     let server = server.with_single_cert(chain.clone(), private.clone_key()).map_err(wrong)?;
     let client = client_builder()?.dangerous().with_custom_certificate_verifier(servers);
     let client = client.with_client_auth_cert(chain, private).map_err(wrong)?;
-    Ok((digest.finalize(), Configs { validity, why_unfit, ..Configs::new(client, server) }))
+    Ok((digest.finalize(), PeerConfigs { validity, why_rejected, ..PeerConfigs::new(client, server) }))
 }
 
 fn client_builder() -> io::Result<ConfigBuilder<ClientConfig>> {
@@ -278,18 +306,21 @@ fn server_builder() -> io::Result<ConfigBuilder<ServerConfig>> {
 
 type ConfigBuilder<Side> = rustls::ConfigBuilder<Side, rustls::WantsVerifier>;
 
-/// Returns the reason why TLS has failed, if `error` has one.
+/// Explains to an operator why a TLS connection with another member has failed. Returns `None` if `error` is
+/// not a TLS error.
 pub(crate) fn failure(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
         Error::InvalidCertificate(_) => {
-            let why = why_no_member(error).map_or_else(|| verifier::explain(error), str::to_owned);
+            let why =
+                why_unsuitable_for_member(error).map_or_else(|| verifier::explain(error), str::to_owned);
             format!("the member's certificate is not valid here: {why}")
         }
         Error::NoCertificatesPresented => "the member has shown no certificate".to_owned(),
         Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => "the member requires a certificate".to_owned(),
-            // Members support the same versions and ciphers, but not the same kinds of certificates.
+            // All members support the same TLS versions and ciphers. So this alert means that one member uses
+            // a certificate, and the other a raw public key.
             AlertDescription::HandshakeFailure => ONE_CERTIFICATE.to_owned(),
             AlertDescription::UnknownCA
             | AlertDescription::BadCertificate

@@ -3,8 +3,9 @@
 //! ```text
 //!   file ─► text (UTF-8 or UTF-16) ─► sections: -----BEGIN LABEL----- base64 -----END LABEL----- ─► DER
 //! ```
-//! Editors, environment variables and YAML change files: line ends are lost, and byte order marks and blanks
-//! are added. Unlike the parser of rustls, this one accepts all of these, and says how to convert other formats.
+//! PEM text is often mangled by editors, environment variables and YAML: line breaks get lost, and byte order
+//! marks or spaces are added. Unlike the parser of rustls, this one tolerates all of that. For a file in
+//! another format, its error explains how to convert the file.
 //!
 //! Invariant: no error message quotes the content of a file, since that may be a private key.
 
@@ -48,6 +49,7 @@ pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
             let why = format!("its private key is encrypted; {convert} writes it without its password");
             return Err(unusable(path, why));
         }
+
         let key: PrivateKeyDer<'static> = match section.label.as_str() {
             "PRIVATE KEY" => PrivatePkcs8KeyDer::from(section.der(path)?).into(),
             "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(section.der(path)?).into(),
@@ -68,12 +70,13 @@ pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
     Err(unusable(path, "it holds no private key"))
 }
 
-/// Converts the error of a certificate and its key. The kind is `InvalidInput` if both are valid, but do not
-/// match.
+/// Converts an error that rustls returned for a certificate and its private key into an error that names the
+/// file at fault. The kind is `InvalidInput` if both files are valid, but do not belong together.
 pub(crate) fn mismatched(certificate: &Path, key: &Path, error: Error) -> io::Error {
     match error {
         Error::InconsistentKeys(_) => {
-            let (certificate, key) = (shown(certificate), shown(key));
+            let certificate = shown(certificate);
+            let key = shown(key);
             let why = format!("cannot use {key}: it is not the key of the certificate in {certificate}");
             io::Error::new(io::ErrorKind::InvalidInput, why)
         }
@@ -86,7 +89,8 @@ pub(crate) fn unusable(path: &Path, why: impl fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("cannot use {}: {why}", shown(path)))
 }
 
-/// Returns `path` for a message. If a user gives the text of a key in place of a path, the message omits it.
+/// Formats `path` for a message. If it looks like the content of a PEM file that was passed by mistake,
+/// returns a placeholder instead, so that a private key cannot leak into logs.
 pub(crate) fn shown(path: &Path) -> String {
     let text = path.to_string_lossy();
     if text.contains("-----") || text.contains('\n') || text.len() > 1000 {
@@ -95,7 +99,7 @@ pub(crate) fn shown(path: &Path) -> String {
     text.into_owned()
 }
 
-/// A section of a PEM file.
+/// The part of a PEM file from `-----BEGIN LABEL-----` to `-----END LABEL-----`.
 struct Section {
     label: String,
     body: String,
@@ -106,9 +110,10 @@ impl Section {
         self.label == "ENCRYPTED PRIVATE KEY" || self.body.contains("Proc-Type: 4,ENCRYPTED")
     }
 
-    /// Decodes the body.
+    /// Decodes the section's Base64 body to DER. `path` is only used in the error message.
     fn der(&self, path: &Path) -> io::Result<Vec<u8>> {
-        // Environment variables and JSON strings may have `\n` as two characters.
+        // Text from an environment variable or a JSON string may contain line breaks as a literal backslash
+        // and `n`.
         let body = self.body.replace("\\r", "").replace("\\n", "");
         let digits: String = body.chars().filter(|digit| !digit.is_whitespace()).collect();
         let damaged = |_| unusable(path, format_args!("its {} is damaged", self.label.to_lowercase()));
@@ -116,7 +121,8 @@ impl Section {
     }
 }
 
-/// Reads the sections of a file. `command` is the openssl command that the message for a DER file recommends.
+/// Reads the sections of a PEM file. If the file turns out to be DER, the error suggests converting it with
+/// the openssl subcommand `command`.
 fn sections(path: &Path, command: &str) -> io::Result<Vec<Section>> {
     let text = read(path, command)?;
     let mut sections = Vec::new();
@@ -132,14 +138,18 @@ fn sections(path: &Path, command: &str) -> io::Result<Vec<Section>> {
     Ok(sections)
 }
 
-/// Reads the text of a file.
+/// Reads a file as UTF-8 or UTF-16 text. If it is DER or PKCS#12, the error explains how to convert it to
+/// PEM.
 fn read(path: &Path, command: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
     let outcome = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     outcome.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", shown(path))))?;
+
     match bytes.as_slice() {
-        // The file is DER: a sequence with a length of more than one byte.
+        // These bytes start an ASN.1 sequence with a multi-byte length, so the file is binary DER instead of
+        // PEM.
         [0x30, 0x80..=0xff, ..] => {
+            // A PKCS#12 file starts with its version, the integer 3.
             let is_pkcs12 =
                 bytes.get(2..12).is_some_and(|start| start.windows(3).any(|field| field == [2, 1, 3]));
             let (form, convert) = if is_pkcs12 {
@@ -162,10 +172,10 @@ pub(super) fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> String {
     String::from_utf16_lossy(&units)
 }
 
-/// Returns the reason why rustls supports no private key like this one.
+/// Explains why rustls cannot use the private key `der`, and lists the kinds of keys that it supports.
 fn unsupported(der: &[u8]) -> String {
     const USABLE: &str = "RSA of 2048 to 4096 bits, ECDSA of P-256 or P-384, and Ed25519 can be used";
-    /// The DER of the curve's object identifier.
+    /// The DER-encoded object identifier of the elliptic curve P-521.
     const P521: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
     let what = if der.windows(P521.len()).any(|part| part == P521) {
         "is of the curve P-521".to_owned()
@@ -177,29 +187,36 @@ fn unsupported(der: &[u8]) -> String {
     format!("its private key {what}; {USABLE}")
 }
 
-/// Returns the size of an RSA key in PKCS#1 or PKCS#8.
+/// Returns the size in bits of an RSA private key in PKCS#1 or PKCS#8, or `None` if `der` is not such a key.
 fn rsa_bits(der: &[u8]) -> Option<usize> {
     const INTEGER: u8 = 0x02;
     const OCTETS: u8 = 0x04;
     /// Returns the fields of a key after its version.
     fn after_version(der: &[u8]) -> Option<&[u8]> {
-        Some(field(field(der)?.1)?.2)
+        let (_, sequence, _) = field(der)?;
+        let (_, _version, rest) = field(sequence)?;
+        Some(rest)
     }
     let mut key = after_version(der)?;
-    // PKCS#8 has the algorithm, and then the key in PKCS#1.
-    if let (OCTETS, inner, _) = field(field(key)?.2)? {
+
+    // In PKCS#8, the algorithm comes next, followed by an octet string that wraps the PKCS#1 key.
+    let (_, _, after_algorithm) = field(key)?;
+    if let (OCTETS, inner, _) = field(after_algorithm)? {
         key = after_version(inner)?;
     }
+
     let (INTEGER, modulus, _) = field(key)? else { return None };
     let first = modulus.iter().position(|&byte| byte != 0)?;
     Some((modulus.len() - first) * 8 - modulus[first].leading_zeros() as usize)
 }
 
-/// Splits `der` after its first field. Returns the tag, the content and the rest.
+/// Parses the first tag-length-value field in `der`. Returns its tag, its content and the bytes after it, or
+/// `None` if the field is truncated.
 pub(super) fn field(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[tag, length], rest) = der.split_first_chunk()?;
     let (length, rest) = match length {
         0..0x80 => (usize::from(length), rest),
+        // In the long form, the low seven bits give the number of bytes that encode the length.
         _ => {
             let (digits, rest) = rest.split_at_checked(usize::from(length & 0x7f))?;
             (digits.iter().fold(0, |length: usize, &digit| length << 8 | usize::from(digit)), rest)

@@ -1,4 +1,5 @@
-//! Configuration from certificate files. It is read again when the files have changed.
+//! Reloads a TLS configuration when its certificate files change, so that renewing a certificate needs no
+//! restart.
 
 use std::io;
 use std::time::Duration;
@@ -6,37 +7,39 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Minimum interval between a check of the files and one for a new connection.
+/// A new connection causes the certificate files to be reread, unless they were checked within this interval.
 pub(crate) const CONNECTION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Minimum interval between a check of the files and one for a report about the certificate in use.
+/// A status report causes the certificate files to be reread, unless they were checked within this interval.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Function that reads the files. Returns their digest and the configuration.
-type Read<C> = dyn Fn() -> io::Result<(blake3::Hash, C)> + Send + Sync;
+/// A function that reads the certificate files. It returns a hash of their content, which is used to detect
+/// changes, and the configuration built from them.
+type ReadFiles<C> = dyn Fn() -> io::Result<(blake3::Hash, C)> + Send + Sync;
 
-/// Configuration in use, and the function that reads its files.
+/// A TLS configuration that can be reloaded from its certificate files.
 pub(crate) struct Renewable<C> {
-    read: Box<Read<C>>,
-    current: Mutex<Current<C>>,
+    read: Box<ReadFiles<C>>,
+    current: Mutex<LoadedConfig<C>>,
 }
 
-struct Current<C> {
+struct LoadedConfig<C> {
     config: C,
     digest: blake3::Hash,
     checked: Instant,
-    /// Whether the last [`check`](Renewable::check) has found invalid files.
+    /// True if the last [`check`](Renewable::check) found invalid files, so that the error is not reported
+    /// again.
     #[cfg(feature = "cluster")]
     has_failed: bool,
 }
 
 impl<C: Clone> Renewable<C> {
-    /// Reads the files for the first time.
+    /// Loads the initial configuration by calling `read`, and keeps `read` for later reloads.
     pub(crate) fn new(
         read: impl Fn() -> io::Result<(blake3::Hash, C)> + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let (digest, config) = read()?;
-        let current = Mutex::new(Current {
+        let current = Mutex::new(LoadedConfig {
             config,
             digest,
             checked: Instant::now(),
@@ -51,8 +54,9 @@ impl<C: Clone> Renewable<C> {
         self.current.lock().config.clone()
     }
 
-    /// Whether the files should be checked by [`renew`](Self::renew), because the last check was `interval` ago.
-    /// Then this call counts as a check.
+    /// Returns true if the files were last checked at least `interval` ago. The caller should then call
+    /// [`renew`](Self::renew). Returning true restarts the interval, so that only one caller rereads the
+    /// files.
     pub(crate) fn is_check_due(&self, interval: Duration) -> bool {
         let mut current = self.current.lock();
         let is_due = current.checked.elapsed() >= interval;
@@ -62,20 +66,22 @@ impl<C: Clone> Renewable<C> {
         is_due
     }
 
-    /// Reads the files, and uses them if they have changed. Returns whether they have. After an error, the previous
-    /// configuration stays in use.
+    /// Rereads the certificate files. If they have changed, switches to the new configuration and returns
+    /// true. After an error, the previous configuration stays in use.
     pub(crate) fn renew(&self) -> io::Result<bool> {
         let (digest, config) = (self.read)()?;
         let mut current = self.current.lock();
         let has_changed = current.digest != digest;
         if has_changed {
-            (current.digest, current.config) = (digest, config);
+            current.digest = digest;
+            current.config = config;
         }
         Ok(has_changed)
     }
 
-    /// Renews a configuration for connections to members. Returns a message if the files have changed, or have
-    /// become invalid. `file` is the one that the message names.
+    /// Reloads the certificate files that are used for connections to members. Returns a message for the log
+    /// if they have changed, or have just become invalid. The message about a change mentions the path
+    /// `file`.
     #[cfg(feature = "cluster")]
     pub(crate) fn check(&self, file: &std::path::Path) -> Option<String> {
         let renewed = self.renew();

@@ -4,9 +4,9 @@
 //!   frames ──► seal ──► TLS records ──► socket      the thread that has the connection's writer
 //!   frames ◄── read ◄── TLS records ◄── socket      the reader thread
 //! ```
-//! rustls has one state for both directions, so both threads lock it. Neither holds the lock while it waits
-//! for the socket: the reader first waits until the socket has bytes, and the writer sends after it has
-//! encrypted.
+//! rustls keeps a single state for both directions, so both threads must lock it. Neither holds the lock
+//! while it blocks on the socket: the reader locks only after bytes have arrived, and the writer unlocks
+//! before it sends.
 
 use std::io;
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ pub(crate) struct TlsSession(Mutex<Connection>);
 
 impl TlsSession {
     pub(super) fn new(mut connection: Connection) -> Self {
-        // The caller limits what is encrypted at once.
+        // rustls needs no buffer limit, because callers already limit how much they encrypt at once.
         connection.set_buffer_limit(None);
         Self(Mutex::new(connection))
     }
@@ -37,7 +37,9 @@ impl TlsSession {
         self.0.lock().peer_certificates()?.first().cloned().map(PeerCertificate)
     }
 
-    /// Returns a value that only the two ends of this connection can compute.
+    /// Returns a channel binding: a value that only the two ends of this TLS connection can compute. Members
+    /// include it when they prove that they know the cluster secret, so that the proof is useless on any
+    /// other connection.
     #[cfg(all(feature = "cluster", feature = "tls"))]
     pub(crate) fn binding(&self) -> io::Result<[u8; 32]> {
         self.0
@@ -46,11 +48,11 @@ impl TlsSession {
             .map_err(io::Error::other)
     }
 
-    /// Waits for bytes of the socket, and decrypts them. Returns their number, which is 0 at the end of the
-    /// connection.
+    /// Blocks until bytes arrive on the socket, and passes them to rustls for decryption. Returns the number
+    /// of encrypted bytes received, which is 0 if the other end has closed the connection.
     pub(crate) fn receive(&self, mut socket: &TcpStream) -> io::Result<usize> {
-        // Waits without the lock. This thread is the only reader, so `read_tls` finds the bytes and does not
-        // block.
+        // Wait for bytes before taking the lock, so that the writer is not blocked. No other thread reads
+        // from the socket, so `read_tls` then finds the bytes and does not block.
         socket.peek(&mut [0])?;
         let mut connection = self.0.lock();
         let count = connection.read_tls(&mut socket)?;
@@ -58,8 +60,9 @@ impl TlsSession {
         Ok(count)
     }
 
-    /// Reads decrypted bytes. If there are none, waits for the socket. An error of the kind `Interrupted` says
-    /// that the connection has received something else: the caller reads again.
+    /// Reads decrypted bytes, and waits for the socket if none are buffered. Fails with `Interrupted` if the
+    /// bytes that arrived yield no application data yet, such as half a TLS record. The caller should then
+    /// retry.
     pub(crate) fn read(&self, socket: &TcpStream, bytes: &mut [u8]) -> io::Result<usize> {
         if let Some(count) = self.decrypted(bytes)? {
             return Ok(count);
@@ -68,17 +71,20 @@ impl TlsSession {
         self.decrypted(bytes)?.ok_or_else(|| io::ErrorKind::Interrupted.into())
     }
 
+    /// Copies already decrypted data into `bytes` and returns its length, or `None` if there is no data yet.
     fn decrypted(&self, bytes: &mut [u8]) -> io::Result<Option<usize>> {
         match io::Read::read(&mut self.0.lock().reader(), bytes) {
             Ok(count) => Ok(Some(count)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            // Both sides close connections without a message. Frames are complete or ignored.
+            // Both sides close connections without TLS's `close_notify`, so treat this as a normal end.
+            // Truncation is harmless, because the protocols on top ignore an incomplete frame.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Some(0)),
             Err(error) => Err(error),
         }
     }
 
-    /// Replaces the bytes from `begins` on by TLS records with them. Records of the handshake come first.
+    /// Encrypts `bytes[begins..]`, and replaces that part of the buffer with the resulting TLS records. Any
+    /// pending handshake records are placed before them.
     pub(crate) fn seal(&self, bytes: &mut Vec<u8>, begins: usize) -> io::Result<()> {
         let mut connection = self.0.lock();
         io::Write::write_all(&mut connection.writer(), &bytes[begins..])?;

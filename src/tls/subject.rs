@@ -1,14 +1,14 @@
-//! The subject of a certificate.
+//! Extracts the common name (CN) from the subject of a certificate.
 
 use rustls::pki_types::CertificateDer;
 
 use super::certificate::{Certificate, fields};
 use super::pem::{field, utf16};
 
-/// Content of the object identifier of a common name, 2.5.4.3.
+/// The object identifier of the attribute `commonName` (2.5.4.3), in DER without tag and length.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 
-/// Tag of a string of 16-bit characters.
+/// The DER tag of a `BMPString`, which consists of big-endian 16-bit characters.
 const BMP_STRING: u8 = 0x1e;
 
 /// Returns the common name in the subject of a certificate. As in Go, the last one counts if there are several.
@@ -39,7 +39,9 @@ mod tests {
     fn read(names: &[(DnType, DnValue)]) -> Option<String> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
-        names.iter().for_each(|(kind, name)| params.distinguished_name.push(kind.clone(), name.clone()));
+        for (kind, name) in names {
+            params.distinguished_name.push(kind.clone(), name.clone());
+        }
         common_name(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der())
     }
 

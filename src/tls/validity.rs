@@ -1,10 +1,12 @@
-//! Dates of the certificates in use, and the problem when the end of one comes near.
+//! Tracks when the certificates in use expire, and warns the operator in time.
 //!
-//! A connection needs the own certificate, the intermediate ones in the same file, and a CA. A file of CAs may have
-//! others that nothing uses any more, so these do not count:
+//! A connection depends on this process's own certificate, on the intermediate certificates in the same file,
+//! and on a CA. But a CA file often contains further CAs that nothing uses any more. To avoid false alarms,
+//! a CA is ignored in these cases:
 //!
-//! - a CA with the same name as one that ends later;
-//! - a CA that has not signed the own chain, if it has expired while another one is valid, or is part of a bundle.
+//! - It has been renewed: the file contains a CA with the same name that expires later.
+//! - It has not signed this process's chain, and has already expired while another CA is still valid.
+//! - It has not signed this process's chain, and the file is a large bundle of public CAs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,66 +21,81 @@ use super::verifier::timestamp;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{Problem, ProblemKind};
 
-/// Maximum time before the end of a certificate at which its file should have been replaced.
+/// How long before a certificate expires the warning starts. Short-lived certificates get a shorter warning
+/// period: see [`RENEWAL_PART`].
 const RENEWAL_TIME: Duration = Duration::from_secs(21 * 24 * 3600);
 
-/// Part of a certificate's lifetime that counts in place of [`RENEWAL_TIME`] if it is shorter. Programs that renew
-/// certificates do so when a third is left.
+/// The expiry warning covers at most the last `1 / RENEWAL_PART` of a certificate's lifetime. Tools that
+/// renew certificates automatically do so when a third is left, so they act before the warning starts.
 const RENEWAL_PART: u32 = 5;
 
-/// Maximum number of CAs in a file that an operator has chosen. A larger file is a bundle of public CAs, of which
-/// some end each year.
+/// A file with more CAs than this is assumed to be a bundle of public CAs, not an operator's own selection.
+/// Some public CAs expire every year, so in a bundle only the issuer of this process's chain causes warnings.
 const CHOSEN_CAS_MAX: usize = 16;
 
-/// Path and certificates of a file.
+/// The path of a PEM file, and the certificates that were read from it.
 pub(crate) type CertificateFile<'a> = (&'a Path, &'a [CertificateDer<'static>]);
 
-/// Dates of the certificates of one TLS configuration.
+/// The validity periods of the certificates that one TLS configuration depends on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Validity(Arc<[Dates]>);
+pub(crate) struct Validity(Arc<[CertificateDates]>);
 
 #[derive(Debug)]
-struct Dates {
+struct CertificateDates {
     file: String,
-    role: Role,
-    /// Common name of the subject, or an empty text.
+    role: CertificateRole,
+    /// The common name of the certificate's subject. Empty if there is none.
     name: String,
     begin: Timestamp,
     end: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+enum CertificateRole {
     Own,
     Intermediate,
-    /// A trusted CA that has signed the own chain.
+    /// A trusted CA that has signed a certificate in this process's own chain.
     Issuer,
-    /// Any other trusted CA.
+    /// A trusted CA that has not signed this process's own chain.
     OtherCa,
 }
 
 impl Validity {
-    /// Reads the dates of a chain, which begins with the own certificate, and those of the trusted CAs.
+    /// Collects the validity periods of `chain`, which is this process's certificate followed by its
+    /// intermediate certificates, and of the CAs in `trusted`.
     pub(crate) fn new(chain: Option<CertificateFile<'_>>, trusted: Option<CertificateFile<'_>>) -> Self {
-        let ((chain_file, chain), (ca_file, cas)) = (parse(chain), parse(trusted));
-        let own = chain.iter().enumerate().map(|(position, certificate)| {
-            Dates::new(&chain_file, if position == 0 { Role::Own } else { Role::Intermediate }, certificate)
-        });
-        let trusted = cas.iter().filter_map(|ca| {
+        let (chain_file, chain) = parse(chain);
+        let (ca_file, cas) = parse(trusted);
+
+        let mut dates = Vec::new();
+        for (position, certificate) in chain.iter().enumerate() {
+            let role = if position == 0 { CertificateRole::Own } else { CertificateRole::Intermediate };
+            dates.push(CertificateDates::new(&chain_file, role, certificate));
+        }
+
+        let is_bundle = cas.len() > CHOSEN_CAS_MAX;
+        for ca in &cas {
             let is_issuer = chain.iter().any(|certificate| certificate.issuer == ca.subject);
-            let is_renewed = || cas.iter().any(|other| other.subject == ca.subject && other.end > ca.end);
-            let counts = (is_issuer || cas.len() <= CHOSEN_CAS_MAX) && !is_renewed();
-            counts.then(|| Dates::new(&ca_file, if is_issuer { Role::Issuer } else { Role::OtherCa }, ca))
-        });
-        Self(own.chain(trusted).collect())
+            if is_bundle && !is_issuer {
+                continue;
+            }
+            let is_renewed = cas.iter().any(|other| other.subject == ca.subject && other.end > ca.end);
+            if !is_renewed {
+                let role = if is_issuer { CertificateRole::Issuer } else { CertificateRole::OtherCa };
+                dates.push(CertificateDates::new(&ca_file, role, ca));
+            }
+        }
+        Self(dates.into())
     }
 
-    /// Describes the first certificate to end, among those that have expired or should have been replaced.
+    /// Returns a problem if a certificate has expired or expires soon. If that applies to several, it
+    /// describes the one with the earliest expiry time.
     pub(crate) fn problem(&self) -> Option<Problem> {
         self.problem_at(timestamp(UnixTime::now()))
     }
 
-    /// Returns each file, with the first end of a certificate in it.
+    /// Returns the path of each certificate file, with the earliest expiry time of the certificates in use
+    /// from it.
     pub(crate) fn ends(&self) -> Vec<(String, Timestamp)> {
         self.ends_at(timestamp(UnixTime::now()))
     }
@@ -95,10 +112,16 @@ impl Validity {
         ends
     }
 
-    fn in_use(&self, now: Timestamp) -> impl Iterator<Item = &Dates> {
-        let is_ca = |dates: &&Dates| matches!(dates.role, Role::Issuer | Role::OtherCa);
+    /// Iterates over the certificates whose expiry matters. An expired CA is skipped if it has not signed
+    /// this process's chain, and another CA is still valid.
+    fn in_use(&self, now: Timestamp) -> impl Iterator<Item = &CertificateDates> {
+        let is_ca = |dates: &&CertificateDates| {
+            matches!(dates.role, CertificateRole::Issuer | CertificateRole::OtherCa)
+        };
         let has_valid_ca = self.0.iter().filter(is_ca).any(|ca| ca.end >= now);
-        self.0.iter().filter(move |dates| dates.role != Role::OtherCa || dates.end >= now || !has_valid_ca)
+        self.0
+            .iter()
+            .filter(move |dates| dates.role != CertificateRole::OtherCa || dates.end >= now || !has_valid_ca)
     }
 }
 
@@ -107,23 +130,25 @@ fn parse(file: Option<CertificateFile<'_>>) -> (String, Vec<Certificate<'_>>) {
     (shown(path), certificates.iter().filter_map(|der| Certificate::parse(der)).collect())
 }
 
-impl Dates {
-    fn new(file: &str, role: Role, certificate: &Certificate<'_>) -> Self {
+impl CertificateDates {
+    fn new(file: &str, role: CertificateRole, certificate: &Certificate<'_>) -> Self {
         let name = common_name_in(certificate.subject).unwrap_or_default();
         Self { file: file.to_owned(), role, name, begin: certificate.begin, end: certificate.end }
     }
 
-    /// Whether the certificate has expired, or should have been replaced.
+    /// Returns true if the certificate has expired, or expires soon enough to warn about it.
     fn is_due(&self, now: Timestamp) -> bool {
-        now.after(RENEWAL_TIME.min(self.end.since(self.begin) / RENEWAL_PART)) > self.end
+        let lifetime = self.end.since(self.begin);
+        let warning_period = RENEWAL_TIME.min(lifetime / RENEWAL_PART);
+        now.after(warning_period) > self.end
     }
 
     fn describe(&self, now: Timestamp) -> Problem {
         let Self { file, role, name, end, .. } = self;
         let owner = match role {
-            Role::Own => String::new(),
-            Role::Intermediate => format!(" of the intermediate CA {name:?}"),
-            Role::Issuer | Role::OtherCa => format!(" of the CA {name:?}"),
+            CertificateRole::Own => String::new(),
+            CertificateRole::Intermediate => format!(" of the intermediate CA {name:?}"),
+            CertificateRole::Issuer | CertificateRole::OtherCa => format!(" of the CA {name:?}"),
         };
         let (kind, expires) = if now > *end {
             (ProblemKind::CertificateExpired, "has expired")
@@ -153,7 +178,8 @@ mod tests {
         let named = |name| {
             let mut params = CertificateParams::default();
             params.distinguished_name.push(DnType::CommonName, name);
-            (params.not_before, params.not_after) = (date_time_ymd(first, 1, 1), date_time_ymd(last, 3, 1));
+            params.not_before = date_time_ymd(first, 1, 1);
+            params.not_after = date_time_ymd(last, 3, 1);
             params
         };
         let key = || KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
@@ -185,7 +211,9 @@ mod tests {
 
     #[test]
     fn the_end_of_an_intermediate_certificate_or_a_ca_is_a_problem() {
-        let (long, short, now) = ([2020, 2040], [2020, 2027], days_before_end(20));
+        let long = [2020, 2040];
+        let short = [2020, 2027];
+        let now = days_before_end(20);
         let with = |intermediate, root| {
             let chain = [certificate("n1", "middle", long), certificate("middle", "root", intermediate)];
             validity(&chain, &[certificate("root", "root", root)])
@@ -205,7 +233,8 @@ mod tests {
 
     #[test]
     fn cas_that_nothing_needs_are_no_problem() {
-        let (long, short) = ([2020, 2040], [2020, 2027]);
+        let long = [2020, 2040];
+        let short = [2020, 2027];
         let chain = [certificate("n1", "root", long)];
         let ca = |name, years| certificate(name, name, years);
         let is_problem = |cas: &[_], days| validity(&chain, cas).problem_at(days_before_end(days)).is_some();

@@ -1,8 +1,9 @@
-//! Certificate verifiers that accept the trusted certificates themselves.
+//! Certificate verifiers that also accept a certificate which is itself listed in the file of trusted CAs.
 //!
-//! `openssl req -x509` creates CA certificates by default. webpki refuses a CA certificate as that of a
-//! server or a client, and one whose CA is not trusted. Go accepts both if they are among the trusted
-//! certificates, and so do these verifiers.
+//! webpki, on which rustls relies, rejects a server's or client's certificate if it is marked as a CA, which
+//! `openssl req -x509` does by default. It also rejects a certificate whose issuer is not trusted. Go, and
+//! therefore etcd, accepts both if the certificate itself is in the trusted list. These verifiers do the
+//! same.
 
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ fn roots(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-/// Verifier that accepts the certificates in `trusted` themselves.
+/// Wraps a standard verifier, and additionally accepts a certificate that is identical to one in `trusted`.
 #[derive(Debug)]
 struct DirectTrust<V: ?Sized> {
     trusted: Vec<CertificateDer<'static>>,
@@ -52,8 +53,9 @@ struct DirectTrust<V: ?Sized> {
 }
 
 impl<V: ?Sized> DirectTrust<V> {
-    /// Whether `error` only says that a trusted certificate is a CA certificate, or that its CA is not
-    /// trusted. webpki has checked its dates before.
+    /// Returns true if `certificate` should be accepted although webpki rejected it with `error`. That
+    /// requires that the certificate itself is in the trusted list, and that the error is only about it being
+    /// a CA or having an unknown issuer. webpki checks the validity period before it reports either error.
     fn is_trusted(&self, certificate: &CertificateDer<'_>, error: &Error) -> bool {
         let is_unsigned = *error == Error::InvalidCertificate(CertificateError::UnknownIssuer);
         (is_ca_certificate(error) || is_unsigned) && self.trusted.iter().any(|known| known == certificate)
@@ -65,12 +67,12 @@ pub(crate) fn is_ca_certificate(error: &Error) -> bool {
     is_webpki(error, "CaUsedAsEndEntity")
 }
 
-/// Whether a certificate was refused because it has version 1.
+/// Returns true if a certificate was rejected because it uses X.509 version 1.
 pub(crate) fn is_old_version(error: &Error) -> bool {
     is_webpki(error, "UnsupportedCertVersion")
 }
 
-/// Returns the reason why a certificate was refused. If openssl's defaults are the cause, the message has a
+/// Explains why a certificate was rejected. If openssl's defaults are the cause, the message includes a
 /// command that creates a valid certificate.
 pub(crate) fn explain(error: &Error) -> String {
     let what = if is_ca_certificate(error) {
@@ -86,7 +88,8 @@ pub(crate) fn explain(error: &Error) -> String {
     )
 }
 
-/// Returns the message of rustls, but with a date in place of seconds since 1970.
+/// Formats a rustls error. If a certificate has expired or is not valid yet, the message shows a readable
+/// date instead of seconds since 1970.
 pub(crate) fn message(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
@@ -99,17 +102,19 @@ pub(crate) fn message(error: &Error) -> String {
     }
 }
 
-/// Converts a time of rustls.
+/// Converts rustls's time in seconds since 1970 to a [`Timestamp`] in milliseconds.
 pub(crate) fn timestamp(time: UnixTime) -> Timestamp {
     Timestamp::new(time.as_secs().saturating_mul(1000))
 }
 
-/// Whether an error is the one that webpki calls `name`. rustls has no variant for it.
+/// Returns true if `error` wraps the webpki error called `name`. The text is compared, because rustls offers
+/// no enum variant for these errors.
 fn is_webpki(error: &Error, name: &str) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.0.to_string() == name)
 }
 
-/// Implements the methods for signatures, which the traits for servers and for clients both have, by those of a field.
+/// Implements the signature methods of `ServerCertVerifier` or `ClientCertVerifier` by delegating to the
+/// field `$verifier`. These methods are identical in both traits.
 macro_rules! forward_signature_checks {
     ($verifier:ident) => {
         fn verify_tls12_signature(
