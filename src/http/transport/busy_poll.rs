@@ -5,8 +5,9 @@
 //! active, the thread of its connection executes writes itself, and polls for the next request before it
 //! sleeps. The first request of another client ends this.
 //!
-//! To measure the gain, build `benches/http` with an `on_request` that returns `Load::Shared`, and pass that program
-//! to the normal build as `--earlier=`. Below a tenth for one connection, this module is not worth its lines.
+//! To measure the gain, build `benches/http` with an `on_request` that always returns `Load::Shared`, and
+//! pass that program to the normal build as `--earlier=`. If the gain for one connection falls below 10 %,
+//! this module is no longer worth keeping.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -14,26 +15,28 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
-/// Number of requests in a row after which a client counts as the only one.
+/// After this many consecutive requests from one connection, its client counts as the only active one.
 const SINGLE_CLIENT_STREAK: u32 = 4;
 
-/// Number of requests that are not checked after a request of another client. This keeps the threads from
-/// contending for [`Shared::last`].
+/// After a thread has seen requests from different connections, it assumes for this many requests that
+/// several clients are active, without checking. This keeps the threads from contending for [`BusyPollShared::last`].
 const SHARED_REQUESTS: u32 = 64;
 
-/// Number of polls for the next request before the thread sleeps. They take about 30 us.
+/// How often a thread polls for the next request before it sleeps. Together, these polls take about 30 us.
 const POLLS_MAX: u32 = 64;
 
-/// Number of fruitless rounds of polls after which the thread polls only after each [`RETRY_RESPONSES`]th
-/// response.
+/// After this many rounds of polling in a row that end without a new request, the thread backs off: it polls
+/// only once every [`RETRY_RESPONSES`] responses.
 const FRUITLESS_MAX: u32 = 4;
 const RETRY_RESPONSES: u32 = 64;
 
-/// Clients that are active at the time of a request.
+/// Whether one client or several are active when a request arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
-    /// Only this one, and the thread belongs to the server. So the handler may block it for a sync.
+    /// The sender is the only active client, and the current thread belongs to the server. So the handler may
+    /// block the thread while it syncs a write to disk.
     SingleClient,
+    /// Other clients or tasks may need the current thread, so the handler must not block it.
     Shared,
 }
 
@@ -42,28 +45,31 @@ pub(crate) struct ConnectionId(u64);
 
 /// State that the threads of one server share.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct BusyPollShared {
+    /// Number of connection ids that have been handed out.
     connections: AtomicU64,
-    /// Id of the connection with the last request that was checked.
+    /// Id of the connection that sent the most recent request, among the requests that
+    /// [`BusyPoll::on_request`] has checked.
     last: AtomicU64,
 }
 
-/// Busy polling of one thread. Only that thread writes the counters, so they need no read-modify-write
-/// operations.
+/// The busy-polling state of one worker thread. Only that thread writes the counters, so plain loads and
+/// stores are enough.
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
-    shared: Arc<Shared>,
+    shared: Arc<BusyPollShared>,
     /// Number of requests in a row from one connection.
     streak: AtomicU32,
-    /// Number of requests until the next check.
+    /// Number of upcoming requests that count as [`Load::Shared`] without a check of who sent them.
     unchecked: AtomicU32,
-    /// Number of checked requests.
+    /// Number of requests whose sender was checked. The polling task watches this counter to notice a new
+    /// request.
     requests: AtomicU64,
     responded: Notify,
 }
 
 impl BusyPoll {
-    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: &Arc<BusyPollShared>) -> Self {
         Self {
             shared: Arc::clone(shared),
             streak: AtomicU32::new(0),
@@ -77,54 +83,68 @@ impl BusyPoll {
         ConnectionId(self.shared.connections.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Records a request.
+    /// Records a request from a connection, and returns whether its client is the only active one.
     pub(crate) fn on_request(&self, ConnectionId(connection): ConnectionId) -> Load {
         let unchecked = self.unchecked.load(Ordering::Relaxed);
         if unchecked > 0 {
             self.unchecked.store(unchecked - 1, Ordering::Relaxed);
             return Load::Shared;
         }
+
         self.requests.store(self.requests.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
         let streak = self.streak.load(Ordering::Relaxed);
         if self.shared.last.load(Ordering::Relaxed) == connection {
             self.streak.store(streak.saturating_add(1), Ordering::Relaxed);
             return if streak >= SINGLE_CLIENT_STREAK { Load::SingleClient } else { Load::Shared };
         }
+
+        // The previous request came from another connection.
         self.shared.last.store(connection, Ordering::Relaxed);
         self.streak.store(0, Ordering::Relaxed);
         self.unchecked.store(SHARED_REQUESTS, Ordering::Relaxed);
         Load::Shared
     }
 
-    /// Records a response to a single client, which may send the next request soon.
+    /// Starts a round of polling. Call this after responding to the only active client, which may send its
+    /// next request soon.
     pub(crate) fn on_response(&self) {
         self.responded.notify_one();
     }
 
     /// Polls for the next request after each response. Runs as a task of the thread, until it is cancelled.
     pub(crate) async fn poll_requests(&self) {
-        let (mut seen, mut fruitless, mut skipped) = (0, 0, 0);
+        let mut seen = 0;
+        let mut fruitless = 0;
+        let mut skipped = 0;
         loop {
             self.responded.notified().await;
             let requests = || self.requests.load(Ordering::Relaxed);
             let received = requests();
             if received == seen {
-                // The last round of polls has seen this request.
+                // This request arrived during the previous round of polling, which has already polled for its
+                // successor.
                 continue;
             }
             seen = received;
+
+            // If polling keeps finding nothing, try it only now and then.
             if fruitless >= FRUITLESS_MAX {
                 skipped += 1;
                 if skipped % RETRY_RESPONSES != 0 {
                     continue;
                 }
             }
+
+            // Each yield lets the runtime check the sockets without sleeping. A new request restarts the
+            // count.
             let mut polls = 0;
             while polls < POLLS_MAX {
                 yield_now().await;
                 polls += 1;
                 if requests() != seen {
-                    (seen, polls, fruitless) = (requests(), 0, 0);
+                    seen = requests();
+                    polls = 0;
+                    fruitless = 0;
                 }
             }
             fruitless += 1;

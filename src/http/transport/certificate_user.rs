@@ -1,4 +1,4 @@
-//! Users by the common names of client certificates.
+//! Identifies a user by the common name in the client's TLS certificate.
 //!
 //! ```text
 //!   client ─► TLS: verified certificate ─► CertificateUser, an extension of each request ─► auth::access
@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use axum::http::HeaderName;
 
-/// Name of the user whose request a proxy sends, or an empty value. The certificate of the proxy has another
-/// name.
+/// The header in which a proxy tells a member on behalf of which user it sends a request. It is empty if the
+/// client's certificate names no user. The member needs it because it sees only the proxy's own certificate.
 pub(crate) const X_SPINNEY_USER: HeaderName = HeaderName::from_static("x-spinney-user");
 
 /// Common name of the client's verified certificate.

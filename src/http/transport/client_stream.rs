@@ -1,12 +1,13 @@
 //! Stream between hyper and the socket. It adds behaviour of Go's HTTP server that hyper lacks:
 //!
 //! - **Unescaped targets** are escaped; see [`RequestLine`].
-//! - **Invalid heads** get a response with a reason, not only a status.
-//! - **An unread body** is discarded before the connection closes. Otherwise the system resets the
-//!   connection, and the client reports a broken pipe instead of the response.
-//! - **A large head** reserves its memory, and a read is small, so that hyper's buffer stays small.
-//! - **While a response waits for events**, the stream detects that the client has closed its sending side;
-//!   see [`WaitingBody`](super::waiting::WaitingBody).
+//! - **Invalid request heads** get an error response with an explanation, not only a status.
+//! - **An unread request body** is discarded before the connection closes. Otherwise the operating system
+//!   resets the connection, and the client reports a broken pipe instead of the response.
+//! - **A large request head** reserves memory from a shared pool. Each read is kept small, so that hyper's
+//!   buffer stays small.
+//! - **While a response waits for events**, the stream detects when the client closes its sending side; see
+//!   [`WaitingBody`](super::waiting::WaitingBody).
 
 use std::io;
 use std::pin::Pin;
@@ -37,7 +38,7 @@ const LINGER_BYTES_MAX: usize = 64 << 20;
 /// Number of bytes that the stream reads before hyper asks for them.
 const READ_AHEAD_BYTES: usize = 1024;
 
-/// Input that makes any head invalid, and ends it.
+/// Bytes that end a request head and make it invalid. They are fed to hyper to make it reject the request.
 const INVALID_HEAD_END: &[u8] = b"\0\r\n\r\n";
 
 /// A TCP stream, with or without TLS.
@@ -72,22 +73,25 @@ pub(crate) struct ConnectionState {
     requests: AtomicU64,
     /// Whether the body of the last request has not been read to its end.
     is_body_unread: AtomicBool,
-    /// Whether the current response waits for events.
+    /// Whether the current response is waiting for events, as a watch does.
     is_waiting: AtomicBool,
     /// Whether the client has closed its sending side.
     is_half_closed: AtomicBool,
-    /// Whether the connection has to be reset, so that the client does not take its end for the end of the
-    /// response.
+    /// Whether the connection must be reset instead of closed cleanly, so that the client does not mistake a
+    /// truncated response for a complete one.
     is_aborted: AtomicBool,
-    /// Bytes of a streamed response that hyper has got since the last flush.
+    /// Number of bytes of a streamed response that were passed to hyper since the last flush.
     unsent: AtomicUsize,
-    /// Whether a request had a wrong password.
+    /// Whether any request on this connection contained a wrong password.
     had_wrong_password: AtomicBool,
-    /// Whether the last response is [`Urgent`](super::memory::Urgent).
+    /// Whether the latest response is [`Urgent`](super::memory::Urgent): all of it must be sent within one
+    /// write timeout.
     is_urgent: AtomicBool,
-    /// Whether a head has reserved memory of a tight pool. Only the end of the connection releases it.
+    /// Whether to close the connection after the response, because a large request head reserved memory while
+    /// more than half of the pool was in use. Only closing the connection releases that memory.
     must_close: AtomicBool,
-    /// Whether later input is not HTTP/1: a response had status 101, or the client speaks HTTP/2.
+    /// Whether the connection has stopped carrying HTTP/1, because a response had status 101 or the client
+    /// speaks HTTP/2.
     is_upgraded: AtomicBool,
 }
 
@@ -123,7 +127,8 @@ impl ConnectionState {
         self.is_half_closed.load(Ordering::Relaxed)
     }
 
-    /// Waits until the client has closed its sending side. Only the task of the connection may poll this.
+    /// Waits until the client has closed its sending side. This future registers no waker, so only the
+    /// connection's own task may poll it.
     pub(crate) async fn half_closed(&self) {
         self.set_waiting(true);
         std::future::poll_fn(|_| if self.is_half_closed() { Poll::Ready(()) } else { Poll::Pending }).await;
@@ -137,7 +142,7 @@ impl ConnectionState {
         self.unsent.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Whether a streamed response has to wait for a flush.
+    /// Whether so much output is unsent that a streamed response must pause until the next flush.
     pub(crate) fn is_congested(&self) -> bool {
         self.unsent.load(Ordering::Relaxed) >= PIECE_BYTES
     }
@@ -164,7 +169,7 @@ impl ConnectionState {
     }
 }
 
-/// Stream of one client.
+/// Wraps a client's socket, and adjusts the bytes that hyper reads from it and writes to it.
 pub(crate) struct ClientStream<S: Transport> {
     stream: WriteTimeout<S>,
     state: Arc<ConnectionState>,
@@ -174,38 +179,47 @@ pub(crate) struct ClientStream<S: Transport> {
     line: RequestLine,
     #[cfg(feature = "v3")]
     filter: Option<AuthorityFilter>,
-    /// Number of requests before the current head; `None` between requests.
+    /// How many requests hyper had parsed when the current request head began to arrive. `None` between
+    /// requests.
     requests_before: Option<u64>,
     /// Input that hyper has not yet read.
     received: Vec<u8>,
-    /// Rest of an error response that this stream writes itself.
+    /// The unsent part of the error response that this stream sends in place of hyper's.
     error_response: Vec<u8>,
     /// Whether this stream has written an error response. The connection closes after that.
     has_failed: bool,
-    /// Deadline for discarding input; `None` until the connection closes.
+    /// The time at which a closing connection stops discarding unread input. `None` until the discarding
+    /// begins.
     linger_deadline: Option<Pin<Box<Sleep>>>,
-    /// Number of bytes discarded so far.
+    /// Number of input bytes discarded while closing the connection.
     discarded: usize,
 }
 
-/// Memory of the heads of a connection.
+/// Tracks and reserves the memory that the request heads of one connection use.
 struct HeadMemory {
     pool: Pool,
-    /// Memory of the largest head so far. hyper keeps its buffer for as long as the connection lives.
+    /// Covers the largest request head so far, because hyper keeps its buffer for as long as the connection
+    /// lives.
     reservation: Reservation,
-    /// Number of requests before the head that is being read, and its size so far.
+    /// Number of requests that came before the head that is being read.
     request: u64,
+    /// Number of bytes read so far for the current request head.
     bytes: usize,
-    /// Whether the pool was empty. The connection closes after the error response.
+    /// Whether a request head was refused because the pool ran out of memory. The connection closes after the
+    /// error response.
     is_refused: bool,
 }
 
 impl HeadMemory {
-    /// Counts a read of `bytes` for the next head of `connection`. Returns whether there is memory for them.
+    /// Records that `bytes` more bytes of a request head were read, and reserves memory if the head is large.
+    /// Returns `false` if the pool cannot supply that memory.
     fn add(&mut self, connection: &ConnectionState, bytes: usize) -> bool {
         let before = if connection.requests() == self.request { self.bytes } else { 0 };
-        (self.request, self.bytes) = (connection.requests(), before + bytes);
-        // Only the earlier reads are known to be all head. This one may have a part of the body.
+        self.request = connection.requests();
+        self.bytes = before + bytes;
+
+        // Decide by the earlier reads whether the head is large, because this read may include the start of
+        // the body.
         if before >= SMALL_BYTES_MAX {
             self.is_refused |=
                 self.pool.grow(&mut self.reservation, self.bytes.saturating_mul(FORM_EXPANSION)).is_err();
@@ -243,13 +257,14 @@ impl<S: Transport> ClientStream<S> {
     /// Whether the client speaks HTTP/2. Reads until that is known, and keeps the input for hyper.
     #[cfg(feature = "v3")]
     pub(crate) async fn detect_http2(&mut self) -> bool {
-        // No request of HTTP/1 begins like the preface.
+        // This is the start of the HTTP/2 preface. No HTTP/1 request begins like it.
         let start = b"PRI * HTTP/2.0";
         while self.received.len() < start.len() && start.starts_with(&self.received) {
             if !std::future::poll_fn(|context| self.poll_read_ahead(context)).await {
                 break;
             }
         }
+
         let is_http2 = self.received.starts_with(start);
         if is_http2 {
             self.filter = Some(AuthorityFilter::NEW);
@@ -258,17 +273,19 @@ impl<S: Transport> ClientStream<S> {
         is_http2
     }
 
-    /// Reads input that hyper has not asked for. Returns `false` at its end, and after an error.
+    /// Reads input into `received` before hyper asks for it. Returns `false` at the end of the input, or if
+    /// the read fails.
     fn poll_read_ahead(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         let mut bytes = [0; READ_AHEAD_BYTES];
         let mut buffer = ReadBuf::new(&mut bytes);
-        // An error appears again with the next write.
+        // A read error can be ignored here, because the next write fails as well.
         let _ = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
         self.received.extend_from_slice(buffer.filled());
         Poll::Ready(!buffer.filled().is_empty())
     }
 
-    /// Reads at most [`SMALL_BYTES_MAX`] bytes. hyper doubles its buffer whenever a read fills it.
+    /// Reads at most [`SMALL_BYTES_MAX`] bytes from the socket. Reads are capped because hyper doubles its
+    /// buffer whenever a read fills it.
     fn poll_socket(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if buffer.remaining() <= SMALL_BYTES_MAX {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
@@ -282,8 +299,9 @@ impl<S: Transport> ClientStream<S> {
 
     /// Returns the stream, with the write timeout of the current response.
     fn writer(&mut self) -> Pin<&mut WriteTimeout<S>> {
-        let urgent = self.state.is_urgent.load(Ordering::Relaxed).then(|| self.state.requests());
-        Pin::new(self.stream.share_deadline(urgent))
+        let is_urgent = self.state.is_urgent.load(Ordering::Relaxed);
+        let urgent_response = if is_urgent { Some(self.state.requests()) } else { None };
+        Pin::new(self.stream.share_deadline(urgent_response))
     }
 
     /// Moves received bytes to `buffer`, as many as fit.
@@ -293,9 +311,10 @@ impl<S: Transport> ClientStream<S> {
         self.received.drain(..count);
     }
 
-    /// Examines the output of hyper. If it is an error response to an invalid head, this stream replaces it
-    /// by one with a reason, and returns `true`. Such a response has no request: hyper could not parse one.
+    /// Checks whether `output` is hyper's error response to an invalid request head. If so, queues a response
+    /// that explains the error and returns `true`, and the caller must discard `output`.
     fn replace_error(&mut self, output: &[u8]) -> bool {
+        // If hyper responds although the number of requests has not grown, it failed to parse the head.
         if self.requests_before == Some(self.state.requests())
             && let Some(response) = error_response(output, &self.limits, self.head.is_refused)
         {
@@ -303,9 +322,12 @@ impl<S: Transport> ClientStream<S> {
             self.has_failed = true;
             return true;
         }
-        // The next input is a new head. While the body is unread, the output is `100 Continue`.
+
+        // After a response, the next input is a new request head. The exception is output that is written
+        // while the request body is unread, which is `100 Continue`.
         if !self.state.is_body_unread() {
-            (self.line, self.requests_before) = (RequestLine::default(), None);
+            self.line = RequestLine::default();
+            self.requests_before = None;
         }
         false
     }
@@ -321,15 +343,16 @@ impl<S: Transport> ClientStream<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads ahead while a response waits, because only a read shows that the client has closed its sending
-    /// side.
+    /// Reads ahead while a response is waiting for events, because only a read reveals that the client has
+    /// closed its sending side.
     fn detect_half_close(&mut self, context: &mut Context<'_>) {
         while self.state.detects_half_close() && self.received.len() < READ_AHEAD_BYTES {
             match self.poll_read_ahead(context) {
                 Poll::Ready(true) => {}
                 Poll::Ready(false) => {
                     self.state.is_half_closed.store(true, Ordering::Relaxed);
-                    // The next poll of the body probes whether the client still reads.
+                    // Have the response body polled again, so that it probes whether the client is still
+                    // reading.
                     context.waker().wake_by_ref();
                 }
                 Poll::Pending => return,
@@ -343,6 +366,7 @@ impl<S: Transport> ClientStream<S> {
         if deadline.as_mut().poll(context).is_ready() {
             return Poll::Ready(());
         }
+
         let mut bytes = [0; 16 * READ_AHEAD_BYTES];
         while self.discarded < LINGER_BYTES_MAX {
             let mut buffer = ReadBuf::new(&mut bytes);
@@ -355,8 +379,11 @@ impl<S: Transport> ClientStream<S> {
     }
 }
 
-/// Returns the replacement for an error response of hyper, by its status.
+/// Builds a response with an explanation to replace `output`, hyper's bare response to an invalid request
+/// head. `is_refused` means that the head was rejected for lack of memory. Returns `None` unless `output` has
+/// status 400, 414 or 431.
 fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Vec<u8>> {
+    // The status code follows `HTTP/1.1` and a space.
     let reason = match output.get(9..12)? {
         b"400" if is_refused => {
             "503 Service Unavailable: other requests with large heads use all buffers; try again later\n".to_owned()
@@ -371,6 +398,7 @@ fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Ve
         ),
         _ => return None,
     };
+
     let status = reason.split([':', '\n']).next().unwrap_or_default();
     let length = reason.len();
     let response = format!(
@@ -386,6 +414,8 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+
+        // While the HTTP/2 authority filter is active, pass on only input that it has examined.
         #[cfg(feature = "v3")]
         while let Some(filter) = &mut this.filter {
             if !filter.examine(&mut this.received) {
@@ -398,6 +428,7 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
                 return Poll::Ready(Ok(()));
             }
         }
+
         let before = buffer.filled().len();
         if this.received.is_empty() {
             ready!(this.poll_socket(context, buffer))?;
@@ -407,12 +438,17 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
         if this.state.is_upgraded.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(()));
         }
+
+        // If no request body is outstanding, the input belongs to a request head, which may need memory.
         if !this.state.is_body_unread() && !this.head.add(&this.state, buffer.filled().len() - before) {
-            // hyper then writes an error after the responses that it still has, and this stream replaces the error.
+            // There is no memory for this head, so make it invalid. hyper then finishes its pending responses
+            // and writes an error, which `replace_error` turns into status 503.
             buffer.set_filled(before);
             this.received = INVALID_HEAD_END.to_vec();
             this.fill(buffer);
         }
+
+        // Escaping makes the request line longer. Whatever no longer fits into `buffer` stays in `received`.
         if this.line != RequestLine::Finished {
             let requests = this.state.requests();
             this.requests_before.get_or_insert(requests);
@@ -458,7 +494,9 @@ impl<S: Transport> AsyncWrite for ClientStream<S> {
         ready!(self.poll_error_response(context))?;
         self.detect_half_close(context);
         ready!(self.writer().poll_flush(context))?;
-        // hyper flushes the stream only after it has written all that it has.
+
+        // hyper flushes only after it has written everything that it buffered, so a paused response body can
+        // continue now.
         if self.state.is_congested() {
             wake_after_other_tasks(context);
         }

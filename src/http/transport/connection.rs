@@ -1,4 +1,5 @@
-//! Connections: hyper serves them until they end, within the limits of the server.
+//! Serves one connection: runs the TLS handshake, detects the HTTP version, and passes each request to the
+//! [`Handler`].
 //!
 //! ```text
 //!   worker ─► TLS, if configured ─► ClientStream ─► hyper ─► handler ─► response
@@ -35,7 +36,7 @@ use super::pacing::PacedBody;
 use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
-use super::upgrade::Successor;
+use super::upgrade::UpgradeSlot;
 use super::waiting::{WaitingBody, Waits};
 use super::wake_batch::WakeBatch;
 
@@ -44,28 +45,29 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Handles one request.
     fn handle(&self, request: Request<Body>, load: Load) -> impl Future<Output = ApiResponse> + Send;
 
-    /// Returns the response to a request without TLS whose host is not accepted; see [`hosts`](super::hosts). Such a
-    /// request does not reach [`handle`](Self::handle).
+    /// Checks the host that a request without TLS names; see [`hosts`](super::hosts). Returns an error
+    /// response if the host is not allowed, in which case [`handle`](Self::handle) is not called.
     fn refuse_host(&self, _: &Request<Body>) -> Option<ApiResponse> {
         None
     }
 
-    /// Waits until the threads that requests have started hold no handle of the store.
+    /// Waits until all threads that were started for requests have dropped their handles to the store.
     fn threads_ended(&self) -> impl Future<Output = ()> + Send {
         async {}
     }
 }
 
-/// Request extension with the sender of a request. The router of another application has none.
+/// Request extension that identifies the sender of a request. It is absent if another application serves the
+/// API through its own router.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// `None` at a Unix socket.
+    /// The client's IP address. `None` if it connected through a Unix socket.
     pub(crate) address: Option<IpAddr>,
     pub(crate) connection: Arc<ConnectionState>,
 }
 
-/// Shutdown flag for response bodies. A body needs no waker for it: when the server stops, the task of the
-/// connection wakes and polls the body.
+/// Tells response bodies whether the server is shutting down. A body need not register a waker for this,
+/// because at shutdown the connection's task wakes up and polls the body.
 #[derive(Clone)]
 pub(crate) struct Shutdown(pub(super) watch::Receiver<bool>);
 
@@ -84,9 +86,9 @@ impl Shutdown {
 pub(crate) struct ServerContext<H> {
     pub(crate) handler: Arc<H>,
     pub(crate) limits: Arc<Limits>,
-    /// Memory for large heads.
+    /// The pool from which large request heads reserve their memory.
     pub(crate) heads: Pool,
-    /// Permits for the streams of HTTP/2.
+    /// Limits the number of HTTP/2 requests in progress, across all connections.
     #[cfg(feature = "v3")]
     pub(crate) streams: Arc<tokio::sync::Semaphore>,
     pub(crate) stopped: watch::Receiver<bool>,
@@ -106,7 +108,7 @@ impl<H> Clone for ServerContext<H> {
     }
 }
 
-/// Helpers of a worker that has a thread of its own.
+/// The helpers for busy polling and batched wake-ups. They exist only if a worker runs on a dedicated thread.
 pub(super) type WorkerThread = (Arc<BusyPoll>, Arc<WakeBatch>);
 
 /// Waits until the server stops, or until the handle that could stop it is dropped.
@@ -141,6 +143,8 @@ pub(super) async fn serve<H: Handler>(
     }
 }
 
+/// Serves HTTP on a stream whose TLS handshake, if any, is complete. `user` comes from the client's
+/// certificate.
 async fn serve_http<S: Transport, H: Handler>(
     stream: S,
     address: Option<IpAddr>,
@@ -148,47 +152,61 @@ async fn serve_http<S: Transport, H: Handler>(
     context: ServerContext<H>,
     thread: Option<WorkerThread>,
 ) {
-    let (state, shutdown) = (Arc::<ConnectionState>::default(), Shutdown(context.stopped.clone()));
+    let state = Arc::<ConnectionState>::default();
+    let shutdown = Shutdown(context.stopped.clone());
     let stream =
         ClientStream::new(stream, Arc::clone(&state), Arc::clone(&context.limits), context.heads.clone());
     #[cfg(feature = "v3")]
     let mut stream = stream;
+
+    // The first bytes of the connection tell HTTP/2 from HTTP/1.
     #[cfg(feature = "v3")]
     tokio::select! {
         biased;
         is_http2 = stream.detect_http2() => if is_http2 {
-            // The box keeps the state of HTTP/2 out of the future of each connection.
+            // Box the HTTP/2 future, so that it does not enlarge the future of every HTTP/1 connection.
             let client = Client { address, connection: state };
-            return Box::pin(http2::serve(stream, (client, user), context, thread)).await;
+            return Box::pin(http2::serve(stream, client, user, context, thread)).await;
         },
         () = tokio::time::sleep(context.limits.head_timeout) => return,
         () = shutdown.clone().begun() => return,
     }
+
     let ServerContext { handler, limits, mut stopped, .. } = context;
     let busy_poll = thread.map(|(busy_poll, _)| (busy_poll.new_connection(), busy_poll));
-    let successor = Successor::default();
-    let for_requests = successor.clone();
+    let upgrade_slot = UpgradeSlot::default();
+    let slot_for_requests = upgrade_slot.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let (handler, busy_poll) = (Arc::clone(&handler), busy_poll.clone());
-        let (state, shutdown, user) = (Arc::clone(&state), shutdown.clone(), user.clone());
-        // hyper reads the body before it polls the future, and the stream must not take that input for a head.
+        let handler = Arc::clone(&handler);
+        let busy_poll = busy_poll.clone();
+        let state = Arc::clone(&state);
+        let shutdown = shutdown.clone();
+        let user = user.clone();
+
+        // Record the request now, because hyper reads the body before it polls the future below. Otherwise
+        // `ClientStream` would mistake the body for the next request head.
         let mut request = track_body(request, &state);
         if request.headers().contains_key(UPGRADE) {
-            request.extensions_mut().insert(for_requests.clone());
+            request.extensions_mut().insert(slot_for_requests.clone());
         }
+
         async move {
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| busy_poll.on_request(*id));
             let is_chunked = request.version() > Version::HTTP_10;
+
+            // Only plain TCP is exposed to DNS rebinding, so only there is the host checked.
             if !S::IS_TLS
                 && address.is_some()
                 && let Some(refusal) = handler.refuse_host(&request)
             {
-                return Ok(for_connection(refusal, &state));
+                return Ok(prepare_response(refusal, &state));
             }
+
             if let Some(user) = user {
                 request.extensions_mut().insert(user);
             }
-            // A call of the v3 API may have a password in its body, and may wait before its response begins.
+            // Any POST may be a call of the v3 API. Such a call needs `Shutdown` because it may wait before
+            // it responds, and `Client` because its body may contain a password.
             let may_be_call = cfg!(feature = "v3") && request.method() == Method::POST;
             if may_be_call {
                 request.extensions_mut().insert(shutdown.clone());
@@ -196,10 +214,13 @@ async fn serve_http<S: Transport, H: Handler>(
             if may_be_call || request.headers().contains_key(AUTHORIZATION) {
                 request.extensions_mut().insert(Client { address, connection: Arc::clone(&state) });
             }
-            let mut response = for_connection(handler.handle(request, load).await, &state);
+
+            let mut response = prepare_response(handler.handle(request, load).await, &state);
             if let (Load::SingleClient, Some((_, busy_poll))) = (load, busy_poll) {
                 busy_poll.on_response();
             }
+
+            // A watch must notice a shutdown or a vanished client, and any streamed body needs backpressure.
             if response.extensions_mut().remove::<Waits>().is_some() {
                 response = response
                     .map(|body| Body::new(WaitingBody::new(body, Arc::clone(&state), shutdown, is_chunked)));
@@ -210,6 +231,7 @@ async fn serve_http<S: Transport, H: Handler>(
             Ok::<_, Infallible>(response)
         }
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .half_close(true)
@@ -220,7 +242,8 @@ async fn serve_http<S: Transport, H: Handler>(
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = pin!(connection);
-    // Errors of a connection are ignored: the client notices them.
+
+    // Connection errors are ignored, because the client notices them itself.
     tokio::select! {
         _ = connection.as_mut() => {}
         () = wait_for_stop(&mut stopped) => {
@@ -228,11 +251,16 @@ async fn serve_http<S: Transport, H: Handler>(
             let _ = connection.await;
         }
     }
-    successor.run(async move { wait_for_stop(&mut stopped).await }).await;
+
+    // If a handler has accepted an upgrade, the new protocol now takes over this task.
+    upgrade_slot.run(async move { wait_for_stop(&mut stopped).await }).await;
 }
 
-/// Keeps a slow or idle client from holding the memory of a tight pool.
-fn for_connection(mut response: ApiResponse, state: &ConnectionState) -> ApiResponse {
+/// Updates the connection's state for a response that is about to be sent, such as an upgrade.
+///
+/// While memory is scarce, it also keeps a slow or idle client from holding on to it: an [`Urgent`] response
+/// gets a single deadline, and a connection with a large request head is closed.
+fn prepare_response(mut response: ApiResponse, state: &ConnectionState) -> ApiResponse {
     if response.extensions().get::<Urgent>().is_some() {
         state.set_urgent();
     }
@@ -244,17 +272,17 @@ fn for_connection(mut response: ApiResponse, state: &ConnectionState) -> ApiResp
     response
 }
 
-/// Records a new request in the state of its connection, and the end of its body once that is read.
+/// Records the start of a request in `state`, and wraps the body so that `state` also learns when the body
+/// has been read completely.
 fn track_body(request: Request<Incoming>, state: &Arc<ConnectionState>) -> Request<Body> {
     let has_body = !request.body().is_end_stream();
     state.begin_request(has_body);
-    request.map(|body| match has_body {
-        true => Body::new(RequestBody { body, state: Arc::clone(state) }),
-        false => Body::empty(),
+    request.map(|body| {
+        if has_body { Body::new(RequestBody { body, state: Arc::clone(state) }) } else { Body::empty() }
     })
 }
 
-/// Request body that records its end in the state of the connection.
+/// A request body that tells the [`ConnectionState`] when it has been read completely.
 struct RequestBody {
     body: Incoming,
     state: Arc<ConnectionState>,

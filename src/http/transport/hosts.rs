@@ -1,16 +1,18 @@
 //! Host names by which clients may address a server without TLS: the defence against DNS rebinding.
 //!
-//! A site can let its own name resolve to the address of this server. A browser then takes the server for the
-//! origin of the site's pages, so CORS does not apply. But the browser still sends the site's name in `Host`. With
-//! TLS, the browser refuses the server's certificate for that name, so those requests need no check. Nor do those
-//! at a Unix socket, which no browser can reach.
+//! A malicious site can make its own name resolve to the address of this server. A browser then treats the
+//! server as the origin of the site's pages, so CORS does not apply. But the browser still sends the site's
+//! name in `Host`, so the server can reject the request.
+//!
+//! Requests over TLS need no check, because the browser rejects the server's certificate for that name.
+//! Neither do requests over a Unix socket, which no browser can reach.
 
 use axum::http::header::HOST;
 use axum::http::{Request, StatusCode};
 
 use super::response::{self, ApiResponse};
 
-/// Maximum length of a host name in a message. No name in the DNS is longer.
+/// Error messages truncate a host name to this length. No DNS name is longer.
 const SHOWN_CHARACTERS_MAX: usize = 253;
 
 /// Accepted host names and IP addresses, without ports and brackets. An empty list accepts all.
@@ -18,7 +20,7 @@ const SHOWN_CHARACTERS_MAX: usize = 253;
 pub(crate) struct HostWhitelist(Vec<String>);
 
 impl HostWhitelist {
-    /// Creates a list that ignores ports. As in etcd, `*` accepts all hosts.
+    /// Creates a whitelist from `hosts`, ignoring their ports. As in etcd, `*` accepts all hosts.
     pub(crate) fn new<T: AsRef<str>>(hosts: impl IntoIterator<Item = T>) -> Self {
         let hosts: Vec<_> = hosts.into_iter().map(|host| without_port(host.as_ref()).to_owned()).collect();
         if hosts.iter().any(|host| host == "*") { Self::default() } else { Self(hosts) }
@@ -38,8 +40,9 @@ impl HostWhitelist {
         }
     }
 
-    /// Returns status 421, as etcd does, if the request names a host that is not listed. `setting` returns the
-    /// name under which the operator knows this list.
+    /// Returns a response with status 421, as etcd does, if the request names a host that is not listed.
+    /// Returns `None` if the host is allowed. `setting` returns the name of the flag or option that
+    /// configures this list, for the error message.
     pub(crate) fn refusal<B>(
         &self,
         request: &Request<B>,
@@ -48,12 +51,15 @@ impl HostWhitelist {
         if self.0.is_empty() {
             return None;
         }
-        // A target in the absolute form overrides the header (RFC 9112, section 3.2.2).
+
+        // If the request line contains an absolute URL, its host overrides the `Host` header (RFC 9112,
+        // section 3.2.2).
         let header = || request.headers().get(HOST)?.to_str().ok();
         let host = without_port(request.uri().host().or_else(header).unwrap_or_default());
         if self.0.iter().any(|listed| listed.eq_ignore_ascii_case(host)) {
             return None;
         }
+
         let message = format!(
             "the host \"{host:.SHOWN_CHARACTERS_MAX$}\" is refused, to prevent DNS rebinding: use a listed name or \
              TLS, or add the host to {}\n",

@@ -1,13 +1,18 @@
-//! HTTP/2, which gRPC needs. A connection has it if it begins with the preface, with or without TLS.
+//! Serves HTTP/2, which gRPC requires. A connection uses HTTP/2 if it starts with the HTTP/2 preface, with or
+//! without TLS.
 //!
 //! ```text
 //!   ClientStream ─► hyper ─► a task for each stream ─► handler ─► StreamBody
 //! ```
-//! HTTP/2 lets a client open many streams, and stop reading one of them. So that [`Limits`] still bound the memory:
+//! HTTP/2 lets a client open many streams, and stop reading any one of them. Three rules ensure that
+//! [`Limits`] still bound the server's memory:
 //!
-//! - Until its response is sent or waits for events, a stream takes a permit of all connections.
-//! - A connection ends when a piece of a response stays unsent for one to two [`Limits::write_timeout`].
-//! - A connection without streams ends after one to two [`Limits::head_timeout`].
+//! - Each stream holds a permit from a server-wide semaphore, until its response has been sent or begins to
+//!   wait for events.
+//! - A connection is closed if a piece of a response stays unsent for [`Limits::write_timeout`].
+//! - A connection without streams is closed after [`Limits::head_timeout`].
+//!
+//! Both timeouts are checked periodically, so they can take up to twice as long to fire.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -41,47 +46,63 @@ use super::upgrade::Stop;
 use super::waiting::{Waits, connection_aborted};
 use super::wake_batch::WakeBatch;
 
-/// Maximum number of open streams of a connection. Clients wait with further calls, and some have a stream per watch.
+/// Maximum number of open streams per connection. It is high because some clients open a stream for each
+/// watch, and a client at the limit holds back its further calls.
 const STREAMS_MAX: u32 = 4096;
 
-/// Maximum number of streams that a client has reset before the server has seen them. More end the connection.
+/// Maximum number of streams that a client may reset before the server has accepted them. Beyond that, the
+/// connection is closed.
 const RESETS_MAX: usize = 1024;
 
-/// Maximum size of the unread requests of a stream. A connection has four times as much, so a stream that is not read
-/// blocks no other.
+/// The flow-control window of a stream: how much request data may be unread. The connection's window is four
+/// times as large, so that one unread stream does not block the others.
 const WINDOW_BYTES: u32 = 128 << 10;
 
-/// Maximum size of a piece of a response. A response that waits for events may leave a frame of this size unread for
-/// any time: a slow watcher must not cost its client the connection, and the leases with it.
+/// Maximum size of the pieces into which a response body is cut.
+///
+/// If a response waits for events, its frames of up to this size are exempt from the write timeout. Otherwise
+/// one slow watcher would make its client lose the whole connection, and the leases that it renews over it.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
 
-/// Creates the permits for the streams of all connections. Calls that wait for a lock cannot take them all.
+/// Creates the semaphore that limits HTTP/2 streams across all connections. It has more permits than
+/// [`Limits::waits`], so that calls that wait for a lock cannot use them all up.
 pub(crate) fn stream_permits(limits: &Limits) -> Arc<Semaphore> {
     let permits = limits.connections.max(STREAMS_MAX as usize).saturating_add(limits.waits);
     Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)))
 }
 
-/// Serves a connection until it ends. Its streams end with it.
+/// Serves an HTTP/2 connection until it closes, and then cancels the tasks of its streams.
 pub(super) async fn serve<S: Transport, H: Handler>(
     stream: ClientStream<S>,
-    (client, user): (Client, Option<CertificateUser>),
+    client: Client,
+    user: Option<CertificateUser>,
     context: ServerContext<H>,
     thread: Option<WorkerThread>,
 ) {
     let ServerContext { handler, limits, streams, mut stopped, .. } = context;
-    let (shutdown, activity) = (Shutdown(stopped.clone()), Arc::<Activity>::default());
+    let shutdown = Shutdown(stopped.clone());
+    let activity = Arc::<ConnectionActivity>::default();
     let (busy_poll, wake_batch) = thread.unzip();
-    let tasks = Tasks { set: Arc::default(), wake_batch };
+    let tasks = StreamTasks { set: Arc::default(), wake_batch };
     let busy_poll = busy_poll.map(|busy_poll| (busy_poll.new_connection(), busy_poll));
+
+    // Each request holds a clone of this `Arc` while it is handled, so its reference count reveals concurrent
+    // requests.
     let handling = Arc::new(());
     let service = service_fn(|request: Request<Incoming>| {
         let request = adapt(request, &client, user.as_ref(), &shutdown);
-        let (handler, busy_poll, shutdown) = (Arc::clone(&handler), busy_poll.clone(), shutdown.clone());
-        let (activity, permit) = (Arc::clone(&activity), Arc::clone(&streams).try_acquire_owned());
+        let handler = Arc::clone(&handler);
+        let busy_poll = busy_poll.clone();
+        let shutdown = shutdown.clone();
+        let activity = Arc::clone(&activity);
+        let permit = Arc::clone(&streams).try_acquire_owned();
         let handling = Arc::clone(&handling);
+
+        // A host that `AuthorityFilter` has overwritten cannot come from a browser, so it needs no check.
         let is_overwritten = request.uri().host().is_some_and(|host| host.bytes().all(|byte| byte == FILLER));
         let checks_host = !S::IS_TLS && client.address.is_some() && !is_overwritten;
         activity.requests.fetch_add(1, Ordering::Relaxed);
+
         async move {
             let Ok(permit) = permit else {
                 return Ok(response::message(
@@ -89,13 +110,17 @@ pub(super) async fn serve<S: Transport, H: Handler>(
                     "too many requests are in progress",
                 ));
             };
-            // Concurrent requests count as those of several clients. The connection has the other handle.
+
+            // For busy polling, concurrent requests count as different clients. This request is alone if only
+            // it and the connection hold `handling`.
             let is_alone = Arc::strong_count(&handling) <= 2;
             let load = busy_poll.as_ref().map_or(Load::Shared, |(id, busy_poll)| {
                 busy_poll.on_request(if is_alone { *id } else { busy_poll.new_connection() })
             });
+
             let is_head = request.method() == Method::HEAD;
-            let response = match checks_host.then(|| handler.refuse_host(&request)).flatten() {
+            let refusal = if checks_host { handler.refuse_host(&request) } else { None };
+            let response = match refusal {
                 Some(refusal) => refusal,
                 None => handler.handle(request, load).await,
             };
@@ -106,6 +131,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
             Ok::<_, Infallible>(StreamBody::wrap(response, activity, Arc::new(permit), shutdown))
         }
     });
+
     let connection = Builder::new(tasks.clone())
         .max_concurrent_streams(STREAMS_MAX)
         .max_pending_accept_reset_streams(RESETS_MAX)
@@ -115,6 +141,8 @@ pub(super) async fn serve<S: Transport, H: Handler>(
         .max_send_buf_size(PIECE_BYTES / 4)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
+
+    // A stalled connection is simply dropped. If it is idle or the server stops, it is shut down cleanly.
     let is_open = tokio::select! {
         _ = connection.as_mut() => false,
         () = activity.stalled(&limits) => false,
@@ -125,11 +153,13 @@ pub(super) async fn serve<S: Transport, H: Handler>(
         connection.as_mut().graceful_shutdown();
         let _ = timeout(limits.stop_timeout, connection).await;
     }
+
     let mut set = std::mem::take(&mut *tasks.set.lock());
     set.shutdown().await;
 }
 
-/// Gives a request what handlers expect of one by HTTP/1.
+/// Adds the `Host` header and the extensions to an HTTP/2 request, so that handlers can treat it like an
+/// HTTP/1 request.
 fn adapt(
     request: Request<Incoming>,
     client: &Client,
@@ -148,15 +178,15 @@ fn adapt(
     Request::from_parts(parts, Body::new(body))
 }
 
-/// Tasks of the streams of one connection.
+/// The executor on which hyper spawns a task for each stream of one connection.
 #[derive(Clone)]
-struct Tasks {
+struct StreamTasks {
     set: Arc<Mutex<JoinSet<()>>>,
     wake_batch: Option<Arc<WakeBatch>>,
 }
 
-impl Tasks {
-    /// Returns the set, without the tasks that have ended.
+impl StreamTasks {
+    /// Locks the set of tasks, and removes the finished ones from it.
     fn running(&self) -> parking_lot::MutexGuard<'_, JoinSet<()>> {
         let mut set = self.set.lock();
         while set.try_join_next().is_some() {}
@@ -164,7 +194,7 @@ impl Tasks {
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamTasks {
     fn execute(&self, task: F) {
         match &self.wake_batch {
             Some(wake_batch) => self.running().spawn(Arc::clone(wake_batch).wrap(task)),
@@ -173,18 +203,20 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
     }
 }
 
-/// Progress of a connection. It counts instead of reading the clock.
+/// Detects that a connection is idle or stalled. It compares counters at intervals, so that requests do not
+/// have to read the clock.
 #[derive(Default)]
-struct Activity {
+struct ConnectionActivity {
     requests: AtomicU64,
-    /// Number of the next [`Ticket`].
+    /// The sequence number that the next [`SendTicket`] gets.
     tickets: AtomicU64,
-    /// Numbers of the tickets that exist.
+    /// The sequence numbers of all live [`SendTicket`]s. Each stands for a piece of a response that has not
+    /// been sent yet.
     unsent: Mutex<BTreeSet<u64>>,
 }
 
-impl Activity {
-    /// Completes when a ticket has lived through a whole `write_timeout`.
+impl ConnectionActivity {
+    /// Completes once a piece of a response has stayed unsent for a whole `write_timeout`.
     async fn stalled(&self, limits: &Limits) {
         loop {
             let next = self.tickets.load(Ordering::Relaxed);
@@ -196,7 +228,7 @@ impl Activity {
     }
 
     /// Completes when there is no stream, and none has begun for a whole `head_timeout`.
-    async fn idle(&self, limits: &Limits, tasks: &Tasks) {
+    async fn idle(&self, limits: &Limits, tasks: &StreamTasks) {
         loop {
             let requests = self.requests.load(Ordering::Relaxed);
             sleep(limits.head_timeout).await;
@@ -207,54 +239,65 @@ impl Activity {
     }
 }
 
-/// Record of a piece of a response, until it is sent.
-struct Ticket {
+/// Registers a piece of a response as unsent in [`ConnectionActivity`]. The ticket is dropped when the piece
+/// has been sent.
+struct SendTicket {
     number: u64,
-    activity: Arc<Activity>,
-    permit: Option<Permit>,
+    activity: Arc<ConnectionActivity>,
+    permit: Option<StreamPermit>,
 }
 
-type Permit = Arc<OwnedSemaphorePermit>;
+type StreamPermit = Arc<OwnedSemaphorePermit>;
 
-impl Ticket {
-    fn new(activity: &Arc<Activity>, permit: Option<Permit>) -> Self {
+impl SendTicket {
+    fn new(activity: &Arc<ConnectionActivity>, permit: Option<StreamPermit>) -> Self {
         let number = activity.tickets.fetch_add(1, Ordering::Relaxed);
         activity.unsent.lock().insert(number);
         Self { number, activity: Arc::clone(activity), permit }
     }
 }
 
-impl Drop for Ticket {
+impl Drop for SendTicket {
     fn drop(&mut self) {
         self.activity.unsent.lock().remove(&self.number);
     }
 }
 
-/// Body of a response by HTTP/2. It cuts its frames into pieces with tickets.
+/// The body of an HTTP/2 response. It cuts the data into pieces and attaches a [`SendTicket`] to each, so
+/// that the connection notices a client that stops reading.
 struct StreamBody {
     body: Body,
-    activity: Arc<Activity>,
-    /// Rest of the last frame.
+    activity: Arc<ConnectionActivity>,
+    /// The part of the inner body's latest frame that has not been passed to hyper yet.
     rest: Bytes,
     piece_bytes: usize,
-    /// Ticket of the next piece. It is issued early, because hyper does not poll a body whose client reads nothing.
-    next: Option<Ticket>,
-    /// If the response waits for events: completes when the server stops, which resets the stream.
+    /// The ticket that marks the next piece as unsent. It is created in advance, because hyper does not poll
+    /// a body whose client reads nothing, and that stall must be detected too.
+    next: Option<SendTicket>,
+    /// Completes when the server stops, upon which the stream is reset. `None` unless the response waits for
+    /// events.
     stop: Option<Stop>,
 }
 
 impl StreamBody {
     fn wrap(
         mut response: ApiResponse,
-        activity: Arc<Activity>,
-        permit: Permit,
+        activity: Arc<ConnectionActivity>,
+        permit: StreamPermit,
         shutdown: Shutdown,
     ) -> ApiResponse {
         response.headers_mut().remove(CONNECTION);
+
+        // An urgent response is not cut into pieces, so that the write timeout applies to each frame as a
+        // whole.
         let is_urgent = response.extensions().get::<Urgent>().is_some();
         let piece_bytes = if is_urgent { usize::MAX } else { PIECE_BYTES };
-        let stop = response.extensions().get().map(|Waits| Box::pin(shutdown.begun()) as Stop);
-        let next = stop.is_none().then(|| Ticket::new(&activity, Some(permit)));
+
+        // A response that waits for events may be idle indefinitely, so it releases its permit and starts
+        // without a ticket.
+        let waits = response.extensions().get::<Waits>().is_some();
+        let stop = if waits { Some(Box::pin(shutdown.begun()) as Stop) } else { None };
+        let next = if waits { None } else { Some(SendTicket::new(&activity, Some(permit))) };
         response.map(|body| Body::new(Self { body, activity, rest: Bytes::new(), piece_bytes, next, stop }))
     }
 }
@@ -270,17 +313,24 @@ impl HttpBody for StreamBody {
         let Self { body, activity, rest, piece_bytes, next, stop } = &mut *self;
         if rest.is_empty() {
             let Poll::Ready(frame) = Pin::new(body).poll_frame(context)? else {
-                ready!(stop.as_mut().map_or(Poll::Pending, |stop| stop.as_mut().poll(context)));
+                // While the body waits for an event, a shutdown aborts it.
+                let Some(stop) = stop else { return Poll::Pending };
+                ready!(stop.as_mut().poll(context));
                 return Poll::Ready(Some(Err(axum::Error::new(connection_aborted()))));
             };
+
+            // Trailers and small events pass through without a ticket.
             match frame.as_ref().and_then(Frame::data_ref) {
                 Some(data) if stop.is_none() || data.len() > PIECE_BYTES => *rest = data.clone(),
                 _ => return Poll::Ready(frame.map(Ok)),
             }
         }
+
         let data = rest.split_to(rest.len().min(*piece_bytes));
-        let ticket = next.take().unwrap_or_else(|| Ticket::new(activity, None));
-        *next = (stop.is_none() || !rest.is_empty()).then(|| Ticket::new(activity, ticket.permit.clone()));
+        let ticket = next.take().unwrap_or_else(|| SendTicket::new(activity, None));
+        if stop.is_none() || !rest.is_empty() {
+            *next = Some(SendTicket::new(activity, ticket.permit.clone()));
+        }
         Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(Holding { data, _held: ticket })))))
     }
 

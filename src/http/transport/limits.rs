@@ -1,8 +1,9 @@
-//! Limits of a server for its clients.
+//! The limits that a server imposes on its clients.
 
 use std::time::Duration;
 
-/// Limits of a server for its clients, from [`Limits::default`].
+/// The limits that a server imposes on its clients. Start from [`Limits::default`], and change the fields
+/// that you need.
 ///
 /// ```
 /// use spinney::http::Limits;
@@ -14,19 +15,23 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Maximum number of open connections. More wait in the system's queue. Default: 20,000.
+    /// Maximum number of open connections. Further clients wait in the operating system's accept queue.
+    /// Default: 20,000.
     pub connections: usize,
-    /// Maximum number of waiting watches, and of streams and waiting calls of the v3 API. More are refused, in the v2
-    /// API with status 503. Default: 20,000.
+    /// Maximum number of requests that wait for something: watches, and the streams and waiting calls of the
+    /// v3 API. Further ones are refused, with status 503 in the v2 API. Default: 20,000.
     pub waits: usize,
     /// Maximum size of a request body in bytes. The store has its own limit for values. Default: 10 MiB, as
     /// in etcd.
     pub body_bytes: usize,
     /// Maximum size of a request's head in bytes. The request line is also limited to 64 KiB. Default: 1 MiB.
     pub head_bytes: usize,
-    /// Maximum memory of all large requests and responses together, in bytes. Beyond it, they wait for a tenth of
-    /// `body_timeout`, and then get status 503. Requests and responses of up to 16 KiB, and watches, are not counted:
-    /// `connections` and `waits` bound them. A single request that needs more is served alone. Default: 256 MiB.
+    /// Maximum memory of all large requests and responses together, in bytes. Default: 256 MiB.
+    ///
+    /// When it is used up, a large request waits for up to a tenth of `body_timeout`, and then fails with
+    /// status 503. A single request that needs more than the limit is served alone. Watches, and requests and
+    /// responses of up to 16 KiB, are not counted, because `waits` and `connections` already bound their
+    /// memory.
     pub buffer_bytes: usize,
     /// Maximum number of headers of a request. Default: 100.
     pub headers: usize,
@@ -35,11 +40,14 @@ pub struct Limits {
     pub head_timeout: Duration,
     /// Maximum time to receive the body of a request. Default: 30 seconds.
     pub body_timeout: Duration,
-    /// Maximum time for which a client reads nothing while a write waits for it. It does not apply to a watch
-    /// without events. While more than half of a share of `buffer_bytes` is in use, it is also the time for a whole
-    /// response that keeps a large request body or a large error. Default: 30 seconds.
+    /// Maximum time for which sending a response may be blocked because the client is not reading. A watch
+    /// without events sends nothing, so it does not time out. Default: 30 seconds.
+    ///
+    /// The rule is stricter when memory is scarce. `buffer_bytes` is divided into pools. While more than half
+    /// of a pool is in use, a response that holds on to a large request body or contains a large error must
+    /// be read completely within this time.
     pub write_timeout: Duration,
-    /// Maximum time for the requests in progress when the server stops. Default: 5 seconds.
+    /// How long a stopping server waits for the requests in progress to finish. Default: 5 seconds.
     pub stop_timeout: Duration,
 }
 

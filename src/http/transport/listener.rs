@@ -24,10 +24,10 @@ const BACKLOG: i32 = i32::MAX;
 /// closes the connection. So the server notices a client that has lost its power or its network.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Pause after a system error, such as a lack of file descriptors.
+/// How long to pause after `accept` fails with a system error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Protocol below HTTP.
+/// Whether the connections of a listener use TLS.
 #[derive(Clone, Debug)]
 pub(crate) enum Protocol {
     Plain,
@@ -80,10 +80,10 @@ enum BoundSocket {
 /// An accepted connection. It counts towards [`Limits::connections`](crate::http::Limits::connections) until it is
 /// dropped.
 pub(crate) struct AcceptedConnection {
-    /// May be a Unix socket. Reads and writes are the same system calls, and another type would compile all code for
-    /// connections once more.
+    /// The client's socket. A Unix socket is stored as a `TcpStream` too: reads and writes use the same
+    /// system calls, and a second type would compile all the generic connection code once more.
     pub(crate) stream: TcpStream,
-    /// `None` at a Unix socket.
+    /// The client's IP address. `None` if it connected through a Unix socket.
     pub(crate) address: Option<IpAddr>,
     pub(crate) protocol: Protocol,
     pub(crate) _permit: OwnedSemaphorePermit,
@@ -92,7 +92,7 @@ pub(crate) struct AcceptedConnection {
 /// Sets the backlog of `listener` to the maximum of the system. With the 128 of the standard library, a burst
 /// of clients finds the queue full, and those clients try again after a second or more.
 pub(crate) fn widen_backlog<'a>(listener: impl Into<SockRef<'a>>) {
-    // After an error, the shorter queue works too, only more slowly.
+    // An error is ignored, because the listener also works with the shorter queue, only more slowly.
     let _ = listener.into().listen(BACKLOG);
 }
 
@@ -117,7 +117,8 @@ impl Listener {
         }
     }
 
-    /// Returns the URLs for the list of members. A Unix socket has none, because other hosts cannot reach it.
+    /// Returns the client URLs to advertise for this listener in the cluster's member list. A Unix socket has
+    /// no URL, because other hosts cannot reach it.
     pub(crate) fn urls(&self) -> io::Result<Vec<String>> {
         let Some(address) = self.address()? else { return Ok(Vec::new()) };
         let schemes: &[&str] = match self.protocol {
@@ -150,7 +151,8 @@ impl Listener {
 }
 
 impl BoundSocket {
-    /// Accepts a connection. It belongs to no runtime, so that any worker can take it.
+    /// Accepts a connection, and returns it with the client's IP address (`None` for a Unix socket). The
+    /// stream is not registered with a runtime, so that any worker can take it.
     async fn accept(&self) -> io::Result<(TcpStream, Option<IpAddr>)> {
         match self {
             Self::Tcp(listener) => {
@@ -184,7 +186,9 @@ pub(crate) async fn accept_all<H>(
     workers: WorkerPool,
 ) {
     let permits = Semaphore::new(context.limits.connections.clamp(1, Semaphore::MAX_PERMITS));
-    let (permits, workers) = (Arc::new(permits), Arc::new(workers));
+    let permits = Arc::new(permits);
+    let workers = Arc::new(workers);
+
     let mut tasks = JoinSet::new();
     for listener in listeners {
         tasks.spawn(accept(listener, context.stopped.clone(), Arc::clone(&permits), Arc::clone(&workers)));
@@ -200,6 +204,7 @@ async fn accept(
 ) {
     loop {
         let accepted = async {
+            // Take the permit first, so that clients beyond the limit wait in the operating system's queue.
             let permit = Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
             (listener.socket.accept().await, permit)
         };
@@ -226,7 +231,8 @@ fn is_connection_error(error: &io::Error) -> bool {
 
 fn set_options(stream: &TcpStream) {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
-    // After an error the connection works too, but is slower, or the loss of the client is noticed later.
+    // Errors are ignored. Without these options the connection still works, but it is slower, or a lost
+    // client is noticed later.
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
     let _ = stream.set_nodelay(true);
 }

@@ -1,4 +1,8 @@
-//! Memory of all requests and responses together, within [`Limits::buffer_bytes`].
+//! Keeps the total memory of all requests and responses within [`Limits::buffer_bytes`].
+//!
+//! The limit is divided into four *pools*. A large request takes a *reservation* from a pool before it uses
+//! the memory. Pools only count bytes, and allocate nothing. The `commands` pool covers what a body grows
+//! into when it is parsed and executed.
 //!
 //! ```text
 //!   pool        share   reserved                          released                     if the pool is empty
@@ -9,11 +13,14 @@
 //! ```
 //! - Small requests and responses reserve nothing: they take no lock, and are served while the pools are empty.
 //!   [`Limits::connections`] bounds their memory.
-//! - The pools are separate, so slow senders cannot block readers. No client can hold the pool of commands.
-//! - A request waits only for a pool below those of which it holds a part, so there is no deadlock.
-//! - A reservation takes at most its whole pool. So each allowed request can be served, alone if it has to be.
-//! - Beyond half of a pool, a client cannot keep a large part by idling or by reading slowly: a connection with a
-//!   large head closes after its response, and a response is [`Urgent`].
+//! - The pools are separate, so clients that send slowly cannot block clients that read. No client can hold
+//!   on to the `commands` pool, which is reserved only after the whole body has arrived.
+//! - A request waits for the pools in the order of the table, so there is no deadlock.
+//! - A reservation is capped at the size of its pool. So every permitted request can be served, alone if
+//!   necessary.
+//! - A pool is *tight* while more than half of it is reserved. A client then cannot keep a large reservation
+//!   by idling or by reading slowly: a connection with a large head closes after its response, and a large
+//!   response is marked [`Urgent`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -33,25 +40,31 @@ use super::limits::Limits;
 use super::response::ApiResponse;
 use super::waiting::Waits;
 
-/// Maximum size of a head or a body that needs no reservation. Connections have buffers of this size anyway.
+/// A request head or body of up to this size reserves no memory, because each connection has a buffer of this
+/// size anyway.
 pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 
-/// Maximum size of a complete response that needs no reservation. `/metrics` is smaller, so it always works.
+/// A response with a known length of up to this size reserves no memory. The response to `/metrics` is
+/// smaller, so it is served even when memory has run out.
 const SMALL_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
-/// Memory of a response that is encoded in pieces: two pieces, with the spare capacity of their buffers.
+/// The memory to reserve for a response that is encoded and sent piece by piece. It covers two pieces,
+/// including the spare capacity of their buffers.
 const STREAM_BYTES: usize = 128 << 10;
 
-/// Memory per byte of a head or a form: the decoded value, its copy, the command, and its entry in the log.
+/// Bytes of memory to reserve for each byte of a request head or a form. A value exists up to four times:
+/// decoded, as a copy, in the command, and in the log entry.
 pub(crate) const FORM_EXPANSION: usize = 4;
 
-/// Memory per byte of JSON. In the worst case, each 14 bytes become an operation, a node and a change.
+/// Bytes of memory to reserve for each byte of a JSON request body. In the worst case, every 14 bytes of JSON
+/// become an operation, a tree node and a change event.
 pub(crate) const JSON_EXPANSION: usize = 32;
 
-/// Bytes per permit. A semaphore hands out at most `u32::MAX` permits at a time.
+/// Number of bytes that one semaphore permit stands for. A permit per byte would not do, because at most
+/// `u32::MAX` permits can be acquired at a time.
 const PERMIT_BYTES: usize = 1 << 10;
 
-/// Error for a request whose pool is empty.
+/// Error for a request that cannot reserve memory, because other requests have used up the pool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BuffersFull;
 
@@ -63,24 +76,24 @@ impl fmt::Display for BuffersFull {
 
 impl std::error::Error for BuffersFull {}
 
-/// Response extension for a response that keeps much of a tight pool. Its client has one [`Limits::write_timeout`] for
-/// all of it.
+/// Response extension that marks a response that holds a lot of memory while more than half of the pool is
+/// reserved. The client must read the whole response within one [`Limits::write_timeout`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Urgent;
 
-/// Memory of a response that is reserved before the response is built. As an extension of the response, it is the
-/// reservation that [`MemoryBudget::admit`] would take.
+/// Memory that a handler has reserved for a response before building it. If the response carries this as an
+/// extension, [`MemoryBudget::admit`] uses it instead of reserving again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Prepaid(Arc<Mutex<Option<Reservation>>>);
 
-/// A share of [`Limits::buffer_bytes`]. Clones are handles of the same pool.
+/// A share of [`Limits::buffer_bytes`] from which requests reserve memory. Clones refer to the same pool.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
     free: Arc<Semaphore>,
     permits: u32,
 }
 
-/// Memory of a pool, until this is dropped.
+/// Memory reserved from a [`Pool`]. Dropping the reservation returns the memory.
 #[derive(Debug, Default)]
 pub(crate) struct Reservation(Option<OwnedSemaphorePermit>);
 
@@ -91,7 +104,7 @@ impl Pool {
         Self { free: Arc::new(Semaphore::new(permits as usize)), permits }
     }
 
-    /// Creates the pool for the heads of all connections of a server.
+    /// Creates the memory pool for large request heads, which all connections of a server share.
     pub(crate) fn for_heads(limits: &Limits) -> Self {
         Self::new(limits, 1)
     }
@@ -115,10 +128,12 @@ impl Pool {
 
     fn try_reserve(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
         let mut reservation = Reservation::default();
-        self.grow(&mut reservation, bytes).map(|()| reservation)
+        self.grow(&mut reservation, bytes)?;
+        Ok(reservation)
     }
 
-    /// Reserves `bytes` after the requests that wait already, within the time `limit`.
+    /// Reserves `bytes`, queueing behind the requests that are already waiting. Fails if that takes longer
+    /// than `limit`.
     async fn reserve(self, bytes: usize, limit: Duration) -> Result<Reservation, BuffersFull> {
         let permits = self.permits_for(bytes);
         let permit = timeout(limit, self.free.acquire_many_owned(permits)).await.map_err(|_| BuffersFull)?;
@@ -134,24 +149,25 @@ impl Pool {
     }
 }
 
-/// Pools for the bodies and the responses of one handler. Clones are handles of the same pools.
+/// The memory pools for the request bodies and the responses of one handler. Clones refer to the same pools.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryBudget {
     bodies: Pool,
     commands: Pool,
     responses: Pool,
-    /// Maximum time for which a request waits for a pool. A proxy takes a member that is silent for 10 s for
-    /// failed, so the waits for all three pools together have to be shorter.
+    /// Maximum time for which a request waits for memory from one pool. A proxy treats a member as failed
+    /// after 10 s without a response, so the waits for all three pools must add up to less than that.
     wait: Duration,
 }
 
-/// Reservations of a request, from [`MemoryBudget::meter`]. They are empty until the body is read.
+/// The memory that one request has reserved, returned by [`MemoryBudget::meter`]. Nothing is reserved until
+/// the request body is read.
 #[derive(Debug, Default)]
 #[must_use = "pass it to `admit`"]
-pub(crate) struct Account(Option<Arc<Mutex<Reserved>>>);
+pub(crate) struct Account(Option<Arc<Mutex<RequestReservations>>>);
 
 #[derive(Debug, Default)]
-struct Reserved {
+struct RequestReservations {
     body: Reservation,
     command: Reservation,
 }
@@ -166,13 +182,14 @@ impl MemoryBudget {
         }
     }
 
-    /// Lets a large `body` reserve its size when it is first read, and `expansion` times that at its end. If either
-    /// fails, its error is [`BuffersFull`].
+    /// Wraps a large request `body` so that reading it reserves memory. The first read reserves the size of
+    /// the body. The last read reserves `expansion` times that size, for parsing and executing it. If either
+    /// reservation fails, the read fails with [`BuffersFull`].
     pub(crate) fn meter(&self, body: &mut Body, expansion: usize) -> Account {
         if is_small(body) {
             return Account(None);
         }
-        let reserved = Arc::<Mutex<Reserved>>::default();
+        let reserved = Arc::<Mutex<RequestReservations>>::default();
         *body = Body::new(MeteredBody {
             body: std::mem::take(body),
             budget: self.clone(),
@@ -185,17 +202,19 @@ impl MemoryBudget {
         Account(Some(reserved))
     }
 
-    /// Reserves the memory of a large response. Such a response also keeps that of the request's body, because it
-    /// holds the values that the request has written.
+    /// Reserves memory for a large response until it has been sent. Such a response also keeps the
+    /// reservation for the request body, because it refers to the values that the request wrote.
     ///
-    /// Watches reserve nothing: they are idle most of the time, and [`Limits::waits`] bounds them. An empty pool
-    /// never refuses the response to a write that may have been applied.
+    /// Watches reserve nothing, because they are idle most of the time and [`Limits::waits`] bounds their
+    /// number. The response to a write that may have been applied is never refused, even if the pool is
+    /// exhausted.
     pub(crate) async fn admit(
         &self,
         method: &Method,
         account: Account,
         mut response: ApiResponse,
     ) -> Result<ApiResponse, BuffersFull> {
+        // The handler has returned, so release the command's reservation and keep only the body's.
         let request = account.0.map(|reserved| std::mem::take(&mut *reserved.lock()).body);
         let length = response.body().size_hint().exact();
         if length.is_some_and(|length| length <= SMALL_RESPONSE_BYTES_MAX)
@@ -203,26 +222,30 @@ impl MemoryBudget {
         {
             return Ok(response);
         }
+
         let bytes = length.map_or(STREAM_BYTES, |length| usize::try_from(length).unwrap_or(usize::MAX));
         let is_read = method == Method::GET || method == Method::HEAD;
         let prepaid = response.extensions().get().and_then(|Prepaid(prepaid)| prepaid.lock().take());
         let reservation = match prepaid.map_or_else(|| self.responses.try_reserve(bytes), Ok) {
             Ok(reservation) => reservation,
+            // The write may have been applied, so the client must learn its result.
             Err(_) if !is_read && !response.status().is_client_error() => Reservation::default(),
-            // A complete response has its memory already, and would keep it while it waits.
+            // A response of known length is already in memory, and would occupy that memory while it waits.
             Err(full) if length.is_some() => return Err(full),
             Err(_) => Box::pin(self.responses.clone().reserve(bytes, self.wait)).await?,
         };
+
         let request = request.unwrap_or_default();
-        if request.0.is_some() && self.bodies.is_tight() || bytes > STREAM_BYTES && self.responses.is_tight()
-        {
+        let holds_scarce_body = request.0.is_some() && self.bodies.is_tight();
+        if holds_scarce_body || (bytes > STREAM_BYTES && self.responses.is_tight()) {
             response.extensions_mut().insert(Urgent);
         }
         let held = Arc::new([reservation, request]);
         Ok(response.map(|body| Body::new(ReservedBody { body, held })))
     }
 
-    /// Reserves `bytes` for a response that is not built yet, and may wait for that. A small response needs nothing.
+    /// Reserves `bytes` for a response that has not been built yet, waiting if necessary, and stores the
+    /// reservation in `prepaid`. Does nothing for a small response.
     #[cfg(feature = "v3")]
     pub(crate) async fn prepay(&self, prepaid: &Prepaid, bytes: usize) -> Result<(), BuffersFull> {
         if bytes as u64 > SMALL_RESPONSE_BYTES_MAX {
@@ -232,12 +255,14 @@ impl MemoryBudget {
         Ok(())
     }
 
-    /// Enlarges the reservation of input that is not a request's body to `bytes`, without waiting.
+    /// Grows `reservation` to `bytes` from the pool for request bodies, without waiting. This is for input
+    /// that is not read through [`Self::meter`].
     pub(crate) fn grow_body(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), BuffersFull> {
         self.bodies.grow(reservation, bytes)
     }
 
-    /// Reserves the memory of output that is not a response's body, without waiting. Small output needs none.
+    /// Reserves `bytes` from the pool for responses, without waiting. This is for output that does not pass
+    /// through [`Self::admit`]. Small output gets an empty reservation.
     pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
         if bytes <= SMALL_BYTES_MAX { Ok(Reservation::default()) } else { self.responses.try_reserve(bytes) }
     }
@@ -248,13 +273,13 @@ impl MemoryBudget {
     }
 }
 
-/// Whether a request body is known to need no reservation.
+/// Whether a request body is known to be so small that no memory has to be reserved for it.
 pub(crate) fn is_small(body: &Body) -> bool {
     body.size_hint().upper().is_some_and(|length| length <= SMALL_BYTES_MAX as u64)
 }
 
 /// Future of [`Pool::reserve`].
-type Waiting = Pin<Box<dyn Future<Output = Result<Reservation, BuffersFull>> + Send>>;
+type PendingReservation = Pin<Box<dyn Future<Output = Result<Reservation, BuffersFull>> + Send>>;
 
 /// Request body that reserves its memory before it reads. Without a `Content-Length`, it reserves as it reads.
 struct MeteredBody {
@@ -263,24 +288,29 @@ struct MeteredBody {
     expansion: usize,
     received: usize,
     has_ended: bool,
-    waiting: Option<Waiting>,
-    reserved: Arc<Mutex<Reserved>>,
+    waiting: Option<PendingReservation>,
+    reserved: Arc<Mutex<RequestReservations>>,
 }
 
 impl MeteredBody {
-    /// Reserves the memory for the body so far and its announced rest. After its end, reserves that for the command.
+    /// Reserves memory for the bytes received so far, plus the remaining bytes that `Content-Length`
+    /// announces. Once the body has ended, reserves the memory for parsing and executing it instead.
     fn poll_reserve(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BuffersFull>> {
         let announced = usize::try_from(self.body.size_hint().lower()).unwrap_or(usize::MAX);
         let length = self.received.saturating_add(announced);
         if length <= SMALL_BYTES_MAX {
             return Poll::Ready(Ok(()));
         }
+
         let mut reserved = self.reserved.lock();
         let (pool, reservation, bytes) = if self.has_ended {
             (&self.budget.commands, &mut reserved.command, length.saturating_mul(self.expansion))
         } else {
             (&self.budget.bodies, &mut reserved.body, length)
         };
+
+        // A request that already holds part of this pool must not wait for more, because two such requests
+        // could block each other.
         if reservation.0.is_some() {
             return Poll::Ready(pool.grow(reservation, bytes));
         }
@@ -288,7 +318,8 @@ impl MeteredBody {
             self.waiting.get_or_insert_with(|| Box::pin(pool.clone().reserve(bytes, self.budget.wait)));
         let granted = ready!(waiting.as_mut().poll(context));
         self.waiting = None;
-        Poll::Ready(granted.map(|granted| *reservation = granted))
+        *reservation = granted?;
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -312,7 +343,8 @@ impl HttpBody for MeteredBody {
         Poll::Ready(None)
     }
 
-    /// Stays false after the last frame, so that the reader polls for the end.
+    /// Stays false after the last frame, so that the reader polls once more. That poll reserves the memory
+    /// for parsing the body.
     fn is_end_stream(&self) -> bool {
         self.has_ended
     }
@@ -322,14 +354,14 @@ impl HttpBody for MeteredBody {
     }
 }
 
-/// Response body with its reservations.
+/// A response body that keeps its memory reserved until all of its data has been sent.
 struct ReservedBody {
     body: Body,
     held: Arc<[Reservation; 2]>,
 }
 
-/// Data that holds a value, such as its reservation, until it is sent. A body cannot do that: hyper drops it before it
-/// has sent the last frame.
+/// Bytes that keep another value alive, such as a memory reservation, until they have been sent. Storing the
+/// value in the response body is not enough, because hyper drops the body before it has sent the last frame.
 pub(crate) struct Holding<T> {
     pub(crate) data: Bytes,
     pub(crate) _held: T,
@@ -375,10 +407,12 @@ mod tests {
         fn reservations_never_exceed_the_pool(steps in prop::collection::vec((0..4_usize, 0..80_000_usize), 0..60)) {
             const POOL_BYTES: usize = 64 << 10;
             let pool = Pool::new(&Limits { buffer_bytes: POOL_BYTES, ..Limits::default() }, 8);
-            let (mut reservations, mut model) = (<[Reservation; 4]>::default(), [0; 4]);
+            let mut reservations = <[Reservation; 4]>::default();
+            let mut model = [0; 4];
             for (slot, bytes) in steps {
                 if bytes % 3 == 0 {
-                    (reservations[slot], model[slot]) = Default::default();
+                    reservations[slot] = Reservation::default();
+                    model[slot] = 0;
                 } else {
                     let mut grown = model;
                     grown[slot] = bytes.next_multiple_of(PERMIT_BYTES).clamp(model[slot], POOL_BYTES);

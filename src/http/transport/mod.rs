@@ -1,4 +1,7 @@
-//! Sockets, connections and their limits. Nothing here knows a route.
+//! The lower half of the HTTP server. It accepts connections, speaks TLS and HTTP, and limits the memory and
+//! time that clients can use. It knows nothing about routes.
+//!
+//! Start reading at [`connection`], which serves one connection from its first byte to its last.
 //!
 //! ```text
 //!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper ─► Handler
@@ -10,8 +13,17 @@
 //!   bounds    limits, memory
 //!   threads   own_thread, wake_batch, busy_poll
 //! ```
-//! The API and the proxy each implement [`Handler`](connection::Handler). They mark a response by an extension, such as
-//! [`Waits`](waiting::Waits), if its connection has to treat it specially.
+//! The API and the proxy each implement [`Handler`](connection::Handler). If a response needs special
+//! treatment from its connection, the handler marks it with an extension, such as [`Waits`](waiting::Waits).
+//!
+//! # Terms
+//!
+//! - The *head* of a request is its request line and its headers. The *target* is the path and query in the
+//!   request line.
+//! - A *worker* serves a share of the connections, usually on a thread of its own.
+//! - A large response is encoded and sent in *pieces*, so that it need not be in memory all at once.
+//! - A response *waits for events* if it stays open until something happens in the store, as a watch does.
+//! - Large requests and responses take a *reservation* from a *pool* of memory; see [`memory`].
 
 #[cfg(feature = "v3")]
 mod authority;

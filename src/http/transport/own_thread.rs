@@ -1,7 +1,7 @@
-//! Work that blocks, beside the threads that serve connections.
+//! Runs blocking work on separate threads, so that it does not stall the threads that serve connections.
 //!
-//! Each piece of work starts a thread. tokio's `spawn_blocking` is of no use: at the system's limit of threads it
-//! panics, or queues the work behind a backup.
+//! Each job starts a new thread. tokio's `spawn_blocking` is not suitable: when the process has reached its
+//! thread limit, it either panics, or queues the job behind a long one such as a backup.
 
 use std::sync::Arc;
 use std::{fmt, io, thread};
@@ -10,19 +10,21 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::base::os::threads::spawn;
 
-/// Maximum number of threads of [`Threads::run`]. Each can build a view of the tree, so more requests wait.
+/// Maximum number of threads that [`Threads::run`] uses at once. Further requests wait. The number is limited
+/// because each thread may build its own view of the tree.
 const THREADS_MAX: usize = 16;
 
 const THREAD_NAME: &str = "spinney-work";
 
-/// Threads for work that can take long.
+/// Starts threads for long-running work, and tracks them so that the server can wait for them to finish.
 pub(crate) struct Threads {
     permits: Arc<Semaphore>,
-    /// Each thread has a receiver until it has dropped its work.
+    /// Tracks the running threads. Each holds a receiver of this channel until it has finished and dropped
+    /// its work.
     running: watch::Sender<()>,
 }
 
-/// Error for work that has not begun, because the system has refused a thread.
+/// Error for work that was not started, because the operating system refused to create a thread.
 #[derive(Debug)]
 pub(crate) struct NoThread(io::Error);
 
@@ -65,14 +67,15 @@ impl Threads {
         started.map(drop).map_err(NoThread)
     }
 
-    /// Waits until no work is running, so that no thread has a handle of the store.
+    /// Waits until all work has finished. After that, none of the threads holds a handle to the store.
     pub(crate) async fn ended(&self) {
         self.running.closed().await;
     }
 }
 
-/// Runs short `work` on a thread of its own. At the system's limit of threads, this thread runs it: the server has to
-/// report its health and to verify passwords then, too. The caller has to limit the number of these threads.
+/// Runs short `work` on a new thread. If no thread can be started, runs it on the current thread, because the
+/// server must still report its health and verify passwords. The caller has to limit the number of concurrent
+/// calls.
 pub(crate) async fn run_on_own_thread<T: Send + 'static>(work: impl Fn() -> T + Clone + Send + 'static) -> T {
     run_on(thread::Builder::new().name(THREAD_NAME.to_owned()), work).await
 }
@@ -82,11 +85,12 @@ async fn run_on<T: Send + 'static>(
     work: impl Fn() -> T + Clone + Send + 'static,
 ) -> T {
     let (sender, result) = oneshot::channel();
-    let there = work.clone();
+    let work_for_thread = work.clone();
     let started = thread.spawn(move || {
-        let result = there();
-        // The caller may close the store as soon as it has the result.
-        drop(there);
+        let result = work_for_thread();
+        // Drop the closure first. It may hold a handle to the store, which the caller may close as soon as it
+        // receives the result.
+        drop(work_for_thread);
         let _ = sender.send(result);
     });
     match started {

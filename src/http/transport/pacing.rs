@@ -1,4 +1,4 @@
-//! Backpressure for response bodies. Without it, hyper polls a body until 16 frames wait for a slow client.
+//! Backpressure for response bodies. Without it, hyper would buffer up to 16 frames for a slow client.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use super::client_stream::ConnectionState;
 use super::pieces::wake_after_other_tasks;
 
-/// Response body that pauses while its connection is congested. The connection wakes the task when it has flushed.
+/// A response body that pauses while too much of its output is unsent. The connection wakes the task after
+/// the next flush.
 pub(super) struct PacedBody {
     pub(super) body: Body,
     pub(super) connection: Arc<ConnectionState>,

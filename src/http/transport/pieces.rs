@@ -3,9 +3,10 @@
 //! ```text
 //!   Encoder ─ step ─► Output: text │ large value │ text │ … ─► Pieces ─► PiecesBody
 //! ```
-//! An encoder adds one node or change per step. A large value is not copied: the output refers to its node, and
-//! escapes it part by part. So a slow client costs the memory of a piece, whatever it reads. A piece is short work,
-//! so the thread of the connection encodes it, and serves other connections in between.
+//! An encoder adds one node or change per step. A large value is not copied: the output keeps a reference to
+//! its node, and escapes the value part by part. So a slow client ties up only the memory of one piece,
+//! however large the response is. Encoding a piece is quick, so the connection's thread does it, and serves
+//! other connections between pieces.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,16 +20,18 @@ use super::memory::SMALL_BYTES_MAX;
 use crate::base::node::Node;
 use crate::compat::json_writer;
 
-/// Size of a piece in bytes. It ends after the step or the part that reaches this size.
+/// Target size of one piece of a streamed response. A piece can be somewhat larger, because the item that
+/// reaches this size is still written in full.
 pub(crate) const PIECE_BYTES: usize = 32 << 10;
 
-/// Size of the parts of a large value in bytes. Escapes can make a part six times as long.
+/// A large value is escaped in parts of this many bytes. Escaping can make a part up to six times as long.
 const PART_BYTES: usize = 4 << 10;
 
-/// Maximum number of steps per piece. Steps that skip hidden nodes add no bytes.
+/// Maximum number of encoder steps in one go. A limit on bytes alone would not bound the work, because steps
+/// that skip hidden nodes produce no output.
 const STEPS_MAX: usize = 1_024;
 
-/// Source of a JSON text.
+/// Produces a JSON text incrementally, one item at a time.
 pub(crate) trait Encoder {
     /// Adds the next item to `out`, with bounded work. Returns whether more follows.
     fn step(&mut self, out: &mut Output) -> bool;
@@ -37,7 +40,8 @@ pub(crate) trait Encoder {
 /// Encoded JSON that is not sent yet.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// Text before the first large value.
+    /// The encoded text that can be sent now: everything before the first large value that still has to be
+    /// escaped.
     ready: Vec<u8>,
     large: VecDeque<LargeValue>,
 }
@@ -50,17 +54,19 @@ struct LargeValue {
 }
 
 impl Output {
-    /// Creates an output for about `values` bytes of values, and the fields around them.
+    /// Creates an output with capacity for values of about `values` bytes in total, plus the JSON around
+    /// them.
     pub(crate) fn for_values(values: usize) -> Self {
         Self { ready: Vec::with_capacity(256 + values.min(SMALL_BYTES_MAX)), large: VecDeque::new() }
     }
 
-    /// Returns the text at the end of the output.
+    /// Returns the buffer to which the next JSON text must be appended.
     pub(crate) fn text(&mut self) -> &mut Vec<u8> {
         self.large.back_mut().map_or(&mut self.ready, |large| &mut large.after)
     }
 
-    /// Adds the value of `file` as a string.
+    /// Appends the value of `file` as a JSON string. A large value is only referenced here, and escaped
+    /// later.
     pub(crate) fn value(&mut self, file: &Node) {
         if file.value().len() <= PART_BYTES {
             return json_writer::string(self.text(), file.value());
@@ -83,9 +89,9 @@ impl Output {
     }
 }
 
-/// Pieces of a JSON text.
+/// Runs an [`Encoder`], and hands out its JSON text piece by piece.
 pub(crate) struct Pieces<E> {
-    /// `None` after the last step.
+    /// `None` once the encoder has produced its last item.
     encoder: Option<E>,
     out: Output,
 }
@@ -96,7 +102,8 @@ impl<E: Encoder> Pieces<E> {
         Self { encoder: Some(encoder), out }
     }
 
-    /// Returns the next piece, of about `length` bytes. It can be empty before the end.
+    /// Returns the next piece, of about `length` bytes. An empty piece does not mean that the text has ended;
+    /// use [`Self::is_finished`] for that.
     pub(crate) fn next(&mut self, length: usize) -> Vec<u8> {
         self.fill(length);
         std::mem::take(&mut self.out.ready)
@@ -111,6 +118,7 @@ impl<E: Encoder> Pieces<E> {
         self.encoder.is_none() && self.out.large.is_empty()
     }
 
+    /// Encodes until `length` bytes are ready, the text ends, or [`STEPS_MAX`] steps have run.
     fn fill(&mut self, length: usize) {
         let mut steps = 0;
         while self.out.ready.len() < length && steps < STEPS_MAX {
@@ -125,7 +133,7 @@ impl<E: Encoder> Pieces<E> {
         }
     }
 
-    /// Returns the whole text, in pieces of `length` bytes.
+    /// Encodes the whole text, `length` bytes at a time, and returns it in one buffer.
     pub(crate) fn concat(mut self, length: usize) -> Vec<u8> {
         let mut all = self.next(length);
         while !self.is_finished() {
@@ -136,7 +144,8 @@ impl<E: Encoder> Pieces<E> {
 }
 
 impl<E: Encoder + Unpin + Send + 'static> From<Pieces<E>> for Body {
-    /// Creates a complete body, which has a `Content-Length`, if the text is small.
+    /// A small text is encoded at once, so that its response has a `Content-Length`. A larger one is
+    /// streamed.
     fn from(mut pieces: Pieces<E>) -> Self {
         pieces.fill(SMALL_BYTES_MAX);
         if pieces.is_encoded() { pieces.out.ready.into() } else { Self::new(PiecesBody(pieces)) }
@@ -157,10 +166,12 @@ impl<E: Encoder + Unpin> HttpBody for PiecesBody<E> {
         if self.0.is_finished() {
             return Poll::Ready(None);
         }
+
         let ready = &mut self.0.out.ready;
         ready.reserve_exact((PIECE_BYTES + 2 * PART_BYTES).saturating_sub(ready.len()));
         self.0.fill(PIECE_BYTES);
         if self.0.out.ready.len() < PIECE_BYTES && !self.0.is_encoded() {
+            // The limit on steps was reached before the piece was full. Let other connections run first.
             wake_after_other_tasks(context);
             return Poll::Pending;
         }

@@ -12,8 +12,11 @@ use tokio::time::timeout;
 use super::limits::Limits;
 use super::memory::BuffersFull;
 
-/// Maximum size of an unread body that is discarded, as in Go, and maximum time to receive it.
+/// When a handler leaves a request body unread, the server discards up to this many bytes of it, as Go's
+/// server does.
 const DISCARDED_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum time spent on discarding an unread request body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Error of reading a request body.
@@ -60,10 +63,12 @@ pub(crate) async fn read(body: &mut Body, limits: &Limits) -> Result<Bytes, Body
     read.unwrap_or(Err(BodyError::TooSlow { limit: limits.body_timeout }))
 }
 
-/// Copies the frames into one buffer. A kept frame would keep the whole buffer of its read, even for one byte.
+/// Reads a body of up to `limit` bytes into one buffer. The frames are copied, because keeping even a
+/// one-byte frame would keep the whole read buffer behind it alive.
 async fn collect(body: &mut Body, limit: usize) -> Result<Bytes, BodyError> {
     let announced = usize::try_from(body.size_hint().lower()).ok().filter(|length| *length <= limit);
     let announced = announced.ok_or(BodyError::TooLarge { limit })?;
+
     let mut all = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| match error.into_inner() {
@@ -74,6 +79,8 @@ async fn collect(body: &mut Body, limit: usize) -> Result<Bytes, BodyError> {
         if data.len() > limit - all.len() {
             return Err(BodyError::TooLarge { limit });
         }
+
+        // A body that consists of a single frame needs no copy.
         if all.is_empty() && body.is_end_stream() {
             return Ok(data);
         }

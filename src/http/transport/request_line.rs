@@ -1,5 +1,6 @@
-//! Escapes bytes in the request line that Go's server accepts and hyper refuses: `"`, `#`, `<`, `>`, ``
-//! ` ``, `{`, `}` and all bytes beyond ASCII. The meaning of the path and the query stays the same.
+//! Percent-encodes the bytes of a request's path and query that Go's server accepts but hyper rejects. These
+//! are the backtick, `"`, `#`, `<`, `>`, `{`, `}` and all non-ASCII bytes. The meaning of the path and the
+//! query stays the same.
 
 /// Parser state: the position in the head of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -7,9 +8,9 @@ pub(super) enum RequestLine {
     /// In the method, or in empty lines before it.
     #[default]
     Method,
-    /// In the target.
+    /// In the request target, which is the path and the query.
     Target,
-    /// After the target.
+    /// Past the request target. Nothing more needs escaping in this request.
     Finished,
 }
 
@@ -22,7 +23,7 @@ impl RequestLine {
             match (*self, byte) {
                 (Self::Method, b' ') => *self = Self::Target,
                 (Self::Target, b' ' | b'\n') => *self = Self::Finished,
-                (Self::Target, byte) if is_escaped(byte) => {
+                (Self::Target, byte) if needs_escape(byte) => {
                     let out = escaped.get_or_insert_with(|| bytes[..at].to_vec());
                     out.extend_from_slice(format!("%{byte:02X}").as_bytes());
                     continue;
@@ -44,7 +45,7 @@ impl RequestLine {
 }
 
 /// Whether hyper refuses a byte in a target that Go accepts. Both refuse control characters.
-const fn is_escaped(byte: u8) -> bool {
+const fn needs_escape(byte: u8) -> bool {
     matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | b'{' | b'}' | 0x80..)
 }
 

@@ -33,7 +33,8 @@ pub(crate) fn text(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
     with_type(status, TEXT, body)
 }
 
-/// Creates an error in plain text. As with Go's `http.Error`, browsers may not guess another type.
+/// Creates a plain-text error response. Like Go's `http.Error`, it forbids browsers to guess another content
+/// type.
 pub(crate) fn error_text(status: StatusCode, body: impl Into<Body>) -> ApiResponse {
     let mut response = text(status, body);
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, NO_SNIFFING);
@@ -56,7 +57,8 @@ pub(crate) fn method_not_allowed() -> ApiResponse {
     error_text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n")
 }
 
-/// Returns an error response unless `allowed`, which is separated by commas, has the method.
+/// Returns a response with status 405 if `method` is not in the comma-separated list `allowed`, and `None` if
+/// it is.
 pub(crate) fn unless_allowed(method: &Method, allowed: &'static str) -> Option<ApiResponse> {
     if allowed.split(',').any(|name| name == method.as_str()) {
         return None;
@@ -66,6 +68,7 @@ pub(crate) fn unless_allowed(method: &Method, allowed: &'static str) -> Option<A
     Some(response)
 }
 
+/// Sets the header `name` to a number.
 pub(crate) fn number(headers: &mut HeaderMap, name: HeaderName, number: u64) {
     headers.insert(name, HeaderValue::from(number));
 }

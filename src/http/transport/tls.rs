@@ -28,7 +28,8 @@ use crate::tls::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
 use crate::tls::validity::Validity;
 use crate::tls::{provider, subject, verifier};
 
-/// Delay until invalid files are reported. Until then, they may be about to be replaced.
+/// How long to wait before reporting invalid certificate files. They may be invalid only for a moment, while
+/// they are replaced one by one.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 
 /// Minimum interval between two reports of refused clients.
@@ -44,50 +45,51 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 const PLAIN_HTTP_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// TLS settings of a listener, for [`Server::listen_tls`](crate::http::Server::listen_tls). The versions are 1.2
-/// and 1.3.
+/// TLS settings of a listener, for [`Server::listen_tls`](crate::http::Server::listen_tls). TLS 1.2 and 1.3
+/// are supported.
 ///
-/// After the files are replaced, new connections use the new ones.
+/// If the certificate files are replaced, new connections use the new files, without a restart.
 #[derive(Clone)]
-pub struct Tls(Arc<Shared>);
+pub struct Tls(Arc<TlsShared>);
 
-struct Shared {
+struct TlsShared {
     certificate: PathBuf,
-    config: Renewable<Config>,
-    /// Whether the certificate of a client names its user.
+    config: Renewable<LoadedTls>,
+    /// Whether the common name in a client's certificate is used as the client's user name.
     names_users: AtomicBool,
-    reported: Mutex<Reported>,
-    report: Mutex<Option<Report>>,
+    reported: Mutex<ReportedProblems>,
+    report: Mutex<Option<ReportCallback>>,
 }
 
-type Report = Arc<dyn Fn(&str) + Send + Sync>;
+type ReportCallback = Arc<dyn Fn(&str) + Send + Sync>;
 
+/// The result of reading the certificate files once.
 #[derive(Clone)]
-struct Config {
+struct LoadedTls {
     acceptor: TlsAcceptor,
     validity: Validity,
 }
 
-/// Paths of the files of a configuration.
-struct Files {
+/// Paths of the PEM files from which a listener's TLS configuration is read.
+struct TlsFiles {
     certificate: PathBuf,
     key: PathBuf,
     /// CAs that sign client certificates. `None` if clients need no certificate.
     client_ca_file: Option<PathBuf>,
 }
 
-/// Problems that were reported.
+/// Remembers which problems were already reported, so that the reports are not repeated.
 #[derive(Default)]
-struct Reported {
-    /// Whether the files have changed, and are invalid.
+struct ReportedProblems {
+    /// Whether reloading the certificate files has failed, and has not succeeded since.
     has_failed: bool,
     /// Time of the last report of a refused client.
     refusal: Option<Instant>,
 }
 
 impl Tls {
-    /// Reads the server's certificate and key from PEM files. The first file has the certificate, then the
-    /// intermediate ones. Clients need no certificate.
+    /// Reads the server's certificate and key from PEM files. `cert_file` contains the server's certificate,
+    /// followed by any intermediate certificates. Clients need no certificate.
     ///
     /// # Errors
     ///
@@ -104,8 +106,8 @@ impl Tls {
         Self::build(cert_file.as_ref(), key_file.as_ref(), None)
     }
 
-    /// The same as [`Tls::new`], for clients that need a certificate. A CA in `ca_file` must have
-    /// signed it. Sessions are not resumed, so each connection needs a certificate that is valid at that time.
+    /// Like [`Tls::new`], but requires each client to present a certificate signed by a CA in `ca_file`.
+    /// Session resumption is disabled, so the certificate must be valid each time the client connects.
     ///
     /// # Errors
     ///
@@ -118,16 +120,18 @@ impl Tls {
         Self::build(cert_file.as_ref(), key_file.as_ref(), Some(ca_file.as_ref()))
     }
 
-    /// Makes the common name of a client's certificate its user, for requests without an `Authorization` header.
-    /// This counts while authentication is enabled. Default: such requests have the rights of the role `guest`.
+    /// Uses the common name in a client's certificate as the user name of requests without an `Authorization`
+    /// header. This only has an effect while authentication is enabled. By default, such requests get the
+    /// rights of the role `guest`.
     #[must_use]
     pub fn users_by_common_name(self) -> Self {
         self.0.names_users.store(true, Ordering::Relaxed);
         self
     }
 
-    /// Sets a callback for messages: renewed files are in use or invalid, or a client was refused for its
-    /// certificate. The last one is reported at most once a minute. Default: no reports.
+    /// Sets a callback that receives a message when renewed certificate files are loaded or turn out to be
+    /// invalid, and when a client is refused because of its certificate. Refused clients are reported at most
+    /// once a minute. By default, there is no callback.
     #[must_use]
     pub fn on_report(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         *self.0.report.lock() = Some(Arc::new(report));
@@ -135,25 +139,26 @@ impl Tls {
     }
 
     fn build(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Self> {
-        // The paths stay valid if the program changes its working directory.
-        let files = Files {
+        // Store absolute paths, so that they stay valid if the program changes its working directory.
+        let files = TlsFiles {
             certificate: std::path::absolute(certificate)?,
             key: std::path::absolute(key)?,
             client_ca_file: ca_file.map(std::path::absolute).transpose()?,
         };
+
         let certificate = files.certificate.clone();
         let config = Renewable::new(move || files.read())?;
-        let (reported, report) = (Mutex::default(), Mutex::default());
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(TlsShared {
             certificate,
             config,
             names_users: AtomicBool::new(false),
-            reported,
-            report,
+            reported: Mutex::default(),
+            report: Mutex::default(),
         })))
     }
 
-    /// Returns the user that the certificate of a client names.
+    /// Returns the common name in the client's certificate as a user. `None` if there is no such name, or if
+    /// [`Self::users_by_common_name`] was not called.
     fn user(&self, stream: &TlsStream<TcpStream>) -> Option<CertificateUser> {
         if !self.0.names_users.load(Ordering::Relaxed) {
             return None;
@@ -162,10 +167,11 @@ impl Tls {
         subject::common_name(certificate).map(|name| CertificateUser(name.into()))
     }
 
-    /// Describes the problem if a certificate in use has expired, or expires soon. May read the files.
+    /// Returns a problem if a certificate in use has expired or expires soon. This may block to reload the
+    /// certificate files.
     pub(crate) fn certificate_problem(&self) -> Option<Problem> {
         if self.0.config.is_check_due(REPORT_INTERVAL) {
-            // Invalid files are reported when a client connects.
+            // The error is ignored here, because invalid files are reported when a client connects.
             let _ = self.read_again();
         }
         self.0.config.current().validity.problem()
@@ -176,7 +182,8 @@ impl Tls {
         self.0.config.current().validity.ends()
     }
 
-    /// Returns the acceptor for a new connection. Checks the files if that is due.
+    /// Returns the acceptor for a new connection. First reloads the certificate files, unless they were
+    /// checked recently.
     async fn acceptor(&self) -> TlsAcceptor {
         if self.0.config.is_check_due(CONNECTION_INTERVAL) && self.renew().await.is_err() {
             let is_reported = std::mem::replace(&mut self.0.reported.lock().has_failed, true);
@@ -187,7 +194,7 @@ impl Tls {
         self.0.config.current().acceptor
     }
 
-    /// Reads the files again beside the connections.
+    /// Reloads the certificate files on a separate thread, so that other connections are not blocked.
     async fn renew(&self) -> io::Result<()> {
         let tls = self.clone();
         run_on_own_thread(move || tls.read_again()).await
@@ -204,7 +211,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Reports invalid files, unless they are valid after [`REPORT_DELAY`].
+    /// Waits for [`REPORT_DELAY`], reloads the certificate files, and reports the error if they are still
+    /// invalid.
     async fn report_failure(self) {
         sleep(REPORT_DELAY).await;
         if let Err(error) = self.renew().await {
@@ -221,7 +229,8 @@ impl Tls {
         }
     }
 
-    /// Reports a client that was refused for its certificate. Limited by [`REFUSAL_INTERVAL`].
+    /// Reports a failed handshake if the client's certificate was missing or invalid, at most once per
+    /// [`REFUSAL_INTERVAL`].
     fn report_refusal(&self, client: &str, error: &io::Error) {
         let error = error.get_ref().and_then(|error| error.downcast_ref());
         let Some(error @ (Error::InvalidCertificate(_) | Error::NoCertificatesPresented)) = error else {
@@ -236,8 +245,8 @@ impl Tls {
     }
 }
 
-/// Returns the reason why the certificate of a client was refused. If it lacks what openssl adds only on request,
-/// the message has a command that creates a valid certificate for the same key.
+/// Explains why a client's certificate was refused. For mistakes that are easy to make with openssl's
+/// defaults, the message includes a command that creates a valid certificate for the same key.
 fn explain_refusal(error: &Error) -> String {
     let what = if verifier::is_ca_certificate(error) {
         "its certificate is marked as that of a CA"
@@ -257,9 +266,10 @@ fn explain_refusal(error: &Error) -> String {
     )
 }
 
-impl Files {
-    /// Reads the files. Returns their digest and configuration.
-    fn read(&self) -> io::Result<(blake3::Hash, Config)> {
+impl TlsFiles {
+    /// Reads the certificate files. Returns a digest of their contents, which is used to detect changes, and
+    /// the TLS configuration built from them.
+    fn read(&self) -> io::Result<(blake3::Hash, LoadedTls)> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let ca_file = self.client_ca_file.as_deref();
@@ -272,29 +282,40 @@ impl Files {
                 builder.with_client_cert_verifier(verifier)
             }
         };
-        let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
+
+        let chain = certificates(&self.certificate)?;
+        let key = private_key(&self.key)?;
+
         let mut digest = blake3::Hasher::new();
-        trusted.iter().chain(&chain).for_each(|certificate| _ = digest.update(certificate));
+        for certificate in trusted.iter().chain(&chain) {
+            digest.update(certificate);
+        }
         digest.update(key.secret_der());
+
         let validity =
             Validity::new(Some((&self.certificate, &chain)), ca_file.map(|path| (path, &trusted[..])));
         let config = builder.with_single_cert(chain, key);
         let mut config = config.map_err(|error| mismatched(&self.certificate, &self.key, error))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        // The first one that the client offers is chosen. So only gRPC gets HTTP/2, and other clients keep HTTP/1.1.
-        config.alpn_protocols.extend(cfg!(feature = "v3").then(|| b"h2".to_vec()));
+        // The server picks the first protocol in this list that the client offers. So gRPC clients, which
+        // offer only HTTP/2, get it, while other clients stay with HTTP/1.1.
+        if cfg!(feature = "v3") {
+            config.alpn_protocols.push(b"h2".to_vec());
+        }
+
         if ca_file.is_some() {
-            // A resumed session skips the verifier, and leads to further ones: a certificate would outlive its end.
+            // Disable session resumption. A resumed session skips the certificate check and can itself be
+            // resumed, so a client could keep connecting after its certificate has expired.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        Ok((digest.finalize(), Config { acceptor, validity }))
+        Ok((digest.finalize(), LoadedTls { acceptor, validity }))
     }
 }
 
-/// Runs the TLS handshake with a client. Returns the user that its certificate names, too. Returns `None` if the
-/// handshake fails or the server stops.
+/// Runs the TLS handshake with a client. Returns the stream, and the user that the client's certificate
+/// identifies, if any. Returns `None` if the handshake fails or the server stops.
 pub(crate) async fn accept<H>(
     tls: &Tls,
     stream: TcpStream,
@@ -306,10 +327,13 @@ pub(crate) async fn accept<H>(
         if speaks_tls(&stream).await? {
             return tls.acceptor().await.accept(stream).await;
         }
-        // The request is read, because otherwise the system resets the connection.
-        let _ = (stream.try_read(&mut [0; 4096]), stream.try_write(PLAIN_HTTP_RESPONSE));
+        // The client speaks plain HTTP. Read its request before responding, because closing a socket with
+        // unread input resets the connection.
+        let _ = stream.try_read(&mut [0; 4096]);
+        let _ = stream.try_write(PLAIN_HTTP_RESPONSE);
         Err(io::ErrorKind::InvalidData.into())
     };
+
     let accepted = tokio::select! {
         () = wait_for_stop(&mut stopped) => return None,
         accepted = timeout(context.limits.head_timeout.min(HANDSHAKE_TIMEOUT), handshake) => accepted.ok()?,

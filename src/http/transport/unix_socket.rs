@@ -1,4 +1,4 @@
-//! Unix sockets for clients on the same host, and the life of their files.
+//! Listens on a Unix socket for clients on the same host, and creates and removes the socket's file.
 //!
 //! | at the path | result |
 //! | --- | --- |
@@ -14,9 +14,11 @@ use std::path::{self, Path, PathBuf};
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-/// File of a listening socket. Dropping it removes the file, unless another one has replaced it.
+/// The file of a listening Unix socket. Dropping this value removes the file, unless another file has
+/// replaced it.
 ///
-/// Drop it before the listener: afterwards, a new file may get the same inode.
+/// Drop it before the listener. The file is recognized by its inode, which a new file may reuse once the
+/// listener is closed.
 #[derive(Debug)]
 pub(crate) struct SocketFile {
     /// Absolute, in case the program changes its working directory.
@@ -24,7 +26,8 @@ pub(crate) struct SocketFile {
     created: Metadata,
 }
 
-/// Listens at `path`. An error says why that fails, but does not repeat the path.
+/// Listens at `path`, replacing a stale socket file if there is one. Error messages give the reason, but do
+/// not include the path.
 pub(crate) fn bind(path: &Path) -> io::Result<(SocketFile, UnixListener)> {
     let absolute = path::absolute(path)?;
     let address = SockAddr::unix(path).map_err(|error| {
@@ -34,6 +37,7 @@ pub(crate) fn bind(path: &Path) -> io::Result<(SocketFile, UnixListener)> {
             format!("the path has {bytes} bytes; use one of up to 100, the limit for sockets"),
         )
     })?;
+
     if let Ok(existing) = fs::symlink_metadata(path) {
         check_is_stale(&existing, &address)?;
         fs::remove_file(path).map_err(explain)?;
@@ -48,7 +52,9 @@ fn check_is_stale(existing: &Metadata, address: &SockAddr) -> io::Result<()> {
         let message = "the path exists and is not a socket; remove the file, or use another path";
         return Err(io::Error::new(ErrorKind::AlreadyExists, message));
     }
-    // A blocking attempt would wait for as long as the queue of a frozen listener is full.
+
+    // Connect without blocking. Otherwise this would hang if the listening process is frozen and its queue is
+    // full.
     let probe = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     probe.set_nonblocking(true)?;
     match probe.connect(address).map_err(|error| error.kind()) {
@@ -77,7 +83,7 @@ impl Drop for SocketFile {
     fn drop(&mut self) {
         let id = |file: &Metadata| (file.dev(), file.ino());
         if fs::symlink_metadata(&self.path).is_ok_and(|file| id(&file) == id(&self.created)) {
-            // After an error, the next server replaces the file.
+            // An error is harmless, because the next server replaces a stale socket file.
             let _ = fs::remove_file(&self.path);
         }
     }

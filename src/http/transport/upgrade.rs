@@ -1,8 +1,8 @@
 //! Upgrades: after status 101, another protocol takes over the connection.
 //!
-//! In a server of this crate, the protocol runs in the task of the connection. So it counts towards
-//! [`Limits::connections`], and a server that stops waits for it. In the router of another application, it gets a task
-//! of its own.
+//! In this crate's own server, the new protocol runs in the connection's task. So it still counts towards
+//! [`Limits::connections`], and a stopping server waits for it. If another application serves the API through
+//! its own router, the protocol runs in a new task.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,21 +19,23 @@ use super::limits::Limits;
 use super::response::ApiResponse;
 use super::write_timeout::WriteTimeout;
 
-/// Connection after status 101. A write fails after [`Limits::write_timeout`].
+/// A connection that has been upgraded from HTTP to another protocol. A write fails if it is blocked for
+/// [`Limits::write_timeout`].
 pub(crate) type UpgradedStream = WriteTimeout<TokioIo<Upgraded>>;
 
 /// Future that completes when the server stops. It must not be polled after that.
-pub(crate) type Stop = Task;
+pub(crate) type Stop = BoxedTask;
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-type Protocol = Box<dyn FnOnce(Stop) -> Task + Send>;
+type ProtocolRunner = Box<dyn FnOnce(Stop) -> BoxedTask + Send>;
 
-/// Request extension through which the task of a connection gets the protocol that follows HTTP.
+/// Request extension in which a handler that accepts an upgrade stores the code for the new protocol. The
+/// connection's task runs that code once HTTP has ended.
 #[derive(Clone, Default)]
-pub(super) struct Successor(Arc<Mutex<Option<Protocol>>>);
+pub(super) struct UpgradeSlot(Arc<Mutex<Option<ProtocolRunner>>>);
 
-impl Successor {
+impl UpgradeSlot {
     /// Runs the protocol, if a handler has accepted an upgrade.
     pub(super) async fn run(self, stop: impl Future<Output = ()> + Send + 'static) {
         let protocol = self.0.lock().take();
@@ -43,39 +45,45 @@ impl Successor {
     }
 }
 
-/// Possible upgrade of a request's connection.
+/// A client's request to switch its connection to another protocol, which a handler may accept.
 pub(crate) struct Upgrade {
     stream: OnUpgrade,
-    successor: Option<Successor>,
+    upgrade_slot: Option<UpgradeSlot>,
 }
 
 impl Upgrade {
-    /// Returns `None` if the request asks for no upgrade, or if its server or its version of HTTP has none.
+    /// Returns the upgrade that a request asks for. `None` if it asks for none, or if the server or the HTTP
+    /// version does not support upgrades.
     pub(crate) fn of(parts: &Parts) -> Option<Self> {
         let stream = parts.extensions.get::<OnUpgrade>()?.clone();
-        Some(Self { stream, successor: parts.extensions.get().cloned() })
+        Some(Self { stream, upgrade_slot: parts.extensions.get().cloned() })
     }
 
-    /// Returns the response with status 101. When it is sent, `serve` gets the connection.
+    /// Accepts the upgrade, and returns the response with status 101. Once that has been sent, `serve` is
+    /// called with the connection.
     pub(crate) fn accept<F: Future<Output = ()> + Send + 'static>(
         self,
         protocol: HeaderValue,
         limits: &Limits,
         serve: impl FnOnce(UpgradedStream, Stop) -> F + Send + 'static,
     ) -> ApiResponse {
-        let (Self { stream, successor }, write_timeout) = (self, limits.write_timeout);
-        let run = move |stop: Stop| -> Task {
+        let Self { stream, upgrade_slot } = self;
+        let write_timeout = limits.write_timeout;
+        let run = move |stop: Stop| -> BoxedTask {
             Box::pin(async move {
-                // After an error, the client has left before it got the response.
+                // An error means that the client disconnected before it received the response.
                 if let Ok(stream) = stream.await {
                     serve(WriteTimeout::new(TokioIo::new(stream), write_timeout), stop).await;
                 }
             })
         };
-        match successor {
-            Some(successor) => *successor.0.lock() = Some(Box::new(run)),
+
+        match upgrade_slot {
+            Some(upgrade_slot) => *upgrade_slot.0.lock() = Some(Box::new(run)),
+            // Another application's server gives no shutdown signal, so `Stop` never completes.
             None => drop(tokio::spawn(run(Box::pin(std::future::pending())))),
         }
+
         let mut response = ApiResponse::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));

@@ -4,8 +4,9 @@
 //! the middle of the response, and the client continues at another member. An empty but complete response
 //! would look like a success.
 //!
-//! A client that has closed its sending side may still read, as `nc -N` does, or may be gone. To find out,
-//! the body sends a space, which JSON ignores. The system of a client that is gone resets the connection.
+//! A client that has closed its sending side may still be reading, as `nc -N` does, or it may be gone. To
+//! find out, the body sends a *probe*: a space, which JSON ignores. If the client is gone, its operating
+//! system responds by resetting the connection.
 
 use std::io;
 use std::pin::Pin;
@@ -20,7 +21,8 @@ use tokio::time::{Sleep, sleep};
 use super::client_stream::ConnectionState;
 use super::connection::Shutdown;
 
-/// Intervals between probes of a client that has closed its sending side. The last one repeats.
+/// Intervals between the probes that check whether a client that has closed its sending side is still
+/// reading. The last interval repeats.
 const PROBE_INTERVALS: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_secs(1), Duration::from_secs(30)];
 
@@ -28,12 +30,13 @@ const PROBE_INTERVALS: [Duration; 3] =
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waits;
 
-/// Error of a body that aborts its connection.
+/// Returns the error with which a response body makes hyper abort the response.
 pub(crate) fn connection_aborted() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the server stops")
 }
 
-/// Response body that waits for events.
+/// Wraps a response body that waits for events, such as a watch. It aborts the response when the server
+/// stops, and detects a client that is gone.
 pub(crate) struct WaitingBody {
     body: Body,
     connection: Arc<ConnectionState>,
@@ -41,10 +44,11 @@ pub(crate) struct WaitingBody {
     /// Whether the body is chunked, so that the client can tell an aborted response from a complete one.
     /// False for HTTP/1.0.
     is_chunked: bool,
-    /// Timer of the next probe; `None` before the first one.
+    /// Timer for the next check of whether the client is still reading. `None` before the first check.
     next_probe: Option<Pin<Box<Sleep>>>,
     probes_sent: usize,
-    /// Whether a part of an event was sent, but not its end. A space could then land in a value.
+    /// Whether an event has been sent only in part. No space may be sent to probe the client then, because it
+    /// could end up inside a JSON value.
     is_within_event: bool,
 }
 
@@ -67,7 +71,8 @@ impl WaitingBody {
         }
     }
 
-    /// Ready when a probe is due.
+    /// Returns `Ready` when it is time to probe whether a client that has closed its sending side is still
+    /// reading.
     fn poll_probe(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if !self.connection.is_half_closed() {
             return Poll::Pending;
@@ -77,6 +82,7 @@ impl WaitingBody {
         {
             return Poll::Pending;
         }
+
         let interval = PROBE_INTERVALS[self.probes_sent.min(PROBE_INTERVALS.len() - 1)];
         self.probes_sent += 1;
         self.next_probe = Some(Box::pin(sleep(interval)));
@@ -96,12 +102,16 @@ impl HttpBody for WaitingBody {
         if polled.is_pending() && self.shutdown.has_begun() {
             polled = Poll::Ready(Some(Err(axum::Error::new(connection_aborted()))));
         }
+
         if let Poll::Ready(Some(Err(_))) = polled
             && !self.is_chunked
         {
-            // The client takes a regular end of the connection for the end of the response.
+            // Without chunked encoding, the client would mistake a clean close for the end of the response.
+            // So reset the connection.
             self.connection.abort();
         }
+
+        // Each event ends with a newline.
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(last) = frame.data_ref().and_then(|data| data.iter().rfind(|byte| **byte != b' '))
         {

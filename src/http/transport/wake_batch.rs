@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(super) struct WakeBatch {
     worker: ThreadId,
-    /// Wakers of the tasks. A task is here at most a few times, because callers drop its waker once they have
-    /// used it.
+    /// The wakers of the tasks that have to be woken. The list stays bounded: a task appears at most a few
+    /// times, because callers drop a waker after using it.
     wakers: Mutex<Vec<Waker>>,
     has_wakers: Notify,
 }
@@ -37,7 +37,7 @@ impl WakeBatch {
         task: impl Future<Output = T> + Send,
     ) -> impl Future<Output = T> + Send {
         let mut task = Box::pin(task);
-        // The task's own waker, and the one that stands for it.
+        // Caches the task's own waker and the `BatchedWaker` that wraps it, so that not every poll allocates.
         let mut known: Option<(Waker, Waker)> = None;
         poll_fn(move |context| {
             let own = context.waker();
@@ -57,7 +57,9 @@ impl WakeBatch {
         loop {
             self.has_wakers.notified().await;
             let wakers = std::mem::take(&mut *self.wakers.lock());
-            wakers.into_iter().for_each(Waker::wake);
+            for waker in wakers {
+                waker.wake();
+            }
         }
     }
 
@@ -134,7 +136,8 @@ mod tests {
     /// Calls `publish` once all tasks wait on this thread. Returns the size of the batch after that.
     fn batch_size(publish: impl FnOnce(&Event)) -> usize {
         runtime::Builder::new_current_thread().build().unwrap().block_on(async {
-            let (batch, event) = (WakeBatch::for_this_thread(), Arc::new(Event::default()));
+            let batch = WakeBatch::for_this_thread();
+            let event = Arc::new(Event::default());
             let mut tasks = JoinSet::new();
             for _ in 0..TASKS {
                 tasks.spawn(Arc::clone(&batch).wrap(Arc::clone(&event).wait()));

@@ -1,12 +1,13 @@
 //! Workers, which serve the accepted connections.
 //!
 //! ```text
-//!   listener ─► connection ─► the worker with the fewest ─┬─► worker: a runtime with a task for each connection
-//!                                                         └─► worker: …
+//!   listener ─► connection ─► the least loaded worker ─┬─► worker: a runtime with a task per connection
+//!                                                      └─► worker: …
 //! ```
 //! [`Server::start`](crate::http::Server::start) creates one thread with a runtime for each worker. Workers share
 //! nothing, and a connection stays with its worker. So a request is served on one thread, and wakes no other.
-//! On the caller's runtime there is one worker, whose tasks run on the threads of that runtime.
+//! If the server runs on the caller's runtime instead, there is a single worker, whose tasks run on the
+//! threads of that runtime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,36 +26,38 @@ use super::wake_batch::WakeBatch;
 /// block the thread of a worker for minutes.
 const OFFER_TIME: Duration = Duration::from_millis(100);
 
-/// A connection until a worker takes it.
-type Offer = Arc<Mutex<Option<AcceptedConnection>>>;
+/// An accepted connection that is offered to one or more workers. The first worker to see the offer takes the
+/// connection, and leaves `None`.
+type ConnectionOffer = Arc<Mutex<Option<AcceptedConnection>>>;
 
 /// Handles of all workers. When the pool is dropped, the workers finish their connections and end.
 pub(crate) struct WorkerPool(Vec<WorkerHandle>);
 
 struct WorkerHandle {
     /// Unbounded, since [`Limits::connections`](crate::http::Limits::connections) bounds the number of connections.
-    connections: UnboundedSender<Offer>,
-    counts: Arc<Counts>,
+    connections: UnboundedSender<ConnectionOffer>,
+    counts: Arc<ConnectionCounts>,
 }
 
-/// Numbers of a worker's connections.
+/// Counts the connections of one worker, for load balancing.
 #[derive(Default)]
-struct Counts {
+struct ConnectionCounts {
     /// Open connections, including those in `offered`.
     open: AtomicUsize,
-    /// Offers that the worker has not seen yet.
+    /// Number of offered connections that are still waiting in the worker's channel.
     offered: AtomicUsize,
 }
 
 impl WorkerPool {
-    /// Creates a pool of `count` workers, and at least one.
+    /// Creates `count` workers, but at least one. Returns the pool that assigns connections, and the workers,
+    /// which the caller must run.
     pub(crate) fn new(count: usize) -> (Self, Vec<Worker>) {
         let (handles, workers) = (0..count.max(1)).map(|_| worker()).unzip();
         (Self(handles), workers)
     }
 
-    /// Assigns a connection to the worker with the fewest, or to another one if that one is blocked. Needs the context
-    /// of a runtime.
+    /// Assigns a connection to the worker with the fewest connections. If that worker does not take it in
+    /// time, it is offered to the others, one by one. Must be called within a tokio runtime.
     pub(crate) fn assign(self: &Arc<Self>, connection: AcceptedConnection) {
         let offer = Arc::new(Mutex::new(Some(connection)));
         let mut candidates = (0..self.0.len()).collect();
@@ -62,6 +65,7 @@ impl WorkerPool {
         if candidates.is_empty() {
             return;
         }
+
         let pool = Arc::downgrade(self);
         tokio::spawn(async move {
             while !candidates.is_empty() {
@@ -74,14 +78,14 @@ impl WorkerPool {
         });
     }
 
-    /// Offers a connection to the worker with the fewest, but to one that has not seen its last offer only if there is
-    /// no other.
+    /// Offers a connection to the worker with the fewest connections. A worker that has not picked up an
+    /// earlier offer may be blocked, so it is chosen only if there is no other.
     ///
-    /// `candidates` has the indexes of the workers that may be chosen, and the chosen one is removed. So each worker
-    /// gets the offer in the end, even if the counts of a blocked worker are the lowest.
-    fn offer(&self, offer: &Offer, candidates: &mut Vec<usize>) {
+    /// `candidates` contains the indexes of the workers to choose from, and the chosen one is removed. So
+    /// repeated calls reach every worker, even if a blocked worker has the fewest connections.
+    fn offer(&self, offer: &ConnectionOffer, candidates: &mut Vec<usize>) {
         let chosen = candidates.iter().copied().min_by_key(|index| {
-            let Counts { open, offered } = &*self.0[*index].counts;
+            let ConnectionCounts { open, offered } = &*self.0[*index].counts;
             (offered.load(Ordering::Relaxed) > 0, open.load(Ordering::Relaxed))
         });
         if let Some(chosen) = chosen {
@@ -89,7 +93,8 @@ impl WorkerPool {
             let WorkerHandle { connections, counts } = &self.0[chosen];
             counts.open.fetch_add(1, Ordering::Relaxed);
             counts.offered.fetch_add(1, Ordering::Relaxed);
-            // If the worker has ended, so has its runtime, and the connection is closed.
+            // Sending fails only if the worker and its runtime have ended. Dropping the offer then closes the
+            // connection.
             let _ = connections.send(Arc::clone(offer));
         }
     }
@@ -97,28 +102,30 @@ impl WorkerPool {
 
 fn worker() -> (WorkerHandle, Worker) {
     let (sender, connections) = unbounded_channel();
-    let counts = Arc::<Counts>::default();
+    let counts = Arc::<ConnectionCounts>::default();
     (WorkerHandle { connections: sender, counts: Arc::clone(&counts) }, Worker { connections, counts })
 }
 
 /// Serves the connections that the pool assigns to it.
 pub(crate) struct Worker {
-    connections: UnboundedReceiver<Offer>,
-    counts: Arc<Counts>,
+    connections: UnboundedReceiver<ConnectionOffer>,
+    counts: Arc<ConnectionCounts>,
 }
 
 impl Worker {
-    /// Runs the worker until the pool is dropped and the connections have ended. `busy_poll` requires a
-    /// thread that runs nothing else.
+    /// Runs the worker until the pool is dropped and the connections have ended. Pass `busy_poll` only if the
+    /// worker has the current thread to itself.
     pub(crate) async fn run<H: Handler>(mut self, context: ServerContext<H>, busy_poll: Option<BusyPoll>) {
-        let (busy_poll, mut background) = (busy_poll.map(Arc::new), JoinSet::new());
-        let wake_batch = busy_poll.clone().map(|busy_poll| {
-            let wake_batch = WakeBatch::for_this_thread();
-            let running = Arc::clone(&wake_batch);
-            background.spawn(async move { running.run().await });
+        let busy_poll = busy_poll.map(Arc::new);
+        let mut background = JoinSet::new();
+        let mut wake_batch = None;
+        if let Some(busy_poll) = busy_poll.clone() {
+            let batch = WakeBatch::for_this_thread();
+            wake_batch = Some(Arc::clone(&batch));
+            background.spawn(async move { batch.run().await });
             background.spawn(async move { busy_poll.poll_requests().await });
-            wake_batch
-        });
+        }
+
         let mut tasks = JoinSet::new();
         loop {
             tokio::select! {
@@ -126,6 +133,7 @@ impl Worker {
                     Some(offer) => {
                         self.counts.offered.fetch_sub(1, Ordering::Relaxed);
                         let Some(connection) = offer.lock().take() else {
+                            // Another worker has taken the connection first.
                             self.counts.open.fetch_sub(1, Ordering::Relaxed);
                             continue;
                         };
@@ -143,6 +151,7 @@ impl Worker {
                 }
             }
         }
+
         let all_ended = async { while tasks.join_next().await.is_some() {} };
         // After the timeout, dropping the set cancels the remaining tasks.
         let _ = tokio::time::timeout(context.limits.stop_timeout, all_ended).await;
@@ -172,7 +181,8 @@ mod tests {
         assert_eq!(offered(), [2, 3, 2]);
     }
 
-    /// During a burst of connections, a busy worker looks like a blocked one, and has more connections.
+    /// During a burst, a worker that is merely busy has pending offers just like a blocked one, and more
+    /// connections. It must still be offered the connection.
     #[tokio::test]
     async fn a_connection_that_is_not_taken_is_offered_to_each_worker_once() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -18,7 +18,8 @@ pub(crate) struct WriteTimeout<S> {
     limit: Duration,
     /// Deadline of the pending write; `None` while there is none.
     deadline: Option<Pin<Box<Sleep>>>,
-    /// Number of the response whose writes share one deadline.
+    /// The sequence number of the response whose writes all share one deadline. `None` if each write gets its
+    /// own deadline.
     shared_by: Option<u64>,
 }
 
@@ -30,7 +31,8 @@ impl<S> WriteTimeout<S> {
     /// Lets all writes of the response with this number share one deadline. With `None`, each write has its own.
     pub(super) fn share_deadline(&mut self, response: Option<u64>) -> &mut Self {
         if self.shared_by != response {
-            (self.shared_by, self.deadline) = (response, None);
+            self.shared_by = response;
+            self.deadline = None;
         }
         self
     }
@@ -47,15 +49,14 @@ impl<S> WriteTimeout<S> {
             }
             return Poll::Ready(outcome);
         }
+
         let limit = self.limit;
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(limit)));
         ready!(deadline.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading")))
     }
-}
 
-impl<S> WriteTimeout<S> {
-    /// The stream below.
+    /// Returns the wrapped stream.
     pub(super) fn get_ref(&self) -> &S {
         &self.stream
     }
@@ -92,6 +93,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
                 Pin::new(stream).poll_write_vectored(context, slices)
             });
         };
+
         for slice in slices {
             let (taken, rest) = free.split_at_mut(slice.len());
             taken.copy_from_slice(slice);
@@ -120,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    /// Records each write. It accepts three bytes of a vectored write, and all bytes of another one.
+    /// Records each write. It accepts only three bytes of a vectored write, but all bytes of a plain write.
     #[derive(Default)]
     struct Recorder(Vec<Vec<u8>>);
 
