@@ -1,4 +1,5 @@
-//! Outgoing HTTP connections, for commands, the proxy and the view of the cluster.
+//! Opens outgoing HTTP connections. The command-line client, the proxy and the web page's cluster overview
+//! use them.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
@@ -25,39 +26,43 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(25);
 
-/// Maximum size of a connection's buffer in bytes, and so of the head of a response. A redirection repeats the target
-/// of the request, which has up to 64 KiB before it is escaped.
+/// Maximum size of a connection's buffer, which also limits the head of a response. It must be this large
+/// because a redirect repeats the request's path and query, which can be 64 KiB before percent-encoding.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// Connects to the first address of a host that accepts. `limit` is the maximum time for all attempts
-/// together.
+/// Resolves `host`, and tries its addresses in order until one accepts a connection. `limit` is the maximum
+/// time for the lookup and all attempts together.
 pub(crate) async fn connect(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
     let end = Instant::now() + limit;
     let addresses = timeout(limit, look_up(host.to_owned(), port)).await??;
     connect_to(&addresses, end).await
 }
 
-/// Looks up the addresses of a host, on a thread of its own. At the system's limit of threads, this thread does it:
-/// tokio's `lookup_host` panics there.
+/// Resolves a host name on a new thread, or on the current thread if no thread can be started. tokio's
+/// `lookup_host` is not used, because it panics in that case.
 pub(super) async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![(address, port).into()]);
     }
+
     let work = move || (host.as_str(), port).to_socket_addrs().map(Iterator::collect);
-    let (there, (sender, result)) = (work.clone(), oneshot::channel());
-    let found = match spawn("spinney-resolve", move || _ = sender.send(there())) {
+    let work_for_thread = work.clone();
+    let (sender, result) = oneshot::channel();
+    let found = match spawn("spinney-resolve", move || _ = sender.send(work_for_thread())) {
         Ok(_) => result.await.expect("a lookup does not panic"),
         Err(_) => work(),
     };
     found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))
 }
 
-/// Connects to the first of `addresses` that accepts before `end`.
+/// Tries `addresses` in order until one accepts a connection, within the deadline `end`. If all fail, returns
+/// the last error.
 pub(super) async fn connect_to(addresses: &[SocketAddr], end: Instant) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
-    for (address, left) in addresses.iter().zip((1..=addresses.len() as u32).rev()) {
+    for (tried, address) in addresses.iter().enumerate() {
         // Each attempt gets an equal share of the remaining time.
-        let share = end.saturating_duration_since(Instant::now()) / left;
+        let attempts_left = (addresses.len() - tried) as u32;
+        let share = end.saturating_duration_since(Instant::now()) / attempts_left;
         match timeout(share, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 set_options(&stream);
@@ -73,7 +78,8 @@ pub(super) async fn connect_to(addresses: &[SocketAddr], end: Instant) -> io::Re
 fn set_options(stream: &TcpStream) {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     let socket = SockRef::from(stream);
-    // After an error the connection works too, but is slower, or the loss of the server is noticed later.
+    // Errors are ignored. Without these options the connection still works, but it is slower, or a lost
+    // server is noticed later.
     let _ = socket.set_tcp_keepalive(&keepalive);
     #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX));
@@ -92,7 +98,8 @@ where
     let mut builder = http1::Builder::new();
     builder.title_case_headers(true).max_buf_size(BUFFER_BYTES_MAX);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-    // The request that waits for a response gets the errors of the connection.
+    // The task's result can be ignored, because hyper also reports a connection error to the request that is
+    // waiting for a response.
     tokio::spawn(connection.with_upgrades());
     Ok(sender)
 }

@@ -1,4 +1,8 @@
-//! Metrics in Prometheus' text format, for the servers of this crate: the API and the proxy.
+//! The parts of `/metrics` that the API server and the proxy have in common.
+//!
+//! Each server writes its own metrics to a [`MetricsText`], which produces Prometheus' text format. It then
+//! calls [`response`], which adds the request statistics from [`requests`] and the resource usage from
+//! [`process`].
 
 mod process;
 mod requests;
@@ -11,14 +15,15 @@ use super::transport::response::ApiResponse;
 pub(super) use requests::{RequestCount, RequestMetrics};
 pub(super) use text::{MetricsText, label};
 
-/// Creates the response to a request for metrics: those of the requests, those in `text`, and those of the
-/// process.
+/// Builds the response to `/metrics`. It contains the request statistics, the caller's own metrics in `text`,
+/// and the resource usage of the process.
 pub(super) fn response(requests: &RequestMetrics, mut text: MetricsText) -> ApiResponse {
     text.gauge("spinney_info", "Always 1.", 1);
     process::write(&mut text);
-    let mut first = MetricsText::default();
-    requests.write(&mut first);
-    let body = first.into_string() + &text.into_string();
+    let mut request_text = MetricsText::default();
+    requests.write(&mut request_text);
+    let body = request_text.into_string() + &text.into_string();
+
     let mut response = Response::new(body.into_bytes().into());
     let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, content_type);

@@ -9,27 +9,30 @@ use axum::http::{Method, StatusCode};
 
 use super::text::MetricsText;
 
-/// Labels of methods, sorted. Unknown methods share the last, so that clients cannot create labels.
+/// The values of the `method` label, sorted. All other HTTP methods are counted as `other`, so that clients
+/// cannot create new label values.
 const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "POST", "PUT", "other"];
 const OTHER_METHOD: usize = METHODS.len() - 1;
 
-/// All values of [`StatusCode`]: a proxy passes on whatever a member answers.
+/// Every possible [`StatusCode`]. All need a counter, because a proxy forwards whatever status a member
+/// returns.
 const STATUSES: Range<u16> = 100..1000;
 
-/// As in etcd, the first bucket reaches to half a millisecond, and each further one twice as far.
+/// Number of bounded buckets in a histogram of durations. As in etcd, the first upper bound is 0.5 ms, and
+/// each further one is twice the previous.
 const BUCKETS: usize = 13;
 
 /// Metrics that the server records while it answers requests.
 pub(in crate::http) struct RequestMetrics {
-    /// Responses, by status and then by method.
+    /// Number of responses, indexed by status and then by method.
     responses: Box<[[AtomicU64; METHODS.len()]]>,
     /// Durations of successful requests to keys, by method.
-    durations: [Durations; OTHER_METHOD],
+    durations: [DurationHistogram; OTHER_METHOD],
 }
 
 #[derive(Default)]
-struct Durations {
-    /// The last bucket has no upper bound.
+struct DurationHistogram {
+    /// Number of requests in each range of durations. The last bucket has no upper bound.
     buckets: [AtomicU64; BUCKETS + 1],
     sum_micros: AtomicU64,
 }
@@ -60,7 +63,8 @@ impl RequestMetrics {
         durations.sum_micros.fetch_add((seconds * 1e6).round() as u64, Relaxed);
     }
 
-    /// Returns the numbers of responses that are not zero, sorted by status and method.
+    /// Returns the number of responses for each combination of status and method that has occurred, sorted by
+    /// status and then by method.
     pub(in crate::http) fn counts(&self) -> impl Iterator<Item = RequestCount> {
         let counts = STATUSES.zip(&self.responses).flat_map(|(status, counts)| {
             let counts = METHODS.into_iter().zip(counts);
@@ -88,6 +92,7 @@ impl RequestMetrics {
                 counts.iter().sum(),
             );
         }
+
         let labelled = |RequestCount { method, status, count }| {
             (format!("code=\"{status}\",method=\"{method}\""), count)
         };

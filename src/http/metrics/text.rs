@@ -8,7 +8,7 @@ use std::fmt::{Display, Write as _};
 use crate::base::model::ids::Timestamp;
 use crate::engine::SyncTimes;
 
-/// Returns a label with its value in quotes.
+/// Formats a Prometheus label as `name="value"`, escaping the value.
 pub(in crate::http) fn label(name: &str, value: &str) -> String {
     let value = value.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
     format!("{name}=\"{value}\"")
@@ -37,9 +37,9 @@ impl MetricsText {
         values: impl IntoIterator<Item = (String, V)>,
     ) {
         self.write_header(name, help, "counter");
-        values.into_iter().for_each(|(labels, value)| {
+        for (labels, value) in values {
             self.write_sample(name, &format!("{{{labels}}}"), value);
-        });
+        }
     }
 
     /// Writes a gauge with one value for each set of labels.
@@ -50,15 +50,17 @@ impl MetricsText {
         values: impl IntoIterator<Item = (String, V)>,
     ) {
         self.write_header(name, help, "gauge");
-        values.into_iter().for_each(|(labels, value)| {
+        for (labels, value) in values {
             self.write_sample(name, &format!("{{{labels}}}"), value);
-        });
+        }
     }
 
-    /// Writes when certificates expire, each with its file. Writes nothing if there are none.
+    /// Writes a gauge with the expiry time of each certificate file. `ends` yields file names with their
+    /// expiry times. Writes nothing if it is empty.
     #[cfg(feature = "tls")]
     pub(in crate::http) fn certificate_ends(&mut self, ends: impl Iterator<Item = (String, Timestamp)>) {
-        // Listeners and members may have the same file. Its first end is inserted last.
+        // A file can occur twice, if it is used for both clients and members. The map keeps the value
+        // inserted last, so insert in descending order to keep the earliest expiry.
         let mut ends: Vec<_> = ends.collect();
         ends.sort_unstable();
         let ends: BTreeMap<_, _> = ends.into_iter().rev().collect();
@@ -69,6 +71,7 @@ impl MetricsText {
         }
     }
 
+    /// Writes a histogram of the durations of disk syncs.
     pub(in crate::http) fn sync_times(&mut self, name: &str, help: &str, times: &SyncTimes) {
         self.write_header(name, help, "histogram");
         let bounds = (0..).map(|bucket| SyncTimes::upper_bound(bucket).as_secs_f64());
@@ -80,7 +83,8 @@ impl MetricsText {
         self.0
     }
 
-    /// Writes the values of a histogram. `buckets` has each upper bound with the count of that bucket alone.
+    /// Writes the samples of a histogram. `buckets` yields each upper bound with the count of that bucket
+    /// alone; this function makes the counts cumulative.
     pub(super) fn write_histogram(
         &mut self,
         name: &str,
@@ -89,16 +93,17 @@ impl MetricsText {
         sum: f64,
         count: u64,
     ) {
-        let first = label.map_or_else(String::new, |label| format!("{label},"));
-        let only = label.map_or_else(String::new, |label| format!("{{{label}}}"));
+        let label_prefix = label.map_or_else(String::new, |label| format!("{label},"));
+        let label_in_braces = label.map_or_else(String::new, |label| format!("{{{label}}}"));
+
         let mut cumulative = 0;
         for (bound, count) in buckets {
             cumulative += count;
-            self.write_sample(name, &format!("_bucket{{{first}le=\"{bound}\"}}"), cumulative);
+            self.write_sample(name, &format!("_bucket{{{label_prefix}le=\"{bound}\"}}"), cumulative);
         }
-        self.write_sample(name, &format!("_bucket{{{first}le=\"+Inf\"}}"), count);
-        self.write_sample(name, &format!("_sum{only}"), sum);
-        self.write_sample(name, &format!("_count{only}"), count);
+        self.write_sample(name, &format!("_bucket{{{label_prefix}le=\"+Inf\"}}"), count);
+        self.write_sample(name, &format!("_sum{label_in_braces}"), sum);
+        self.write_sample(name, &format!("_count{label_in_braces}"), count);
     }
 
     pub(super) fn write_header(&mut self, name: &str, help: &str, kind: &str) {

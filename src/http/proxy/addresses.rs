@@ -1,8 +1,8 @@
-//! Addresses of a member's host name.
+//! Caches the IP addresses to which a member's host name resolves.
 //!
-//! If the first name server is down, a lookup takes 5 s or more, which is longer than a connection may take. So a
-//! lookup has its own timeout, and continues without its caller. The last addresses are used while a later lookup is
-//! slow or fails.
+//! If the first name server is down, a lookup takes 5 s or more, which is longer than the timeout for
+//! connecting. So a lookup has its own timeout, and continues in the background if its caller gives up. While
+//! a lookup is slow or fails, the last known addresses are used.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,18 +12,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// Age of a result from which on a new lookup starts. The member may have moved.
-const FRESH: Duration = Duration::from_secs(1);
+/// Once the result of a DNS lookup is this old, the name is looked up again, because the member may have
+/// moved.
+const RESULT_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Maximum time to wait for a lookup if no address is known. The system tries three name servers for 5 s each.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Maximum time to wait for a lookup if addresses are known. A name server that works responds sooner.
+/// Maximum time to wait for a DNS lookup before falling back to the cached addresses. A working name server
+/// responds sooner.
 const UPDATE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Cache for the addresses of one host, with at most one lookup in progress.
 #[derive(Default)]
-pub(super) struct Addresses(Arc<watch::Sender<Lookups>>);
+pub(super) struct AddressCache(Arc<watch::Sender<Lookups>>);
 
 #[derive(Default)]
 struct Lookups {
@@ -35,8 +37,9 @@ struct Lookups {
     ended: Option<Instant>,
 }
 
-impl Addresses {
-    /// Returns the addresses. Runs `look_up` if the last result is old.
+impl AddressCache {
+    /// Returns the host's addresses. Runs `look_up` first if the cached result is missing or stale. Fails
+    /// only if no address is known.
     pub(super) async fn get(
         &self,
         look_up: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -48,6 +51,7 @@ impl Addresses {
                 lookups.send_modify(|lookups| lookups.end(found));
             });
         }
+
         let limit = if self.0.borrow().addresses.is_empty() { FIRST_TIMEOUT } else { UPDATE_TIMEOUT };
         let _ = timeout(limit, self.0.subscribe().wait_for(|lookups| !lookups.is_in_progress)).await;
         let Lookups { addresses, error, .. } = &*self.0.borrow();
@@ -59,16 +63,25 @@ impl Addresses {
 }
 
 impl Lookups {
-    /// Returns whether the caller has to start a lookup.
+    /// If the cached result is missing or stale and no lookup is running, marks a lookup as in progress and
+    /// returns `true`. The caller must then start it.
     fn start_if_due(&mut self) -> bool {
-        let is_due = !self.is_in_progress && self.ended.is_none_or(|ended| ended.elapsed() >= FRESH);
+        let is_due = !self.is_in_progress && self.ended.is_none_or(|ended| ended.elapsed() >= RESULT_MAX_AGE);
         self.is_in_progress |= is_due;
         is_due
     }
 
+    /// Records the result of a lookup. After a failure, the previous addresses stay in the cache.
     fn end(&mut self, found: io::Result<Vec<SocketAddr>>) {
-        (self.is_in_progress, self.ended) = (false, Some(Instant::now()));
-        self.error = found.map(|addresses| self.addresses = addresses).err().map(|error| error.to_string());
+        self.is_in_progress = false;
+        self.ended = Some(Instant::now());
+        match found {
+            Ok(addresses) => {
+                self.addresses = addresses;
+                self.error = None;
+            }
+            Err(error) => self.error = Some(error.to_string()),
+        }
     }
 }
 
@@ -84,13 +97,14 @@ mod tests {
         vec![([127, 0, 0, 1], port).into()]
     }
 
-    fn let_age(addresses: &Addresses) {
+    fn let_age(addresses: &AddressCache) {
         addresses.0.send_modify(|lookups| lookups.ended = None);
     }
 
     #[tokio::test]
     async fn a_slow_lookup_continues_without_its_caller_and_serves_all_others() {
-        let (addresses, (respond, response)) = (Addresses::default(), oneshot::channel());
+        let addresses = AddressCache::default();
+        let (respond, response) = oneshot::channel();
         let slow = addresses.get(async { Ok(response.await.unwrap()) });
         assert!(timeout(2 * UPDATE_TIMEOUT, slow).await.is_err());
         let (found, ()) =
@@ -100,7 +114,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_addresses_are_used_while_name_servers_fail() {
-        let (addresses, fails) = (Addresses::default(), || ready(Err(io::Error::other("no such name"))));
+        let addresses = AddressCache::default();
+        let fails = || ready(Err(io::Error::other("no such name")));
         assert_eq!(addresses.get(fails()).await, Err("no such name".to_owned()));
         for port in [1, 2] {
             let_age(&addresses);

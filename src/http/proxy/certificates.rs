@@ -1,4 +1,4 @@
-//! Certificates of the proxy: their renewal, and reports about those that expire.
+//! Reloads the proxy's TLS certificates, and warns when they are about to expire.
 
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::Problem;
@@ -16,43 +16,50 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    /// Returns the files, with the times when they expire.
+    /// Returns the name and the expiry time of each certificate file.
     pub(super) fn ends(&self) -> impl Iterator<Item = (String, Timestamp)> {
         let for_members = self.for_members.iter().flat_map(|tls| tls.validity().ends());
         self.for_clients.iter().flat_map(Tls::certificate_ends).chain(for_members)
     }
 
-    /// Logs each certificate once when its end comes near, and once when it has expired. Runs until it is cancelled.
+    /// Logs each certificate once when it is about to expire, and once when it has expired. Runs until it is
+    /// cancelled.
     pub(super) async fn report(self, log: fn(&str)) {
         if self.for_clients.is_empty() && self.for_members.is_none() {
             return;
         }
+
         let mut logged = Vec::new();
         loop {
             let certificates = self.clone();
             let problems = run_on_own_thread(move || certificates.problems()).await;
-            problems
-                .iter()
-                .filter(|problem| !logged.contains(*problem))
-                .for_each(|problem| log(&problem.text));
+            for problem in &problems {
+                if !logged.contains(problem) {
+                    log(&problem.text);
+                }
+            }
             logged = problems;
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Describes the certificates that have expired, or expire soon. May read the files.
+    /// Returns the problems of certificates that have expired or expire soon. This may block to reload the
+    /// certificate files.
     fn problems(&self) -> Vec<Problem> {
-        // Connections are kept, so the files may have been replaced since the last new one.
-        let for_members =
-            self.for_members.iter().inspect(|tls| tls.check()).map(|tls| tls.validity().problem());
-        let problems = self.for_clients.iter().map(Tls::certificate_problem).chain(for_members);
-        let mut problems: Vec<_> = problems.flatten().collect();
+        let mut problems: Vec<_> = self.for_clients.iter().filter_map(Tls::certificate_problem).collect();
+        if let Some(tls) = &self.for_members {
+            // The files are normally reloaded for a new connection. But connections are reused, so the
+            // files may have been replaced since the last one was opened.
+            tls.check();
+            problems.extend(tls.validity().problem());
+        }
         problems.dedup();
         problems
     }
 }
 
-/// Returns the settings for a new connection to a member. Checks the files if that is due.
+/// Returns the TLS settings for a new connection to a member. First reloads the certificate files, unless
+/// they were checked recently.
 pub(super) async fn renewed_client(tls: &MemberTls) -> TlsClient {
     if tls.is_check_due() {
         let tls = tls.clone();

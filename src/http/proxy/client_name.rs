@@ -5,17 +5,18 @@ use axum::http::request::Parts;
 
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 
-/// Sets [`X_SPINNEY_USER`] to the user of the client's certificate.
+/// Sets the header [`X_SPINNEY_USER`] to the user that the client's certificate identifies.
 ///
-/// If the client has set it to another name, the client is a proxy, too. Only members can check whether that proxy may
-/// speak for others, so its clients are guests.
-pub(super) fn name_client(parts: &mut Parts) {
+/// If the client has already set the header to a different name, the client is itself a proxy. Only members
+/// can check whether that proxy may act for other users, so the header is emptied, and its clients count as
+/// guests.
+pub(super) fn set_user_header(parts: &mut Parts) {
     let name = parts.extensions.get().map_or("", |CertificateUser(name)| name);
     let is_other =
         parts.headers.get(X_SPINNEY_USER).is_some_and(|client| client.as_bytes() != name.as_bytes());
-    // HTTP removes spaces around a value, so `root ` would become `root`.
+    // Drop a name with surrounding spaces. HTTP trims header values, so the user `root ` would become `root`.
     let name = if is_other || name.trim() != name { "" } else { name };
-    // A name with control characters is that of no user.
+    // A name with control characters is not a valid header value, and cannot belong to a user.
     let value = HeaderValue::from_bytes(name.as_bytes()).unwrap_or(HeaderValue::from_static(""));
     parts.headers.insert(X_SPINNEY_USER, value);
 }
@@ -32,7 +33,8 @@ mod tests {
             (None, None, ""),
             (Some("reader"), None, "reader"),
             (Some("reader"), Some("reader"), "reader"),
-            // From another proxy, which may have guests.
+            // These requests come from another proxy, whose clients must not get the rights of its
+            // certificate.
             (Some("root"), Some(""), ""),
             (Some("root"), Some("reader"), ""),
             (None, Some("root"), ""),
@@ -44,7 +46,7 @@ mod tests {
                 parts.extensions.insert(CertificateUser(name.into()));
             }
             parts.headers.extend(sent.map(|name| (X_SPINNEY_USER, HeaderValue::from_static(name))));
-            name_client(&mut parts);
+            set_user_header(&mut parts);
             assert_eq!(parts.headers[X_SPINNEY_USER], named, "{certificate:?} {sent:?}");
         }
     }

@@ -1,7 +1,8 @@
-//! List of the members, and the order in which the proxy uses them.
+//! Keeps the list of the cluster's members, and chooses the member that receives a request.
 //!
-//! A member may advertise a URL that is of no use here. `http://localhost:2379` even leads back to the proxy. So the
-//! endpoints from the settings stay as a last resort, and a request that comes back counts as a failure of its member.
+//! A member may advertise a URL that does not work from the proxy's host. `http://localhost:2379` may even
+//! lead back to the proxy. So the configured endpoints are kept as a last resort, and a request that loops
+//! back counts as a failure of the member to which it was sent.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -18,42 +19,47 @@ use tokio::sync::Notify;
 
 use super::ProxyConfig;
 use super::headers::Via;
-use super::upstream::{Failure, Upstream};
+use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
 use crate::tls::member_tls::MemberTls;
 
-/// Maximum interval between requests for the first list of members.
+/// Until the member list has been fetched for the first time, the proxy retries at least this often.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which a mirror's upgrade also goes to the next member.
+/// If a member has not responded to a mirror's upgrade request within this time, the request is also sent to
+/// the next member.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum size of a list of members in bytes.
 const LIST_BYTES_MAX: usize = 1 << 20;
 
-/// Kind of a request, as far as it decides which members get it.
+/// The kind of a request, which determines how the proxy chooses a member and whether it retries.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// It can be repeated at the next member.
+pub(super) enum RequestKind {
+    /// A request that changes nothing, so it can safely be retried at the next member.
     Read,
+    /// A request that may change data. It is retried only if the failed member cannot have executed it.
     Write,
-    /// A mirror's upgrade. The mirror may just have left a member that is frozen or has no leader, so it must not
-    /// always get the same one, nor wait long for any.
+    /// A mirror's request to upgrade its connection. The mirror may just have left a member that is frozen or
+    /// has no leader. So the proxy tries the members in random order, and does not wait long for any of them.
     Upgrade,
 }
 
 /// The known members of the cluster.
 pub(super) struct Members {
-    /// In the order in which requests are sent to them.
+    /// The members, in the order in which the proxy tries them.
     upstreams: Mutex<Vec<Arc<Upstream>>>,
-    /// Endpoints from the settings that the list of members lacks, in the same order. Locked after `upstreams`.
+    /// The configured endpoints that are missing from the cluster's member list. They are tried last, in this
+    /// order. To hold both locks, lock `upstreams` first.
     unlisted: Mutex<Vec<Arc<Upstream>>>,
     endpoints: Vec<String>,
-    /// Mark of this proxy in its requests. Only members see it, so no client can make them seem to fail.
+    /// The `Via` entry that this proxy adds to its requests to detect loops. Clients never see it, so they
+    /// cannot forge a loop to make a member appear to have failed.
     pub(super) via_request: Via,
-    /// Mark of this proxy in the responses of shared watches, which no request of a later client passes through.
+    /// The `Via` entry that this proxy adds to the responses of shared watches. A request that joins an
+    /// existing watch is not forwarded, so a loop of proxies can only be detected in the response.
     pub(super) via_watch: Via,
-    /// Requests an update of the list before the interval ends.
+    /// Wakes the background task, so that it refreshes the member list immediately.
     update_now: Notify,
     refresh_interval: Duration,
     failure_wait: Duration,
@@ -86,31 +92,32 @@ impl Members {
         Arc::new(Upstream::new(url, self.dial_timeout, self.tls.clone()))
     }
 
-    /// Returns the number of all members and of suspended ones.
+    /// Returns the total number of members, and the number that are suspended after a failure.
     pub(super) fn counts(&self) -> (usize, usize) {
         let upstreams = self.upstreams.lock();
         (upstreams.len(), upstreams.iter().filter(|member| member.is_suspended()).count())
     }
 
-    /// Returns the members and the unlisted endpoints, in the order in which to use them.
+    /// Returns all servers in the order in which to try them: first the members, then the configured
+    /// endpoints that are not in the member list.
     fn all(&self) -> Vec<Arc<Upstream>> {
         let upstreams = self.upstreams.lock();
         upstreams.iter().chain(&*self.unlisted.lock()).cloned().collect()
     }
 
-    /// Returns the URLs of the members that are not suspended, or else those of the endpoints that replace them.
+    /// Returns the URLs of the members that are not suspended after a failure. If all are suspended, returns
+    /// the configured endpoints that serve as a fallback.
     pub(super) fn urls_in_use(&self) -> Vec<String> {
-        let urls = [&self.upstreams, &self.unlisted].map(|list| -> Vec<_> {
-            list.lock()
-                .iter()
-                .filter(|member| !member.is_suspended())
-                .map(|member| member.url().to_owned())
-                .collect()
-        });
-        urls.into_iter().find(|urls| !urls.is_empty()).unwrap_or_default()
+        let available_urls = |list: &[Arc<Upstream>]| -> Vec<String> {
+            let available = list.iter().filter(|member| !member.is_suspended());
+            available.map(|member| member.url().to_owned()).collect()
+        };
+        let listed = available_urls(&self.upstreams.lock());
+        let unlisted = available_urls(&self.unlisted.lock());
+        if listed.is_empty() { unlisted } else { listed }
     }
 
-    /// Suspends a member that has failed, and moves it to the end of the list.
+    /// Stops sending requests to a failed member for a while, and moves it to the end of the list.
     fn suspend(&self, member: &Arc<Upstream>, reason: &str) {
         if !member.suspend(self.failure_wait) {
             return;
@@ -118,6 +125,7 @@ impl Members {
         if member.set_failing(true) {
             (self.log)(&format!("{} does not answer: {reason}", member.url()));
         }
+
         for list in [&self.upstreams, &self.unlisted] {
             let mut list = list.lock();
             if let Some(position) = list.iter().position(|known| Arc::ptr_eq(known, member)) {
@@ -127,16 +135,17 @@ impl Members {
         self.update_now.notify_one();
     }
 
-    /// Sends a request to `member`, and reports if it answers again after a failure.
+    /// Sends a request to `member`. A request that loops back to a proxy counts as an error. Logs a message
+    /// if the member has recovered from a failure.
     async fn ask(
         &self,
         member: &Arc<Upstream>,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, UpstreamError> {
         self.via_request.add_to(request.headers_mut());
         let response = member.send(request).await?;
         if response.status() == StatusCode::LOOP_DETECTED || self.via_watch.is_in(response.headers()) {
-            return Err(Failure::before_sending(
+            return Err(UpstreamError::before_sending(
                 "the URL leads back to a proxy that has sent the request; check --advertise-client-urls of the members, \
                  and --endpoints",
             ));
@@ -147,31 +156,35 @@ impl Members {
         Ok(response)
     }
 
-    /// Sends a request to one member after the other, until one responds or may have executed a write. The error is
-    /// the number of members that were available.
+    /// Tries the available members one after the other, until one responds. A write is not retried once a
+    /// member may have executed it. On failure, returns the number of members that were available.
     pub(super) async fn send(
         &self,
-        kind: Kind,
+        kind: RequestKind,
         request: impl Fn() -> Request<Full<Bytes>> + Sync,
     ) -> Result<Response<Incoming>, usize> {
         let mut members = self.all();
         members.retain(|member| !member.is_suspended());
-        if kind == Kind::Upgrade {
-            let (random, unlisted) = (RandomState::new(), self.unlisted.lock().clone());
+
+        if kind == RequestKind::Upgrade {
+            // Shuffle the members, but keep the fallback endpoints at the end.
+            let random = RandomState::new();
+            let unlisted = self.unlisted.lock().clone();
             let is_unlisted =
                 |member: &Arc<Upstream>| unlisted.iter().any(|other| Arc::ptr_eq(other, member));
             members.sort_by_cached_key(|member| (is_unlisted(member), random.hash_one(member.url())));
             return self.hedge(&members, &request).await.ok_or(members.len());
         }
+
         for member in &members {
             match self.ask(member, request()).await {
                 Ok(response) => return Ok(response),
-                // The request itself is slow, as in a flood of wrong passwords. It must not suspend one member
-                // after the other.
+                // The member is healthy, and only this request is slow, as during a flood of wrong passwords.
+                // Give up, because otherwise the request would get one member after the other suspended.
                 Err(failure) if failure.is_timeout && self.is_responsive(member).await => break,
                 Err(failure) => {
                     self.suspend(member, &failure.message);
-                    if failure.may_be_executed && kind == Kind::Write {
+                    if failure.may_be_executed && kind == RequestKind::Write {
                         break;
                     }
                 }
@@ -190,11 +203,12 @@ impl Members {
             let (member, others) = members.split_first()?;
             let mut first = pin!(async {
                 let result = self.ask(member, request()).await;
-                if let Err(Failure { is_timeout: false, message, .. }) = &result {
+                if let Err(UpstreamError { is_timeout: false, message, .. }) = &result {
                     self.suspend(member, message);
                 }
                 result.ok()
             });
+
             match tokio::time::timeout(HEDGE_DELAY, &mut first).await {
                 Ok(Some(response)) => Some(response),
                 Ok(None) => self.hedge(others, request).await,
@@ -207,13 +221,14 @@ impl Members {
         })
     }
 
-    /// Whether `member` responds at once to a request that needs no work.
+    /// Whether `member` responds to a trivial request within the dial timeout.
     async fn is_responsive(&self, member: &Arc<Upstream>) -> bool {
         let response = tokio::time::timeout(self.dial_timeout, self.ask(member, get("/version"))).await;
         matches!(response, Ok(Ok(_)))
     }
 
-    /// Sends a request of the proxy itself, with some headers of a client. `method` is GET or HEAD.
+    /// Sends a GET or HEAD request that the proxy makes itself, with `headers` taken from a client's request.
+    /// On failure, returns the number of members that were available.
     pub(super) async fn read(
         &self,
         method: &Method,
@@ -227,10 +242,11 @@ impl Members {
             request.headers_mut().extend(headers.iter().cloned());
             request
         };
-        self.send(Kind::Read, request).await
+        self.send(RequestKind::Read, request).await
     }
 
-    /// Updates the list at intervals. Runs until it is cancelled. Does nothing if the interval is zero.
+    /// Refreshes the member list periodically and whenever a member fails, until it is cancelled. Does
+    /// nothing if the refresh interval is zero.
     pub(super) async fn keep_updated(self: Arc<Self>) {
         if self.refresh_interval.is_zero() {
             return;
@@ -238,7 +254,8 @@ impl Members {
         let mut interval = FIRST_INTERVAL.min(self.refresh_interval);
         loop {
             if let Some(urls) = self.fetch_urls().await {
-                self.update(&urls, interval != self.refresh_interval);
+                let is_first = interval != self.refresh_interval;
+                self.update(&urls, is_first);
                 interval = self.refresh_interval;
             }
             tokio::select! {
@@ -248,7 +265,8 @@ impl Members {
         }
     }
 
-    /// Fetches the list from the first member that has one. Suspended members are asked last.
+    /// Asks one member after the other for the cluster's client URLs, and returns the first non-empty list.
+    /// Members that are suspended after a failure are asked last.
     async fn fetch_urls(&self) -> Option<Vec<String>> {
         let mut upstreams = self.all();
         upstreams.sort_by_key(|member| member.is_suspended());
@@ -267,7 +285,9 @@ impl Members {
         None
     }
 
-    /// Replaces the list. Members that are still in it keep their order, so clients stay with their member.
+    /// Replaces the member list with `urls`, which must be sorted. The remaining members keep their order, so
+    /// that requests keep going to the same member. If `is_first` is set, a random member becomes the
+    /// preferred one.
     fn update(&self, urls: &[String], is_first: bool) {
         let mut upstreams = self.upstreams.lock();
         let mut known: Vec<_> = upstreams.iter().map(|member| member.url()).collect();
@@ -276,17 +296,20 @@ impl Members {
             return;
         }
         (self.log)(&format!("the members are at {}", urls.join(", ")));
+
+        // A server that is not listed is forgotten, unless it is a configured endpoint.
         let is_listed = |url: &str| urls.iter().any(|listed| listed == url);
         let mut unlisted = self.unlisted.lock();
         let (mut members, mut others): (Vec<_>, Vec<_>) =
             upstreams.drain(..).chain(unlisted.drain(..)).partition(|member| is_listed(member.url()));
         others.retain(|member| self.endpoints.iter().any(|endpoint| endpoint == member.url()));
         *unlisted = others;
+
         let is_new = |url: &&String| members.iter().all(|member: &Arc<Upstream>| member.url() != *url);
         let new: Vec<_> = urls.iter().filter(is_new).collect();
         members.extend(new.into_iter().map(|url| self.upstream(url)));
         if is_first {
-            // A random start spreads many proxies over the members.
+            // Start at a random member, so that many proxies spread their load over the cluster.
             let start = RandomState::new().hash_one(0) % members.len() as u64;
             members.rotate_left(start as usize);
         }
@@ -300,7 +323,8 @@ fn get(path: &'static str) -> Request<Full<Bytes>> {
     request
 }
 
-/// Returns the sorted client URLs of a list of members. `https` URLs are omitted unless `with_tls` is set.
+/// Extracts the sorted client URLs from a response to `/v2/members`. `https` URLs are omitted unless
+/// `with_tls` is set.
 fn client_urls(list: &[u8], with_tls: bool) -> Vec<String> {
     let list: serde_json::Value = serde_json::from_slice(list).unwrap_or_default();
     let members = list["members"].as_array().into_iter().flatten();

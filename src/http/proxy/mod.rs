@@ -4,13 +4,19 @@
 //!   client ─► connection ─► proxy ─► members: list of available ones ─► upstream ─► member
 //!                                       └─ updated every 30 s, and when a member fails
 //! ```
-//! - Responses of members are forwarded unchanged. The proxy's own responses are those of etcd's proxy.
+//! Start reading at [`Proxy::respond`], and continue with [`members`]. An *endpoint* is a URL from the
+//! proxy's configuration, and an *upstream* is the proxy's handle to one member. A member that fails is
+//! *suspended*: it receives no requests for a while.
+//!
+//! - The responses of members are forwarded unchanged. The proxy's own responses imitate etcd's proxy.
 //! - Clients that wait for the same key share one watch at a member: see [`shared_watch`].
-//! - A mirror gets a connection of its own to a member: see [`tunnel`].
-//! - All clients use one member as long as it responds. So later reads do not return older data.
-//! - A write that a member may have executed is not sent to another member: the client gets status 502.
-//!   etcd's proxy sends it again, which may execute it twice.
-//! - A request passes a proxy once. If it comes back, it gets status 508, and the sender tries another member.
+//! - A mirror, which is a store that follows a member, gets its own connection to a member: see [`tunnel`].
+//! - All requests go to the same member as long as it responds, so that a later read does not return older
+//!   data.
+//! - If a member fails after it may have executed a write, the write is not retried, and the client gets
+//!   status 502. etcd's proxy retries it, which may execute it twice.
+//! - If a request loops back to a proxy that has already forwarded it, it gets status 508, and the sender
+//!   tries another member.
 
 mod addresses;
 mod certificates;
@@ -34,7 +40,6 @@ use http_body::Body as _;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use super::cors::Cors;
 use super::metrics::{self, MetricsText, RequestMetrics};
@@ -52,21 +57,23 @@ use super::{ui, v3};
 use crate::compat::form::Parameters;
 use crate::tls::member_tls::MemberTls;
 use certificates::Certificates;
-use client_name::name_client;
+use client_name::set_user_header;
 use headers::remove_hop_by_hop;
 pub(crate) use members::parse_url;
-use members::{Kind, Members};
+use members::{Members, RequestKind};
 pub(crate) use shared_watch::decoder::EventDecoder;
 use shared_watch::{SharedWatches, WatchRequest};
 use tunnel::Tunnel;
 
-/// Memory per byte of a request body, besides its frames: their copy in one piece.
+/// Extra bytes of memory to reserve for each byte of a request body. The proxy only makes one contiguous copy
+/// of the body.
 const BODY_EXPANSION: usize = 1;
 
 /// Settings of a proxy.
 #[derive(Clone, Debug)]
 pub(crate) struct ProxyConfig {
-    /// URLs of members, used until a member returns the list of all, and while those fail. They have passed [`parse_url`].
+    /// URLs of members, validated by [`parse_url`]. The proxy uses them until it has fetched the cluster's
+    /// member list, and afterwards as a fallback if all listed members fail.
     pub(crate) endpoints: Vec<String>,
     /// TLS settings for members with `https` URLs. `None` ignores these members.
     pub(crate) tls: Option<MemberTls>,
@@ -74,13 +81,15 @@ pub(crate) struct ProxyConfig {
     pub(crate) hosts: HostWhitelist,
     /// Whether all methods but GET are refused.
     pub(crate) is_read_only: bool,
-    /// Whether the proxy serves the web page. It has its own copy, which loads while no member answers.
+    /// Whether the proxy serves the web page. It serves the page's files itself, so that the page loads even
+    /// if no member responds.
     pub(crate) has_ui: bool,
-    /// Interval between updates of the list of members. Zero: `endpoints` is the list.
+    /// Interval between refreshes of the member list. If it is zero, the list is never fetched, and only
+    /// `endpoints` are used.
     pub(crate) refresh_interval: Duration,
     /// Time for which a failed member gets no requests.
     pub(crate) failure_wait: Duration,
-    /// Maximum time to connect to a member, without the lookup of its name.
+    /// Maximum time to connect to a member, not counting the DNS lookup.
     pub(crate) dial_timeout: Duration,
 }
 
@@ -113,8 +122,12 @@ pub(crate) async fn run(
         for_members: config.tls,
     };
     let reports = certificates.clone().report(log);
-    // Heads have an eighth, as in a server. The rest is split, so that kept events never block a request.
-    let (half, event_bytes) = (limits.buffer_bytes / 2, limits.buffer_bytes / 16 * 7);
+
+    // Request heads get an eighth of the memory, as in any server. The rest is split evenly between requests
+    // and buffered watch events, so that events never block a request. A `MemoryBudget` uses 7/8 of its
+    // limit, so both get 7/16.
+    let half = limits.buffer_bytes / 2;
+    let event_bytes = limits.buffer_bytes / 16 * 7;
     let proxy = Proxy {
         memory: MemoryBudget::new(&Limits { buffer_bytes: half, ..limits.clone() }),
         shared_watches: Arc::new(SharedWatches::new(Arc::clone(&members), event_bytes)),
@@ -126,10 +139,13 @@ pub(crate) async fn run(
         request_metrics: RequestMetrics::new(),
         certificates,
     };
+
     let server = BoundServer::new(listeners, proxy, limits, stopped, 1)?;
     let tasks = [tokio::spawn(updates), tokio::spawn(reports)];
     server.run(stop, until).await;
-    tasks.iter().for_each(JoinHandle::abort);
+    for task in &tasks {
+        task.abort();
+    }
     Ok(())
 }
 
@@ -138,7 +154,8 @@ impl Handler for Proxy {
         let (mut parts, mut body) = request.into_parts();
         let tunnel = Tunnel::of(&parts);
         remove_hop_by_hop(&mut parts.headers);
-        name_client(&mut parts);
+        set_user_header(&mut parts);
+
         let account = self.memory.meter(&mut body, BODY_EXPANSION);
         let response = self.respond(&parts, body, tunnel).await;
         let response = self.memory.admit(&parts.method, account, response).await.unwrap_or_else(|_| {
@@ -156,6 +173,7 @@ impl Handler for Proxy {
 }
 
 impl Proxy {
+    /// Decides whether to refuse a request, answer it locally, or forward it to a member.
     async fn respond(&self, parts: &Parts, body: Body, tunnel: Option<Tunnel>) -> ApiResponse {
         if self.members.via_request.is_in(&parts.headers) {
             return response::message(
@@ -176,13 +194,16 @@ impl Proxy {
             let message = "httpproxy: a read-only proxy serves no mirrors, because they can write";
             return response::message(StatusCode::NOT_IMPLEMENTED, message);
         }
+
         let mut response = match parts.uri.path() {
-            // Only members know which web pages may send requests.
+            // An OPTIONS request with an `Origin` is forwarded instead, because only the members know which
+            // origins are allowed.
             _ if parts.method == Method::OPTIONS && !parts.headers.contains_key(ORIGIN) => {
                 Response::new(Body::empty())
             }
             "/v2/config/local/proxy" => self.endpoints(&parts.method),
-            // The proxy's own metrics, as in etcd. Those of a member would change with the member.
+            // Serve the proxy's own metrics, as etcd does. Forwarded metrics would jump whenever the proxy
+            // switches to another member.
             "/metrics" => self.metrics(&parts.method),
             path if ui::is_page(path) && self.has_ui => ui::handle(parts),
             path if ui::is_page(path) => response::not_found(),
@@ -197,37 +218,42 @@ impl Proxy {
     }
 
     fn metrics(&self, method: &Method) -> ApiResponse {
-        response::unless_allowed(method, "GET").unwrap_or_else(|| {
-            let (all, suspended) = self.members.counts();
-            let mut text = MetricsText::default();
-            text.gauge("spinney_proxy_members", "Known members.", all);
-            text.gauge(
-                "spinney_proxy_members_left_alone",
-                "Members that get no requests now, because they have failed.",
-                suspended,
-            );
-            let watches = self.shared_watches.len();
-            text.gauge("spinney_proxy_watches", "Open watches at members, which clients share.", watches);
-            let bytes = self.memory.reserved_bytes() + self.shared_watches.event_bytes();
-            text.gauge(
-                "spinney_http_buffer_bytes",
-                "Memory of large requests, large responses and kept events.",
-                bytes,
-            );
-            text.certificate_ends(self.certificates.ends());
-            metrics::response(&self.request_metrics, text)
-        })
+        if let Some(refusal) = response::unless_allowed(method, "GET") {
+            return refusal;
+        }
+
+        let (all, suspended) = self.members.counts();
+        let mut text = MetricsText::default();
+        text.gauge("spinney_proxy_members", "Known members.", all);
+        text.gauge(
+            "spinney_proxy_members_left_alone",
+            "Members that get no requests now, because they have failed.",
+            suspended,
+        );
+        let watches = self.shared_watches.len();
+        text.gauge("spinney_proxy_watches", "Open watches at members, which clients share.", watches);
+        let bytes = self.memory.reserved_bytes() + self.shared_watches.event_bytes();
+        text.gauge(
+            "spinney_http_buffer_bytes",
+            "Memory of large requests, large responses and kept events.",
+            bytes,
+        );
+        text.certificate_ends(self.certificates.ends());
+        metrics::response(&self.request_metrics, text)
     }
 
     /// Lists the URLs of the available members.
     fn endpoints(&self, method: &Method) -> ApiResponse {
-        response::unless_allowed(method, "GET").unwrap_or_else(|| {
-            let body = serde_json::json!({ "endpoints": self.members.urls_in_use() });
-            response::text(StatusCode::OK, format!("{body}\n"))
-        })
+        if let Some(refusal) = response::unless_allowed(method, "GET") {
+            return refusal;
+        }
+
+        let body = serde_json::json!({ "endpoints": self.members.urls_in_use() });
+        response::text(StatusCode::OK, format!("{body}\n"))
     }
 
-    /// Forwards a request to the members, or lets it share a watch. The error is the proxy's own response.
+    /// Forwards a request to a member, or serves it from a shared watch. If that fails, `Err` contains an
+    /// error response that the proxy has created itself.
     async fn forward(
         &self,
         parts: &Parts,
@@ -240,6 +266,7 @@ impl Proxy {
         {
             return Ok(response);
         }
+
         // The whole body is read first, because it may be sent to several members.
         let body = request_body::read(&mut body, &self.limits).await.map_err(|error| {
             let status = match error {
@@ -249,14 +276,17 @@ impl Proxy {
             };
             response::message(status, format!("httpproxy: failed to read request body: {error}"))
         })?;
+
         let kind = match parts.method {
-            Method::GET if tunnel.is_some() => Kind::Upgrade,
-            Method::GET | Method::HEAD | Method::OPTIONS => Kind::Read,
-            _ => Kind::Write,
+            Method::GET if tunnel.is_some() => RequestKind::Upgrade,
+            Method::GET | Method::HEAD | Method::OPTIONS => RequestKind::Read,
+            _ => RequestKind::Write,
         };
         let request = || {
             let mut request = upstream_request(parts, body.clone());
-            tunnel.iter().for_each(|tunnel| tunnel.offer(request.headers_mut()));
+            if let Some(tunnel) = &tunnel {
+                tunnel.offer(request.headers_mut());
+            }
             request
         };
         let response = self.members.send(kind, request).await.map_err(|tried| match tried {
@@ -269,10 +299,13 @@ impl Proxy {
                 response::message(StatusCode::BAD_GATEWAY, message)
             }
         })?;
-        Ok(match tunnel.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-            Some(tunnel) => tunnel.open(response, &self.limits).await,
-            None => client_response(response, is_watch(parts)),
-        })
+
+        if let Some(tunnel) = tunnel
+            && response.status() == StatusCode::SWITCHING_PROTOCOLS
+        {
+            return Ok(tunnel.open(response, &self.limits).await);
+        }
+        Ok(client_response(response, is_watch(parts)))
     }
 }
 
@@ -303,7 +336,7 @@ fn upstream_request(parts: &Parts, body: Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = parts.method.clone();
     *request.headers_mut() = parts.headers.clone();
-    // In the absolute form of a target, the address is that of the proxy.
+    // Forward only the path and the query. If the client sent an absolute URL, its host names the proxy.
     let target = parts.uri.path_and_query().map_or("/", |target| target.as_str());
     *request.uri_mut() = target.parse().unwrap_or_default();
     request

@@ -1,7 +1,7 @@
 //! Tunnels for mirrors: the proxy passes the upgrade to a member, and then copies bytes in both directions.
 //!
-//! The proxy reads no frame, so it serves each version of the protocol. But it cannot tell a write from a read, and so a
-//! read-only proxy has no tunnels.
+//! The proxy does not parse the bytes, so it works with every version of the mirror protocol. But this also
+//! means that it cannot tell a write from a read, so a read-only proxy refuses tunnels.
 
 use std::io;
 
@@ -17,31 +17,38 @@ use crate::http::transport::limits::Limits;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::transport::upgrade::Upgrade;
 
-/// Size of the buffer of each direction. All tunnels keep theirs, and most frames are much smaller.
+/// Size of the copy buffer for each direction of a tunnel. It is small because every open tunnel keeps its
+/// buffers, and most messages are much smaller still.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// Request of a mirror for a tunnel.
+/// A mirror's request to upgrade its connection, which the proxy serves by relaying bytes to and from a
+/// member.
 pub(super) struct Tunnel {
     upgrade: Upgrade,
-    /// Versions of the protocol, of which the member chooses one.
+    /// The protocol versions that the mirror offers in its `Upgrade` headers. The member chooses one.
     offers: Vec<HeaderValue>,
 }
 
 impl Tunnel {
-    /// Returns `None` for other requests. Call this before the hop-by-hop headers are removed.
+    /// Recognises a mirror's upgrade request, and returns `None` for any other request. Call this before the
+    /// hop-by-hop headers are removed, because `Upgrade` is one of them.
     pub(super) fn of(parts: &Parts) -> Option<Self> {
-        let upgrade = Upgrade::of(parts).filter(|_| parts.uri.path() == protocol::PATH)?;
+        let upgrade = Upgrade::of(parts)?;
+        if parts.uri.path() != protocol::PATH {
+            return None;
+        }
         Some(Self { upgrade, offers: parts.headers.get_all(UPGRADE).iter().cloned().collect() })
     }
 
-    /// Asks for the same upgrade in the request to a member.
+    /// Adds the mirror's upgrade headers to the `headers` of the request that is sent to a member.
     pub(super) fn offer(&self, headers: &mut HeaderMap) {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         headers.extend(self.offers.iter().map(|offer| (UPGRADE, offer.clone())));
     }
 
-    /// Connects the mirror to the member that has sent `accepted`, with status 101. The tunnel lasts until one of them
-    /// closes its connection, or the proxy stops.
+    /// Connects the mirror to a member. `accepted` is the member's response with status 101, and the result
+    /// is the response for the mirror. The tunnel lasts until either side closes its connection, or the proxy
+    /// stops.
     pub(super) async fn open(self, accepted: Response<Incoming>, limits: &Limits) -> ApiResponse {
         let protocol = accepted.headers().get(UPGRADE).cloned();
         let (Some(protocol), Ok(member)) = (protocol, hyper::upgrade::on(accepted).await) else {
@@ -50,12 +57,13 @@ impl Tunnel {
                 "httpproxy: the upgrade of the member has failed",
             );
         };
+
         self.upgrade.accept(protocol, limits, |mirror, stop| async move {
-            let ((from_mirror, to_mirror), (from_member, to_member)) =
-                (split(mirror), split(TokioIo::new(member)));
+            let (from_mirror, to_mirror) = split(mirror);
+            let (from_member, to_member) = split(TokioIo::new(member));
             tokio::select! {
-                // If the member reads no more, its last frames may still be on their way. They tell the mirror which
-                // writes were made.
+                // A failed write to the member does not end the tunnel. The member's last messages may still
+                // be on their way, and they tell the mirror which writes were applied.
                 Ok(()) = copy(from_mirror, to_member) => {}
                 _ = copy(from_member, to_mirror) => {}
                 () = stop => {}
@@ -64,7 +72,8 @@ impl Tunnel {
     }
 }
 
-/// Copies until `from` ends or fails. An error is one of `to`, which `tokio::io::copy` would not tell apart.
+/// Copies bytes until `from` ends or fails, both of which return `Ok`. An error always means that writing to
+/// `to` failed. `tokio::io::copy` would not tell read errors from write errors.
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {

@@ -14,7 +14,7 @@ use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::addresses::Addresses;
+use super::addresses::AddressCache;
 use super::certificates::renewed_client;
 use crate::base::model::url::{UrlParts, split_port};
 use crate::dial;
@@ -29,22 +29,22 @@ const IDLE_MAX: usize = 64;
 
 type Connection = SendRequest<Full<Bytes>>;
 
-/// A member of the cluster.
+/// The proxy's handle to one member of the cluster, with a pool of idle connections to it.
 pub(super) struct Upstream {
     url: String,
-    addresses: Addresses,
+    addresses: AddressCache,
     idle: Mutex<Vec<Connection>>,
     /// Whether the member has failed and gets no requests for a while.
     is_suspended: AtomicBool,
     /// Whether the last request has failed.
     is_failing: AtomicBool,
     dial_timeout: Duration,
-    /// `None` for `http` URLs.
+    /// The TLS settings for connecting to the member. `None` if its URL is plain `http`.
     tls: Option<MemberTls>,
 }
 
 /// Error of a request to a member.
-pub(super) struct Failure {
+pub(super) struct UpstreamError {
     pub(super) message: String,
     /// Whether the member may have received and executed the request.
     pub(super) may_be_executed: bool,
@@ -52,7 +52,7 @@ pub(super) struct Failure {
     pub(super) is_timeout: bool,
 }
 
-impl Failure {
+impl UpstreamError {
     pub(super) fn before_sending(error: impl ToString) -> Self {
         Self { message: error.to_string(), may_be_executed: false, is_timeout: false }
     }
@@ -64,10 +64,15 @@ impl Failure {
 
 impl Upstream {
     pub(super) fn new(url: &str, dial_timeout: Duration, tls: Option<MemberTls>) -> Self {
-        let tls = tls.filter(|_| url.starts_with("https://"));
-        let (addresses, idle) = Default::default();
-        let (is_suspended, is_failing) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { url: url.to_owned(), addresses, idle, is_suspended, is_failing, dial_timeout, tls }
+        Self {
+            url: url.to_owned(),
+            addresses: AddressCache::default(),
+            idle: Mutex::default(),
+            is_suspended: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
+            dial_timeout,
+            tls: if url.starts_with("https://") { tls } else { None },
+        }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -83,7 +88,8 @@ impl Upstream {
         self.is_failing.swap(is_failing, Ordering::Relaxed) != is_failing
     }
 
-    /// Suspends this member for `duration`. Returns `false` if it is suspended already.
+    /// Marks this member as unavailable for `duration`, and closes its idle connections. Returns `false` if
+    /// it is already suspended.
     pub(super) fn suspend(self: &Arc<Self>, duration: Duration) -> bool {
         if self.is_suspended.swap(true, Ordering::Relaxed) {
             return false;
@@ -101,12 +107,13 @@ impl Upstream {
     pub(super) async fn send(
         self: &Arc<Self>,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, UpstreamError> {
         if !request.headers().contains_key(HOST)
             && let Ok(host) = HeaderValue::try_from(UrlParts::of(&self.url).address)
         {
             request.headers_mut().insert(HOST, host);
         }
+
         loop {
             let (mut connection, is_new) = match self.take_idle() {
                 Some(connection) => (connection, false),
@@ -118,32 +125,43 @@ impl Upstream {
                     return Ok(response);
                 }
                 Ok(Err(mut error)) => match error.take_message() {
-                    // The member has closed the idle connection.
+                    // The member had closed this idle connection. Nothing was sent, so retry on another one.
                     Some(unsent) if !is_new => request = unsent,
-                    Some(_) => return Err(Failure::before_sending(error.into_error())),
-                    None => return Err(Failure::after_sending(error.into_error())),
+                    Some(_) => return Err(UpstreamError::before_sending(error.into_error())),
+                    None => return Err(UpstreamError::after_sending(error.into_error())),
                 },
                 Err(_) => {
-                    return Err(Failure { is_timeout: true, ..Failure::after_sending("it took too long") });
+                    return Err(UpstreamError {
+                        is_timeout: true,
+                        ..UpstreamError::after_sending("it took too long")
+                    });
                 }
             }
         }
     }
 
+    /// Takes a connection from the pool, discarding any that are no longer usable.
     fn take_idle(&self) -> Option<Connection> {
         let mut idle = self.idle.lock();
-        std::iter::from_fn(|| idle.pop()).find(|connection| connection.is_ready())
+        while let Some(connection) = idle.pop() {
+            if connection.is_ready() {
+                return Some(connection);
+            }
+        }
+        None
     }
 
-    async fn connect(&self) -> Result<Connection, Failure> {
+    async fn connect(&self) -> Result<Connection, UpstreamError> {
         let (host, port) = split_port(UrlParts::of(&self.url).address);
         let port = port.and_then(|port| port.parse().ok()).unwrap_or_default();
         let addresses = self.addresses.get(dial::look_up(host.to_owned(), port)).await;
-        let addresses = addresses.map_err(Failure::before_sending)?;
+        let addresses = addresses.map_err(UpstreamError::before_sending)?;
         let tls = match &self.tls {
             Some(tls) => Some(renewed_client(tls).await),
             None => None,
         };
+
+        // The dial timeout starts only now, so that a slow DNS lookup does not use it up.
         let end = Instant::now() + self.dial_timeout;
         let dial = async {
             let stream = dial::connect_to(&addresses, end).await?;
@@ -154,8 +172,8 @@ impl Upstream {
             connection.map_err(io::Error::other)
         };
         let dialled =
-            timeout_at(end, dial).await.map_err(|_| Failure::before_sending("connection timed out"))?;
-        dialled.map_err(Failure::before_sending)
+            timeout_at(end, dial).await.map_err(|_| UpstreamError::before_sending("connection timed out"))?;
+        dialled.map_err(UpstreamError::before_sending)
     }
 
     /// Returns a connection to the pool once its response has been read.

@@ -6,13 +6,14 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-/// Maximum size of an event in bytes. It has two values of up to 15 MiB, and an escape takes six bytes.
+/// Maximum size of an encoded event. An event contains the new and the previous value, each of up to 15 MiB,
+/// and JSON escaping can turn one byte into six.
 const EVENT_BYTES_MAX: usize = 192 << 20;
 
-/// Decoder of one response body.
+/// Splits the response body of one streaming watch into events, each of which is a line of JSON.
 #[derive(Debug)]
 pub(crate) struct EventDecoder {
-    /// Start of the next event. It has no line feed.
+    /// The bytes received so far of an event whose closing newline has not arrived yet.
     line: Vec<u8>,
     line_bytes_max: usize,
 }
@@ -20,7 +21,8 @@ pub(crate) struct EventDecoder {
 /// Reason why the rest of a body cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DecodeError {
-    /// A line has no node with an index. A member ends a watch with such a line, which has the error.
+    /// A line is not an event, because it lacks `node.modifiedIndex`. This happens when a member ends a watch
+    /// with an error message.
     NoEvent,
     /// A line exceeds [`EVENT_BYTES_MAX`].
     TooLarge,
@@ -33,8 +35,8 @@ impl Default for EventDecoder {
 }
 
 impl EventDecoder {
-    /// Calls `on_event` with the index and the line of each event that ends in `frame`. After a line that is no
-    /// event, the decoder is of no use.
+    /// Decodes the next `frame` of the body. Calls `on_event` with the index and the JSON line of each event
+    /// that is now complete. After an error, the decoder must not be used again.
     pub(crate) fn decode(
         &mut self,
         frame: &[u8],
@@ -46,7 +48,7 @@ impl EventDecoder {
             }
             self.line.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
-                // Events are kept, so each has an allocation of its own size.
+                // The event will stay in a buffer, so shrink its allocation to fit.
                 let line = std::mem::take(&mut self.line).into_boxed_slice();
                 on_event(index_of(&line).ok_or(DecodeError::NoEvent)?, line.into());
             }
@@ -60,7 +62,7 @@ impl EventDecoder {
     }
 }
 
-/// Returns the index of an encoded event.
+/// Returns the `modifiedIndex` of a JSON event, or `None` if the line is not an event.
 fn index_of(line: &[u8]) -> Option<u64> {
     #[derive(Deserialize)]
     struct Event {
@@ -109,7 +111,8 @@ mod tests {
         }
     }
 
-    /// A decoder that searches the whole line after each frame compares 10^11 bytes here, and does not end.
+    /// Guards against quadratic time. A decoder that searched the whole line after each frame would compare
+    /// 10^11 bytes here, and the test would hang.
     #[test]
     fn a_large_event_may_arrive_byte_by_byte() {
         let line = event(7, &"x".repeat(1 << 19));

@@ -21,60 +21,65 @@ use super::memory::EventMemory;
 use crate::http::transport::response::X_ETCD_INDEX;
 use crate::http::transport::waiting::connection_aborted;
 
-/// Maximum number and size of the events that are kept for clients that ask for the next one.
+/// Maximum number of recent events that a shared watch buffers for clients that have yet to ask for them.
 const EVENTS_MAX: usize = 1_000;
+
+/// Maximum total size of the events that a shared watch buffers. A single event may exceed it.
 const EVENT_BYTES_MAX: usize = 4 << 20;
 
-/// Time without clients after which the watch at the member ends. Clients with long polls are away for a moment
-/// after each event.
+/// How long the watch at the member stays open without clients. It is not closed at once, because a
+/// long-polling client is absent for a moment after each event.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Time for which an event is kept even if memory is tight, so that the clients that wait can take it.
 pub(super) const EVENT_AGE_MIN: Duration = Duration::from_secs(1);
 
-/// A watch at a member, with its recent events.
+/// One watch that the proxy keeps open at a member on behalf of many clients, with a buffer of its recent
+/// events.
 pub(super) struct SharedWatch {
-    /// Headers of the last response of a member.
+    /// The headers with which a member responded when the watch was last opened or reopened.
     head: Mutex<HeaderMap>,
-    /// The member's index when the watch began.
+    /// The member's change index (`X-Etcd-Index`) when the watch began.
     pub(super) index: u64,
-    pub(super) events: Mutex<Events>,
+    pub(super) events: Mutex<EventBuffer>,
     memory: Arc<EventMemory>,
 }
 
-pub(super) struct Events {
-    /// Oldest first.
-    recent: VecDeque<Event>,
+/// The recent events of a shared watch, and the clients that are waiting for the next one.
+pub(super) struct EventBuffer {
+    /// The buffered events, oldest first.
+    recent: VecDeque<BufferedEvent>,
     bytes: usize,
-    /// Number of events that came before the recent ones.
+    /// Number of events that have been removed from the front of `recent`.
     dropped: usize,
-    /// First index from which on no event is missing.
+    /// The lowest index at which a new client can start. Events before it were dropped or never received.
     complete_from: u64,
-    /// Index up to which all events are here.
+    /// The index up to which all events have been received. A broken watch resumes after it.
     pub(super) last_index: u64,
-    /// Clients that wait for the next event, by their numbers.
+    /// The wakers of the clients that are waiting for the next event, by client number.
     waiting: BTreeMap<u64, Waker>,
-    /// Number of the next client.
+    /// The counter from which each new client gets its unique number.
     next_client: u64,
-    /// Moment before the last request that a member has authorized.
+    /// When the proxy sent the latest request for which a member accepted this watch's credentials.
     pub(super) authorized: Instant,
-    /// Whether there has been a client since the last check.
+    /// Whether a client has joined since the last call of [`SharedWatch::end_if_unused`].
     is_used: bool,
     pub(super) has_ended: bool,
 }
 
-struct Event {
+struct BufferedEvent {
     index: u64,
     encoded: Bytes,
     arrived: Instant,
 }
 
-impl Events {
-    /// Drops the oldest events beyond the limits.
+impl EventBuffer {
+    /// Drops the oldest events while the buffer exceeds its limits. If memory is scarce, also drops all
+    /// events older than [`EVENT_AGE_MIN`].
     fn trim(&mut self, memory: &EventMemory, now: Instant) {
         while let Some(oldest) = self.recent.front() {
             let is_full =
-                self.recent.len() > EVENTS_MAX || self.bytes > EVENT_BYTES_MAX && self.recent.len() > 1;
+                self.recent.len() > EVENTS_MAX || (self.bytes > EVENT_BYTES_MAX && self.recent.len() > 1);
             let is_dispensable = memory.is_tight() && now - oldest.arrived >= EVENT_AGE_MIN;
             if !is_full && !is_dispensable {
                 return;
@@ -87,22 +92,25 @@ impl Events {
     }
 }
 
-/// Reason why a watch gets no more events from its member.
+/// The reason why a shared watch has stopped receiving events from its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Received {
+pub(super) enum WatchStopReason {
+    /// No client uses the watch any more.
     Unused,
+    /// The member's response ended, failed, or contained something other than an event.
     Broken,
-    /// The next event is too large. Another member would send the same one.
+    /// The next event is too large. Retrying is pointless, because another member would send the same event.
     TooLarge,
     /// Other watches use all memory for events.
     NoSpace,
 }
 
 impl SharedWatch {
-    /// Creates a watch that a member has authorized after `authorized`.
+    /// Creates a watch whose events start at the index `since`. `head` contains the headers of the member's
+    /// response, and `authorized` is the time at which the proxy sent the request that the member accepted.
     pub(super) fn new(head: HeaderMap, since: u64, authorized: Instant, memory: Arc<EventMemory>) -> Self {
         let index = head.get(X_ETCD_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
-        let events = Events {
+        let events = EventBuffer {
             recent: VecDeque::new(),
             bytes: 0,
             dropped: 0,
@@ -136,6 +144,7 @@ impl SharedWatch {
         if events.has_ended || since < events.complete_from {
             return None;
         }
+
         events.is_used = true;
         events.next_client += 1;
         let number = events.next_client;
@@ -144,25 +153,29 @@ impl SharedWatch {
         Some(WatchBody { watch, since, next, is_stream, is_finished: false, number })
     }
 
-    /// Adds events as they arrive.
-    pub(super) async fn receive(self: &Arc<Self>, body: &mut Body) -> Received {
+    /// Reads events from a member's response `body` into the buffer as they arrive. Returns the reason why it
+    /// stopped.
+    pub(super) async fn receive(self: &Arc<Self>, body: &mut Body) -> WatchStopReason {
         let mut decoder = EventDecoder::default();
-        let (mut _pending, mut overdraft) = (None, None);
+        // Counts the bytes of a partly received event as used memory, for as long as it is held.
+        let mut _pending = None;
+        let mut overdraft = None;
         let mut check = tokio::time::interval(LINGER);
         loop {
             let frame = tokio::select! {
                 frame = body.frame() => frame,
                 _ = check.tick() => {
                     if self.end_if_unused() {
-                        return Received::Unused;
+                        return WatchStopReason::Unused;
                     }
                     self.events.lock().trim(&self.memory, Instant::now());
                     continue;
                 }
             };
-            let Some(Ok(frame)) = frame else { return Received::Broken };
+            let Some(Ok(frame)) = frame else { return WatchStopReason::Broken };
+
             if !self.memory.admits(decoder.pending_bytes() + self.events.lock().bytes, &mut overdraft) {
-                return Received::NoSpace;
+                return WatchStopReason::NoSpace;
             }
             let on_event = |index, event| {
                 self.add(index, event);
@@ -170,29 +183,35 @@ impl SharedWatch {
             };
             match decoder.decode(&frame.into_data().unwrap_or_default(), on_event) {
                 Ok(()) => _pending = Some(self.memory.charge(decoder.pending_bytes())),
-                Err(DecodeError::NoEvent) => return Received::Broken,
-                Err(DecodeError::TooLarge) => return Received::TooLarge,
+                Err(DecodeError::NoEvent) => return WatchStopReason::Broken,
+                Err(DecodeError::TooLarge) => return WatchStopReason::TooLarge,
             }
         }
     }
 
+    /// Buffers an event, and wakes the waiting clients.
     fn add(&self, index: u64, event: Bytes) {
         let mut events = self.events.lock();
         events.last_index = index;
         events.bytes += event.len();
         let arrived = Instant::now();
-        events.recent.push_back(Event { index, encoded: self.memory.track(event), arrived });
+        events.recent.push_back(BufferedEvent { index, encoded: self.memory.track(event), arrived });
         events.trim(&self.memory, arrived);
+
         let waiting = std::mem::take(&mut events.waiting);
         drop(events);
         waiting.into_values().for_each(Waker::wake);
     }
 
-    /// Ends the watch if it has had no client since the last call.
+    /// Ends the watch if no client is using it, and none has joined since the last call. Returns whether the
+    /// watch has ended.
     fn end_if_unused(self: &Arc<Self>) -> bool {
         let mut events = self.events.lock();
-        // Each body has a reference, and so has the task that follows the member.
-        events.has_ended |= !events.is_used && Arc::strong_count(self) == 1;
+        // Each client's body holds a reference. If only one reference is left, it belongs to the task that
+        // reads from the member.
+        if !events.is_used && Arc::strong_count(self) == 1 {
+            events.has_ended = true;
+        }
         events.is_used = false;
         events.has_ended
     }
@@ -211,11 +230,13 @@ pub(super) struct WatchBody {
     watch: Arc<SharedWatch>,
     /// Index of the first change to send.
     since: u64,
-    /// Number of the next event.
+    /// Position of the next event to send, counted over all events that the shared watch has received,
+    /// including dropped ones.
     next: usize,
+    /// Whether the client wants a stream of events. Otherwise the response ends after the first event.
     is_stream: bool,
     is_finished: bool,
-    /// Number of this client among those that wait.
+    /// The key under which this client stores its waker in [`EventBuffer::waiting`].
     number: u64,
 }
 
@@ -224,6 +245,7 @@ impl WatchBody {
         if self.is_finished {
             return Poll::Ready(None);
         }
+
         let mut events = self.watch.events.lock();
         loop {
             let Some(position) = self.next.checked_sub(events.dropped) else {
@@ -237,11 +259,12 @@ impl WatchBody {
                 return Poll::Ready(Some(Ok(event.encoded.clone())));
             }
         }
+
         if events.has_ended {
             return Poll::Ready(Some(Err(connection_aborted())));
         }
         let replaced = events.waiting.insert(self.number, context.waker().clone());
-        // A waker may run code of its runtime when it is dropped.
+        // Release the lock first, because dropping a waker may run code of its runtime.
         drop(events);
         drop(replaced);
         Poll::Pending
@@ -250,7 +273,8 @@ impl WatchBody {
 
 impl Drop for WatchBody {
     fn drop(&mut self) {
-        // A waker keeps the memory of its task, and the next event may be far away.
+        // Remove this client's waker now. It keeps the memory of its task alive, and the next event, which
+        // would clear it, may be a long time away.
         let waker = self.watch.events.lock().waiting.remove(&self.number);
         drop(waker);
     }
@@ -264,7 +288,7 @@ impl http_body::Body for WatchBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        self.poll_event(context).map(|event| event.map(|event| event.map(Frame::data)))
+        self.poll_event(context).map_ok(Frame::data)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -276,7 +300,7 @@ impl http_body::Body for WatchBody {
 mod tests {
     use super::*;
 
-    /// Polls a body once. `None` if it waits.
+    /// Polls a body once. Returns `None` if it is pending, and `Some(None)` if it has ended.
     fn poll(body: &mut WatchBody) -> Option<Option<Result<Bytes, io::ErrorKind>>> {
         match body.poll_event(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => None,
@@ -296,7 +320,8 @@ mod tests {
     fn each_client_gets_the_events_from_its_own_index_on() {
         let watch = watch(5, &EventMemory::new(usize::MAX));
         assert!(watch.body(4, false).is_none(), "an event may be missing");
-        let (mut poll_once, mut stream) = (watch.body(5, false).unwrap(), watch.body(7, true).unwrap());
+        let mut poll_once = watch.body(5, false).unwrap();
+        let mut stream = watch.body(7, true).unwrap();
         assert_eq!((poll(&mut poll_once), poll(&mut stream)), (None, None));
         [5, 6, 8, 8].into_iter().for_each(|index| watch.add(index, event(index)));
         assert_eq!(poll(&mut poll_once), Some(Some(Ok(event(5)))));
@@ -326,7 +351,8 @@ mod tests {
     #[test]
     fn old_events_are_dropped_when_memory_is_tight_and_count_until_clients_have_them() {
         let memory = EventMemory::new(1_000);
-        let (watch, before) = (watch(1, &memory), Instant::now());
+        let watch = watch(1, &memory);
+        let before = Instant::now();
         watch.add(1, event(1));
         let trim = |now| watch.events.lock().trim(&memory, now);
         let later = Instant::now() + EVENT_AGE_MIN;

@@ -1,32 +1,36 @@
-//! Memory of the events of all shared watches together.
+//! Limits the total memory of the events that all shared watches buffer.
 //!
-//! | used | a watch |
+//! | memory in use | what a watch does |
 //! | --- | --- |
 //! | up to half of the limit | keeps its recent events |
-//! | more | drops events once its clients have had time to take them |
-//! | beyond the limit | leaves large events at the member, and asks again later |
+//! | up to the limit | drops events once its clients have had time to read them |
+//! | beyond the limit | stops receiving large events, and requests them again later |
 //!
-//! A watch with little memory always continues, so large events never delay the small ones of other keys. One other
-//! watch at a time may exceed the limit until its event is complete. Otherwise all could give up in turn, forever.
+//! A watch that uses little memory always continues, so that large events never delay the small events of
+//! other keys. In addition, one watch at a time may exceed the limit until its current event is complete.
+//! This is called an *overdraft*. Without it, the watches could take turns at giving up halfway through an
+//! event, forever.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// Memory up to which a watch always continues. Its connection has a buffer of this size anyway.
+/// A watch that uses at most this much memory may always receive more, because its connection has a buffer of
+/// this size anyway.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// Counter of the bytes of all events, with their limit.
+/// Counts the memory that the events of all shared watches use, and enforces its limit.
 #[derive(Debug)]
 pub(super) struct EventMemory {
     used: AtomicUsize,
     limit: usize,
-    /// Whether an [`Overdraft`] exists.
+    /// Whether some watch currently holds the [`Overdraft`], the permission to exceed the limit.
     is_overdrawn: AtomicBool,
 }
 
-/// The right to exceed the limit, until this is dropped.
+/// Permission for one watch to exceed the memory limit, so that it can finish receiving an event. Dropping it
+/// makes the permission available again.
 #[derive(Debug)]
 pub(super) struct Overdraft(Arc<EventMemory>);
 
@@ -46,19 +50,22 @@ impl EventMemory {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Whether watches should drop the events that they keep only for later clients.
+    /// Whether more than half of the limit is in use. Watches should then drop the events that they keep only
+    /// for future clients.
     pub(super) fn is_tight(&self) -> bool {
         self.used() > self.limit / 2
     }
 
-    /// Whether a watch that uses `own` bytes may receive more. If that needs an `overdraft`, the watch has to drop it
-    /// when its event is complete.
+    /// Whether a watch that already uses `own` bytes may receive more data. If the watch is granted
+    /// permission to exceed the limit, the permission is stored in `overdraft`, and the watch must drop it
+    /// once its current event is complete.
     pub(super) fn admits(self: &Arc<Self>, own: usize, overdraft: &mut Option<Overdraft>) -> bool {
         let used = self.used();
         if own <= SMALL_BYTES_MAX || used <= self.limit || overdraft.is_some() {
             return true;
         }
-        // The event of the last overdraft may still be kept.
+        // Grant an overdraft only if the other watches are within the limit, because the event that needed
+        // the previous overdraft may still be in memory.
         if used.saturating_sub(own) <= self.limit && !self.is_overdrawn.swap(true, Ordering::Relaxed) {
             *overdraft = Some(Overdraft(Arc::clone(self)));
         }
@@ -70,9 +77,10 @@ impl EventMemory {
         Charge { memory: Arc::clone(self), bytes }
     }
 
-    /// Counts an event until its last clone is dropped, which may be in the buffer of a slow client.
+    /// Wraps an event so that it counts as used memory until its last clone is dropped. That clone may be in
+    /// the send buffer of a slow client.
     pub(super) fn track(self: &Arc<Self>, event: Bytes) -> Bytes {
-        Bytes::from_owner(Tracked { _charge: self.charge(event.len()), event })
+        Bytes::from_owner(TrackedEvent { _charge: self.charge(event.len()), event })
     }
 }
 
@@ -88,12 +96,12 @@ impl Drop for Overdraft {
     }
 }
 
-struct Tracked {
+struct TrackedEvent {
     event: Bytes,
     _charge: Charge,
 }
 
-impl AsRef<[u8]> for Tracked {
+impl AsRef<[u8]> for TrackedEvent {
     fn as_ref(&self) -> &[u8] {
         &self.event
     }
@@ -112,7 +120,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
-        /// Watches receive one event each, in any order of frames. One that is not admitted begins again.
+        /// Each watch receives one event, and their frames are interleaved at random. A watch that is refused
+        /// memory starts its event again.
         #[test]
         fn memory_is_bounded_and_each_event_arrives(
             mut event_frames in vec(1..100_usize, 1..20),

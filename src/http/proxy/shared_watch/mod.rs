@@ -1,4 +1,5 @@
-//! Watches that clients of the proxy share: one watch at a member serves all that wait for the same key.
+//! Lets the proxy's clients share watches: one watch at a member serves all clients that wait for the same
+//! key. Start reading at [`SharedWatches::respond`].
 //!
 //! ```text
 //!   client ─► WatchBody ─┐
@@ -8,10 +9,12 @@
 //! Each client gets each event once, in order, from its own index on. If the member fails, the watch continues
 //! at another one, and the clients do not notice.
 //!
-//! A client without a `waitIndex` waits for changes after its request. So the proxy asks a member for its
-//! index first: an event that is on its way from the member may be older than the request.
+//! A client without a `waitIndex` expects only changes that happen after its request. But an event that is
+//! still on its way from the member may be older than the request, so the proxy first asks a member for its
+//! current index.
 //!
-//! Only clients that agree in the [`DECIDING_HEADERS`] share a watch, so each gets the response that a member would send.
+//! Clients share a watch only if they have the same *subject*: the same key, `recursive` flag and
+//! [`DECIDING_HEADERS`]. So each client gets the response that a member would have sent to it.
 //!
 //! A member authorizes a watch when it begins. Clients that join later have the same credentials, but these may
 //! have lost their rights meanwhile. So the proxy asks a member again, at most once in
@@ -41,25 +44,30 @@ use crate::compat::form::Parameters;
 use crate::http::transport::certificate_user::X_SPINNEY_USER;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::http::transport::waiting::Waits;
-use events::{EVENT_AGE_MIN, Received, SharedWatch};
+use events::{EVENT_AGE_MIN, SharedWatch, WatchStopReason};
 use memory::EventMemory;
 
-/// Time for which a member's authorization holds for other clients with the same credentials.
+/// After a member has authorized a watch, other clients with the same credentials may join it for this long
+/// without a new check.
 const AUTHORIZATION_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// Pause between attempts to continue a broken watch, and their maximum number.
+/// Pause between attempts to reopen a broken watch.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Maximum number of attempts to reopen a broken watch.
 const RETRIES_MAX: usize = 100;
 
-/// Maximum size of a member's status in bytes.
+/// Maximum size of a member's response to `/spinney/v1/status`, in bytes.
 const STATUS_BYTES_MAX: usize = 1 << 20;
 
-/// Headers by which a member decides whether it responds, with whose rights, and whether a web page may read that.
+/// The request headers that affect a member's response: they determine the user, whether CORS lets a web page
+/// read the response, and whether the host is allowed. Clients can share a watch only if these headers are
+/// equal.
 const DECIDING_HEADERS: [HeaderName; 4] = [AUTHORIZATION, X_SPINNEY_USER, ORIGIN, HOST];
 
 /// Properties on which clients have to agree to share a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Subject {
+struct WatchSubject {
     /// Path of the key, as in the request.
     path: String,
     is_recursive: bool,
@@ -70,21 +78,23 @@ struct Subject {
 /// Request of a client that can share a watch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct WatchRequest {
-    subject: Subject,
+    subject: WatchSubject,
     is_stream: bool,
     /// Index of the first change to send. `None` begins with the next change.
     since: Option<u64>,
     /// Whether the client is another proxy.
-    is_of_proxy: bool,
+    is_from_proxy: bool,
 }
 
 impl WatchRequest {
-    /// Parses a request without a body. Returns `None` for other requests, and for watches with unusual parameters: members respond to those.
+    /// Parses a request without a body as a watch that can be shared. Returns `None` if it is not a watch or
+    /// has unusual parameters, in which case the caller forwards it to a member.
     pub(super) fn parse(parts: &Parts) -> Option<Self> {
         let path = parts.uri.path();
         if parts.method != Method::GET || !path.starts_with("/v2/keys") {
             return None;
         }
+
         let parameters = Parameters::parse(b"", parts.uri.query()?.as_bytes()).ok()?;
         let flag = |name| match parameters.first(name) {
             None | Some(b"false") => Some(false),
@@ -95,57 +105,66 @@ impl WatchRequest {
         if !flag("wait")? || !parameters.names().all(is_known) {
             return None;
         }
+
         let since = match parameters.first("waitIndex") {
             None => None,
             Some(index) => Some(std::str::from_utf8(index).ok()?.parse().ok()?),
         };
+
         let mut headers = Vec::new();
         for name in DECIDING_HEADERS {
             for value in parts.headers.get_all(&name) {
-                // A copy, because the value keeps the whole buffer of its connection.
+                // Copy the value, because a clone would keep the connection's whole read buffer alive.
                 let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
                 value.set_sensitive(true);
                 headers.push((name.clone(), value));
             }
         }
-        let subject = Subject { path: path.to_owned(), is_recursive: flag("recursive")?, headers };
-        let (since, is_of_proxy) = (since.filter(|&index| index > 0), parts.headers.contains_key(VIA));
-        Some(Self { subject, is_stream: flag("stream")?, since, is_of_proxy })
+
+        let subject = WatchSubject { path: path.to_owned(), is_recursive: flag("recursive")?, headers };
+        let since = since.filter(|&index| index > 0);
+        let is_from_proxy = parts.headers.contains_key(VIA);
+        Some(Self { subject, is_stream: flag("stream")?, since, is_from_proxy })
     }
 }
 
 /// All watches that clients of the proxy share.
 pub(super) struct SharedWatches {
     members: Arc<Members>,
-    watches: Mutex<HashMap<Subject, Arc<Slot>>>,
+    watches: Mutex<HashMap<WatchSubject, Arc<WatchSlot>>>,
     memory: Arc<EventMemory>,
 }
 
-/// The newest watch of a subject. Locked while one is opened, so that only one client does that.
-type Slot = tokio::sync::Mutex<Weak<SharedWatch>>;
+/// Refers to the newest shared watch for one [`WatchSubject`]. It stays locked while a watch is being opened,
+/// so that concurrent clients do not each open one.
+type WatchSlot = tokio::sync::Mutex<Weak<SharedWatch>>;
 
-/// Use of a slot by one client. Dropping it removes the slot if it has no watch: the member may have refused
-/// the watch, or the client may have disconnected.
-struct SlotUse<'a> {
+/// One client's reference to a [`WatchSlot`]. Dropping the last guard removes the slot from the map if it
+/// contains no running watch. That happens if the member refused the watch, or if the client disconnected
+/// before it was opened.
+struct SlotGuard<'a> {
     watches: &'a SharedWatches,
-    subject: &'a Subject,
+    subject: &'a WatchSubject,
     /// `None` only while this is dropped.
-    slot: Option<Arc<Slot>>,
+    slot: Option<Arc<WatchSlot>>,
 }
 
-impl Drop for SlotUse<'_> {
+impl Drop for SlotGuard<'_> {
     fn drop(&mut self) {
         let mut watches = self.watches.watches.lock();
-        // Dropped under the lock, so that the last of several clients removes the slot.
+        // Release the reference while the map is locked, so that the last of several clients sees that it is
+        // the last, and removes the slot.
         self.slot = None;
         remove_unused(&mut watches, self.subject);
     }
 }
 
 /// Removes the slot of `subject`, unless a client uses it or its watch still runs.
-fn remove_unused(watches: &mut HashMap<Subject, Arc<Slot>>, subject: &Subject) {
-    let slot = watches.get_mut(subject).and_then(Arc::get_mut);
-    if slot.is_some_and(|slot| slot.get_mut().upgrade().is_none_or(|watch| watch.events.lock().has_ended)) {
+fn remove_unused(watches: &mut HashMap<WatchSubject, Arc<WatchSlot>>, subject: &WatchSubject) {
+    // `Arc::get_mut` fails while a client holds a reference to the slot.
+    let Some(slot) = watches.get_mut(subject).and_then(Arc::get_mut) else { return };
+    let has_ended = slot.get_mut().upgrade().is_none_or(|watch| watch.events.lock().has_ended);
+    if has_ended {
         watches.remove(subject);
     }
 }
@@ -161,37 +180,49 @@ impl SharedWatches {
         self.memory.used()
     }
 
-    /// Returns the number of subjects that clients wait for.
+    /// Returns the number of shared watches, counting one for each distinct [`WatchSubject`].
     pub(super) fn len(&self) -> usize {
         self.watches.lock().len()
     }
 
-    /// Responds to a watch. Returns `None` if the members have no shared watches, or if none responds.
+    /// Serves a watch request from a shared watch, which is opened first if necessary.
+    ///
+    /// Returns `None` if the caller should forward the request instead: the members do not support shared
+    /// watches (as with etcd), no member responds, or the client's credentials are no longer accepted.
     pub(super) async fn respond(self: &Arc<Self>, request: WatchRequest) -> Option<ApiResponse> {
-        let WatchRequest { subject, is_stream, since, is_of_proxy } = request;
+        let WatchRequest { subject, is_stream, since, is_from_proxy } = request;
+
+        // Without a `waitIndex`, the watch starts after the member's current index.
         let current = if since.is_none() { Some(self.index().await?) } else { None };
         let since = since.or(current.map(|index| index + 1))?;
+
+        // Try to join the newest watch with the same subject.
         let slot = Arc::clone(self.watches.lock().entry(subject.clone()).or_default());
-        let slot_use = SlotUse { watches: self, subject: &subject, slot: Some(slot) };
-        let mut newest = slot_use.slot.as_ref()?.lock().await;
+        let slot_guard = SlotGuard { watches: self, subject: &subject, slot: Some(slot) };
+        let mut newest = slot_guard.slot.as_ref()?.lock().await;
         let mut watch = newest.upgrade();
         if let Some(watch) = &watch
             && !self.is_authorized(watch, &subject).await
         {
-            // The member responds with the reason.
+            // Let the caller forward the request, so that the client receives the member's own error.
             return None;
         }
         let mut body = watch.as_ref().and_then(|watch| watch.body(since, is_stream));
+
+        // Open a new watch if none is running, or if the running one lacks events that this client needs.
         if body.is_none() {
             if current.is_none() {
-                // etcd sends one old event to a stream, and then no more. It does not have this request.
+                // Check that the member is not etcd, which lacks the status route. An etcd stream that starts
+                // in the past delivers one event and then no more, so it cannot be shared.
                 self.index().await?;
             }
+
             let asked = Instant::now();
             let response = self.open(&subject, since).await?;
             if response.status() != StatusCode::OK {
                 return Some(client_response(response, false));
             }
+
             let (head, events) = client_response(response, false).into_parts();
             let opened = Arc::new(SharedWatch::new(head.headers, since, asked, Arc::clone(&self.memory)));
             *newest = Arc::downgrade(&opened);
@@ -199,9 +230,11 @@ impl SharedWatches {
             tokio::spawn(Arc::clone(self).follow(Arc::clone(&opened), subject.clone(), events));
             watch = Some(opened);
         }
-        let (watch, mut response) = (watch?, Response::new(Body::new(body?)));
+
+        let watch = watch?;
+        let mut response = Response::new(Body::new(body?));
         *response.headers_mut() = watch.head();
-        if is_of_proxy {
+        if is_from_proxy {
             self.members.via_watch.add_to(response.headers_mut());
         }
         let index = watch.events.lock().last_index.max(watch.index).max(current.unwrap_or_default());
@@ -210,7 +243,8 @@ impl SharedWatches {
         Some(response)
     }
 
-    /// Returns the index of the last change, as the member has it that gets all requests.
+    /// Asks the member that currently receives the proxy's requests for the index of its latest change.
+    /// Returns `None` if no member responds with one.
     async fn index(&self) -> Option<u64> {
         #[derive(Deserialize)]
         struct Status {
@@ -222,20 +256,23 @@ impl SharedWatches {
     }
 
     /// Starts a watch at a member.
-    async fn open(&self, subject: &Subject, since: u64) -> Option<Response<Incoming>> {
-        let Subject { path, is_recursive, headers } = subject;
+    async fn open(&self, subject: &WatchSubject, since: u64) -> Option<Response<Incoming>> {
+        let WatchSubject { path, is_recursive, headers } = subject;
         let target = format!("{path}?wait=true&stream=true&recursive={is_recursive}&waitIndex={since}");
         self.members.read(&Method::GET, &target, headers).await.ok()
     }
 
-    /// Whether a member has lately authorized clients with these credentials to watch the subject.
-    async fn is_authorized(&self, watch: &SharedWatch, subject: &Subject) -> bool {
+    /// Whether the credentials in `subject` still permit the watch. Asks a member, unless one has confirmed
+    /// them within [`AUTHORIZATION_MAX_AGE`].
+    async fn is_authorized(&self, watch: &SharedWatch, subject: &WatchSubject) -> bool {
         let asked = Instant::now();
         if asked - watch.events.lock().authorized < AUTHORIZATION_MAX_AGE {
             return true;
         }
-        // Reads need the same rights as watches, and the response to HEAD has no body.
-        let Subject { path, is_recursive, headers } = subject;
+
+        // Check with a HEAD request, because it requires the same rights as a watch, and its response has no
+        // body.
+        let WatchSubject { path, is_recursive, headers } = subject;
         let target = format!("{path}?recursive={is_recursive}");
         let response = self.members.read(&Method::HEAD, &target, headers).await;
         let is_authorized = response
@@ -246,31 +283,39 @@ impl SharedWatches {
         is_authorized
     }
 
-    /// Continues a watch whose member has failed or stopped.
-    async fn reopen(&self, subject: &Subject, since: u64) -> Option<ApiResponse> {
+    /// Reopens a broken watch from the index `since`, retrying while no member responds. Returns `None` if a
+    /// member refuses the watch, or if the retries run out.
+    async fn reopen(&self, subject: &WatchSubject, since: u64) -> Option<ApiResponse> {
         for _ in 0..RETRIES_MAX {
-            // The request for the index reaches a member, or it shows a loop. Another proxy responds to a watch even
-            // while it has lost its member, too.
+            // Ask for the index first, because that request either reaches a real member or reveals a loop.
+            // The watch alone proves nothing: another proxy accepts it even while that proxy has lost its
+            // member too.
             if self.index().await.is_some()
                 && let Some(response) = self.open(subject, since).await
             {
-                return (response.status() == StatusCode::OK).then(|| client_response(response, false));
+                if response.status() != StatusCode::OK {
+                    return None;
+                }
+                return Some(client_response(response, false));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         None
     }
 
-    /// Adds the events of a member to `watch`, until no client needs them, or no member can continue.
-    async fn follow(self: Arc<Self>, watch: Arc<SharedWatch>, subject: Subject, mut events: Body) {
-        // The earliest time to continue. A member may end each response at once.
+    /// Feeds the events from a member into `watch`, and reconnects if the response breaks off. Ends when no
+    /// client uses the watch any more, or when it cannot be resumed.
+    async fn follow(self: Arc<Self>, watch: Arc<SharedWatch>, subject: WatchSubject, mut events: Body) {
+        // The earliest time to reconnect. It prevents a busy loop if a member ends each response at once.
         let mut retry = Instant::now();
         loop {
             match watch.receive(&mut events).await {
-                Received::Broken => {}
-                Received::NoSpace => retry = Instant::now() + EVENT_AGE_MIN,
-                Received::Unused | Received::TooLarge => break,
+                WatchStopReason::Broken => {}
+                WatchStopReason::NoSpace => retry = Instant::now() + EVENT_AGE_MIN,
+                WatchStopReason::Unused | WatchStopReason::TooLarge => break,
             }
+
+            // Close the old response, and resume after the last event that was received.
             drop(events);
             tokio::time::sleep_until(retry).await;
             let next = watch.events.lock().last_index.saturating_add(1);
@@ -278,8 +323,10 @@ impl SharedWatches {
                 break;
             };
             watch.set_head(head.headers);
-            (events, retry) = (body, Instant::now() + RETRY_PAUSE);
+            events = body;
+            retry = Instant::now() + RETRY_PAUSE;
         }
+
         watch.end();
         remove_unused(&mut self.watches.lock(), &subject);
     }
