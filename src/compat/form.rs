@@ -1,4 +1,5 @@
-//! Parameters of a request, from its form and its query. Parsing and errors are Go's.
+//! Parses the parameters of a request from its form body and its query string, with the same rules and error
+//! messages as Go.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -6,10 +7,12 @@ use std::collections::BTreeSet;
 use super::strconv::quote;
 use super::url;
 
-/// Maximum number of parameters of a request. Each takes 48 bytes, even if it is one byte long.
+/// Maximum number of parameters in a request. Each one uses 48 bytes of memory, even if it is a single byte
+/// in the request.
 const PARAMETERS_MAX: usize = 10_000;
 
-/// Names and values: those of the form, then those of the query. The first value of a name counts.
+/// The parameters of a request: first those from the form body, then those from the query string. If a name
+/// occurs more than once, its first value is used.
 #[derive(Debug, Default)]
 pub(crate) struct Parameters<'a>(Vec<Parameter<'a>>);
 
@@ -17,11 +20,13 @@ pub(crate) struct Parameters<'a>(Vec<Parameter<'a>>);
 type Parameter<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
 impl<'a> Parameters<'a> {
-    /// Parses a form and a query. The error is Go's message for the first fault.
+    /// Parses a form body and a query string. On failure, returns the message that Go gives for the first
+    /// error.
     pub(crate) fn parse(form: &'a [u8], query: &'a [u8]) -> Result<Self, Vec<u8>> {
         let mut pairs = Vec::new();
-        let result = parse_pairs(form, &mut pairs);
-        result.and(parse_pairs(query, &mut pairs)).map(|()| Self(pairs))
+        parse_pairs(form, &mut pairs)?;
+        parse_pairs(query, &mut pairs)?;
+        Ok(Self(pairs))
     }
 
     /// Returns the names of all parameters.
@@ -44,6 +49,7 @@ fn parse_pairs<'a>(text: &'a [u8], pairs: &mut Vec<Parameter<'a>>) -> Result<(),
         if pairs.len() == PARAMETERS_MAX {
             return Err(format!("a request may have at most {PARAMETERS_MAX} parameters").into_bytes());
         }
+
         let end = piece.iter().position(|&byte| byte == b'=').unwrap_or(piece.len());
         let value = piece.get(end + 1..).unwrap_or_default();
         let invalid_escape = |escape| format!("invalid URL escape {}", quote(escape)).into_bytes();
@@ -53,12 +59,14 @@ fn parse_pairs<'a>(text: &'a [u8], pairs: &mut Vec<Parameter<'a>>) -> Result<(),
     Ok(())
 }
 
-/// Whether a content type is that of a form. Errors are in Go's words.
+/// Whether a `Content-Type` denotes a URL-encoded form. If it is malformed, returns the same error message as
+/// Go.
 pub(crate) fn is_form(content_type: &[u8]) -> Result<bool, &'static str> {
     let content_type = String::from_utf8_lossy(content_type);
     if content_type.is_empty() {
         return Ok(false);
     }
+
     let end = content_type.find(';').unwrap_or(content_type.len());
     let (media_type, parameters) = content_type.split_at(end);
     let media_type = media_type.trim().to_ascii_lowercase();
@@ -85,7 +93,7 @@ fn check_media_type(media_type: &str) -> Result<(), &'static str> {
     if rest.is_empty() { Ok(()) } else { Err("mime: unexpected content after media subtype") }
 }
 
-/// Checks parameters, each of which follows a semicolon.
+/// Checks the syntax of the parameters of a media type, such as `; charset=utf-8`.
 fn check_media_parameters(text: &str) -> Result<(), &'static str> {
     const INVALID: &str = "mime: invalid media parameter";
     let mut names = BTreeSet::new();
@@ -95,6 +103,7 @@ fn check_media_parameters(text: &str) -> Result<(), &'static str> {
         let (name, after) = token(rest.trim_start().strip_prefix(';').ok_or(INVALID)?.trim_start());
         let after = after.trim_start().strip_prefix('=').ok_or(INVALID)?.trim_start();
         let (value, after) = match after.strip_prefix('"') {
+            // A quoted value may be empty, so a placeholder stands in for it in the check below.
             Some(quoted) => ("\"", after_quote(quoted).ok_or(INVALID)?),
             None => token(after),
         };
@@ -109,7 +118,8 @@ fn check_media_parameters(text: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Returns the text after the closing quote.
+/// Skips the rest of a quoted string, and returns the text after its closing quote. `None` if the quote is
+/// never closed.
 fn after_quote(text: &str) -> Option<&str> {
     let bytes = text.as_bytes();
     let mut at = 0;

@@ -1,9 +1,10 @@
 //! JSON reader with the rules and the error messages of Go's `encoding/json`, which etcd uses.
 //!
-//! Field names are case-insensitive, and the last of two fields wins. `null` leaves a value as it is, and
-//! invalid UTF-8 becomes U+FFFD.
+//! Field names are case-insensitive, and if a field occurs twice, the last one wins. `null` leaves the target
+//! value unchanged, and invalid UTF-8 becomes U+FFFD.
 
-/// A JSON value. Booleans and numbers are only checked, because no request has a field for them.
+/// A JSON value. Booleans and numbers are validated but not stored, because no request that is parsed here
+/// has a field of these types.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum JsonValue {
     Null,
@@ -17,28 +18,29 @@ pub(crate) enum JsonValue {
 /// Maximum depth of nested values.
 const DEPTH_MAX: usize = 1_000;
 
-/// Maximum number of values in a text. Each takes up to 128 bytes, even if it is two bytes long.
+/// Maximum number of values in a JSON text. Each one uses up to 128 bytes of memory, even if it is only two
+/// bytes of input.
 const VALUES_MAX: usize = 100_000;
 
 /// A value that can be set from JSON, like one that Go's `json.Unmarshal` writes to.
 pub(crate) trait FromJson {
-    /// Sets this value. Fields that `json` lacks keep their values.
+    /// Updates `self` from `json`. Fields that are missing from `json` keep their current values.
     fn unmarshal(&mut self, json: &JsonValue) -> Result<(), TypeMismatch>;
 }
 
 /// Error for a JSON value of the wrong type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TypeMismatch {
-    /// Kind of the JSON value.
+    /// The kind of JSON value that was found, such as `number`.
     pub(crate) found: &'static str,
-    /// Go's name of the type that the field has.
+    /// The expected type as Go names it, such as `[]string`.
     pub(crate) expected: &'static str,
 }
 
 impl JsonValue {
-    /// Parses a text that consists of one value. Errors are in Go's words.
+    /// Parses a text that consists of exactly one JSON value. The error messages match Go's.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
-        let mut reader = Reader { text, at: 0, depth: 0, values: 0 };
+        let mut reader = JsonReader { text, at: 0, depth: 0, values: 0 };
         let value = reader.value()?;
         match reader.skip_whitespace() {
             None => Ok(value),
@@ -46,9 +48,9 @@ impl JsonValue {
         }
     }
 
-    /// Parses the first value of a text, and ignores the rest. Errors are in Go's words.
+    /// Parses the first JSON value in `text`, and ignores the rest. The error messages match Go's.
     pub(crate) fn parse_first(text: &[u8]) -> Result<Self, String> {
-        Reader { text, at: 0, depth: 0, values: 0 }.value()
+        JsonReader { text, at: 0, depth: 0, values: 0 }.value()
     }
 
     /// Returns Go's name for the kind of this value.
@@ -105,7 +107,9 @@ impl FromJson for Option<Vec<String>> {
             }
             JsonValue::List(elements) => {
                 let mut texts = vec![String::new(); elements.len()];
-                elements.iter().zip(&mut texts).try_for_each(|(json, text)| text.unmarshal(json))?;
+                for (element, text) in elements.iter().zip(&mut texts) {
+                    text.unmarshal(element)?;
+                }
                 *self = Some(texts);
                 Ok(())
             }
@@ -133,18 +137,19 @@ fn unexpected(byte: u8, context: &str) -> String {
     format!("invalid character '{shown}' {context}")
 }
 
-struct Reader<'a> {
+/// A recursive-descent parser for JSON.
+struct JsonReader<'a> {
     text: &'a [u8],
     at: usize,
     depth: usize,
-    /// Number of values so far.
+    /// Number of values parsed so far, which [`VALUES_MAX`] limits.
     values: usize,
 }
 
 const VALUE: &str = "looking for beginning of value";
 const KEY: &str = "looking for beginning of object key string";
 
-impl Reader<'_> {
+impl JsonReader<'_> {
     fn next(&mut self) -> Result<u8, String> {
         let byte = self.text.get(self.at).copied();
         self.at += 1;
@@ -155,7 +160,7 @@ impl Reader<'_> {
         self.text.get(self.at).copied()
     }
 
-    /// Skips whitespace, and returns the next byte without reading it.
+    /// Skips whitespace, and returns the next byte without consuming it.
     fn skip_whitespace(&mut self) -> Option<u8> {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\r' | b'\n')) {
             self.at += 1;
@@ -236,6 +241,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the rest of the keyword `word`, whose first byte is already consumed, and returns `value`.
     fn literal(&mut self, word: &str, value: JsonValue) -> Result<JsonValue, String> {
         for expected in word.bytes().skip(1) {
             let byte = self.next()?;
@@ -283,7 +289,9 @@ impl Reader<'_> {
 
     /// Reads the rest of a string, after the opening quote.
     fn string(&mut self) -> Result<String, String> {
-        let (mut out, mut plain) = (String::new(), Vec::new());
+        let mut out = String::new();
+        // The bytes since the last escape sequence, which may not be valid UTF-8.
+        let mut plain = Vec::new();
         loop {
             match self.next()? {
                 b'"' => {
@@ -316,17 +324,20 @@ impl Reader<'_> {
         })
     }
 
+    /// Reads the four hexadecimal digits of a `\u` escape.
     fn hexadecimal(&mut self) -> Result<u16, String> {
-        (0..4).try_fold(0, |unit, _| {
+        let mut unit = 0;
+        for _ in 0..4 {
             let byte = self.next()?;
             let digit = char::from(byte).to_digit(16).and_then(|digit| u16::try_from(digit).ok());
             let digit = digit.ok_or_else(|| unexpected(byte, r"in \u hexadecimal character escape"))?;
-            Ok(unit << 4 | digit)
-        })
+            unit = unit << 4 | digit;
+        }
+        Ok(unit)
     }
 
-    /// Returns the character of a UTF-16 unit, and reads the second unit of a surrogate pair. An unpaired
-    /// surrogate becomes U+FFFD.
+    /// Converts a UTF-16 code unit to a character. If the unit starts a surrogate pair, also reads the escape
+    /// with the second half. An unpaired surrogate becomes U+FFFD.
     fn character(&mut self, unit: u16) -> Result<char, String> {
         if (0xd800..0xdc00).contains(&unit) && self.text[self.at.min(self.text.len())..].starts_with(br"\u") {
             let before = self.at;
@@ -335,18 +346,20 @@ impl Reader<'_> {
             if let Some(Ok(pair)) = char::decode_utf16([unit, second]).next() {
                 return Ok(pair);
             }
-            // The second escape is a character of its own.
+            // The two escapes do not form a pair. Rewind, so that the second is read as a separate character.
             self.at = before;
         }
         Ok(char::from_u32(u32::from(unit)).unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 }
 
-/// Moves bytes to a text. Each byte of invalid UTF-8 becomes U+FFFD.
+/// Appends `bytes` to `out`, and clears `bytes`. Each byte of invalid UTF-8 becomes U+FFFD.
 fn push_lossy(out: &mut String, bytes: &mut Vec<u8>) {
     for chunk in bytes.utf8_chunks() {
         out.push_str(chunk.valid());
-        chunk.invalid().iter().for_each(|_| out.push(char::REPLACEMENT_CHARACTER));
+        for _ in chunk.invalid() {
+            out.push(char::REPLACEMENT_CHARACTER);
+        }
     }
     bytes.clear();
 }

@@ -6,14 +6,15 @@
 
 use std::io::Write;
 
-/// Adds `bytes` as a string.
+/// Appends `bytes` to `out` as a quoted JSON string.
 pub(crate) fn string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     part_of_string(out, bytes);
     out.push(b'"');
 }
 
-/// Adds a part of a string. [`split`] divides a string into parts.
+/// Appends `bytes` with JSON escapes, but without quotes. To write a long string in parts, divide it with
+/// [`split`], which does not cut through a character.
 pub(crate) fn part_of_string(out: &mut Vec<u8>, bytes: &[u8]) {
     for chunk in bytes.utf8_chunks() {
         text(out, chunk.valid());
@@ -35,12 +36,12 @@ pub(crate) fn split(bytes: &[u8], length: usize) -> (&[u8], &[u8]) {
     bytes.split_at((length..latest).find(is_start).unwrap_or(latest))
 }
 
-/// Adds a number.
+/// Appends a JSON number to `out`.
 pub(crate) fn number(out: &mut Vec<u8>, number: impl Into<i128>) {
     write!(out, "{}", number.into()).expect("writing to a vector succeeds");
 }
 
-/// Adds a list of strings.
+/// Appends a JSON array of strings to `out`.
 pub(crate) fn strings<T: AsRef<[u8]>>(out: &mut Vec<u8>, list: impl IntoIterator<Item = T>) {
     out.push(b'[');
     for (position, item) in list.into_iter().enumerate() {
@@ -52,7 +53,7 @@ pub(crate) fn strings<T: AsRef<[u8]>>(out: &mut Vec<u8>, list: impl IntoIterator
     out.push(b']');
 }
 
-/// Adds valid UTF-8 with escapes.
+/// Appends `text` to `out`, escaping the characters that Go escapes.
 fn text(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes();
     let mut plain_from = 0;
@@ -69,12 +70,14 @@ fn text(out: &mut Vec<u8>, text: &str) {
             b'&' => (1, br"\u0026"),
             0xE2 if bytes[at..].starts_with("\u{2028}".as_bytes()) => (3, br"\u2028"),
             0xE2 if bytes[at..].starts_with("\u{2029}".as_bytes()) => (3, br"\u2029"),
+            // The other control characters get a numeric escape, which is formatted below.
             0..0x20 => (1, b""),
             _ => {
                 at += 1;
                 continue;
             }
         };
+
         out.extend_from_slice(&bytes[plain_from..at]);
         if escaped.is_empty() {
             write!(out, "\\u{:04x}", bytes[at]).expect("writing to a vector succeeds");
@@ -121,7 +124,8 @@ mod tests {
             &b"\xe2\x80a\xff\xf0\x9f\x98\x80\x80\x80\x80\x80\x80\xf0\x9f\x98".repeat(3),
         ] {
             for length in 1..bytes.len() {
-                let (mut out, mut rest) = (vec![b'"'], bytes);
+                let mut out = vec![b'"'];
+                let mut rest = bytes;
                 while !rest.is_empty() {
                     let part;
                     (part, rest) = split(rest, length);

@@ -1,15 +1,16 @@
-//! Encodes paths of requests, which may have any bytes, as keys of the tree, which are UTF-8 without NUL.
+//! Converts between request paths, which may contain any bytes, and keys of the tree, which are UTF-8 without
+//! NUL.
 //!
 //! ```text
 //!   path of a request    /café    /a\xff          /a\0
 //!   key of the tree      /café    /a\u{10ffff}    /a\u{10ff00}
 //! ```
-//! Each byte that no key can have becomes one private-use character from U+10FF00 to U+10FFFF. If a path has
-//! such a character itself, its four bytes are encoded in the same way. So the encoding is reversible, and
-//! different paths are different keys.
+//! Each byte that is not allowed in a key becomes one private-use character from U+10FF00 to U+10FFFF. If a
+//! path already contains such a character, its four bytes are encoded in the same way. So the encoding is
+//! reversible, and different paths give different keys.
 //!
-//! The directory [`RESERVED`] has the users and roles. A request for the same path gets another key, in which
-//! one character of the name is encoded. So no request can access the directory.
+//! The directory [`RESERVED`] stores the users and roles. If a request names that path, one character of the
+//! name is encoded, which gives a different key. So no request can access the directory.
 
 use std::borrow::Cow;
 
@@ -20,10 +21,11 @@ pub(crate) const RESERVED: &str = "/_spinney";
 pub(crate) const USERS: &str = "/_spinney/auth/users";
 pub(crate) const ROLES: &str = "/_spinney/auth/roles";
 
-/// Character that encodes byte 0. Those of the other bytes follow.
+/// The code point that stands for byte 0 in a key. Byte `n` is encoded as `FIRST + n`.
 const FIRST: u32 = 0x10_FF00;
 
-/// First two bytes, in UTF-8, of all characters that encode a byte. The third one is at least 0xBC.
+/// The first two UTF-8 bytes of the characters U+10FF00 to U+10FFFF, which stand for raw bytes in a key.
+/// Their third byte is at least 0xBC.
 const LEAD: [u8; 2] = [0xF4, 0x8F];
 
 /// Returns the key for the path of a request.
@@ -36,7 +38,7 @@ pub(crate) fn to_tree(path: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// Returns the path of a request for a key.
+/// Converts a key of the tree back to the path that clients see. This is the inverse of [`to_tree`].
 pub(crate) fn to_wire(path: &str) -> Cow<'_, [u8]> {
     if !has_encoded_byte(path.as_bytes()) {
         return Cow::Borrowed(path.as_bytes());
@@ -51,12 +53,13 @@ pub(crate) fn to_wire(path: &str) -> Cow<'_, [u8]> {
     Cow::Owned(bytes)
 }
 
-/// Whether a key is in the reserved directory.
+/// Whether a key is [`RESERVED`], the directory for the server's own data, or lies below it.
 pub(crate) fn is_own(path: &str) -> bool {
     is_reserved(path.as_bytes())
 }
 
-/// Whether a path is in the reserved directory. The slash at its start is optional, as in keys.
+/// Whether a path is the directory [`RESERVED`] or lies below it. The leading slash is optional, as it is in
+/// keys.
 fn is_reserved(path: &[u8]) -> bool {
     let name = &RESERVED.as_bytes()[1..];
     let rest = path.strip_prefix(b"/").unwrap_or(path).strip_prefix(name);
@@ -64,7 +67,7 @@ fn is_reserved(path: &[u8]) -> bool {
 }
 
 fn has_encoded_byte(bytes: &[u8]) -> bool {
-    // The first check is fast, and almost no name passes it.
+    // The search for a single byte is fast, and rules out almost every name.
     bytes.contains(&LEAD[0]) && bytes.windows(3).any(|window| window[..2] == LEAD && window[2] >= 0xBC)
 }
 
@@ -72,13 +75,15 @@ fn encode(path: &[u8]) -> String {
     let mut text = String::with_capacity(path.len() + 16);
     let mut rest = path;
     if is_reserved(path) {
-        // The name keeps its underscore, so the directory of the client is hidden too.
+        // Encode the character after the underscore. A leading underscore hides a name from listings, and the
+        // client's directory must stay hidden.
         let hidden =
             path.iter().position(|&byte| byte == b'_').expect("the reserved name begins with an underscore");
         text.push_str(if hidden == 0 { "_" } else { "/_" });
         text.push(encode_byte(path[hidden + 1]));
         rest = &path[hidden + 2..];
     }
+
     for chunk in rest.utf8_chunks() {
         for character in chunk.valid().chars() {
             if character == '\0' {

@@ -33,15 +33,20 @@ fn peer_url(text: &str) -> Result<String, String> {
 /// Whether `host` has the form `host:port`.
 fn has_port(host: &str) -> bool {
     let Some((name, port)) = host.rsplit_once(':') else { return false };
-    let inside = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
-    !port.is_empty() && inside.map_or(!name.contains(':'), |name| !name.contains(']')) && !port.contains(']')
+    // Only an IPv6 address in brackets may contain further colons.
+    let is_valid_name = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
+        Some(address) => !address.contains(']'),
+        None => !name.contains(':'),
+    };
+    is_valid_name && !port.is_empty() && !port.contains(']')
 }
 
-/// Checks a URL like Go's `url.Parse`. Returns its parts before the query.
+/// Validates a URL like Go's `url.Parse`, and splits it into its parts. The query is ignored.
 fn parse(url: &str) -> Result<UrlParts<'_>, String> {
     if url.bytes().any(|byte| byte.is_ascii_control()) {
         return Err("net/url: invalid control character in URL".to_owned());
     }
+
     let url = url.split('?').next().unwrap_or_default();
     let (scheme, rest) = match url.split_once(':') {
         Some(("", _)) => return Err("missing protocol scheme".to_owned()),
@@ -55,6 +60,7 @@ fn parse(url: &str) -> Result<UrlParts<'_>, String> {
     if rest.split('/').next().is_some_and(|segment| segment.contains(':')) {
         return Err("first path segment in URL cannot contain colon".to_owned());
     }
+
     let parts = match rest.strip_prefix("//") {
         Some(rest) if scheme.is_some() || !rest.starts_with('/') => UrlParts::after_scheme(rest),
         _ => UrlParts { path: rest, ..UrlParts::default() },
@@ -71,10 +77,12 @@ fn check_host(host: &str) -> Result<(), String> {
         host.rfind(':').map_or("", |colon| &host[colon..])
     };
     let digits = port.strip_prefix(':').unwrap_or(port);
-    if (digits == port && !port.is_empty()) || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let lacks_colon = digits == port && !port.is_empty();
+    if lacks_colon || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("invalid port {port:?} after host"));
     }
-    // In a host, only bytes beyond ASCII may be escaped.
+
+    // In a host, only non-ASCII bytes and the percent sign itself may be percent-encoded.
     check_escapes(host, |byte| !byte.is_ascii() || byte == b'%')?;
     match host.chars().find(|character| " \\^`{|}".contains(*character)) {
         Some(character) => Err(format!("invalid character \"{}\" in host name", character.escape_default())),

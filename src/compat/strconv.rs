@@ -9,13 +9,14 @@ pub(crate) fn parse_bool(text: &[u8]) -> Option<bool> {
     }
 }
 
-/// Quotes a text like `strconv.Quote`, except that all valid characters beyond ASCII stay.
+/// Quotes a text like Go's `strconv.Quote`, except that valid non-ASCII characters are never escaped.
 pub(crate) fn quote(text: impl AsRef<[u8]>) -> String {
     let mut quoted = String::from('"');
     for chunk in text.as_ref().utf8_chunks() {
         for character in chunk.valid().chars() {
             match character {
                 '"' | '\\' => quoted.extend(['\\', character]),
+                // The characters 7 to 13 have the one-letter escapes `\a` to `\r`.
                 '\u{7}'..='\r' => quoted.extend(['\\', char::from(b"abtnvfr"[character as usize - 7])]),
                 '\0'..' ' | '\u{7f}' => quoted.push_str(&format!("\\x{:02x}", character as u32)),
                 other => quoted.push(other),

@@ -1,4 +1,4 @@
-//! Percent escapes and clean paths of URLs, like Go's `net/url` and `ServeMux`.
+//! Percent-encoding and path normalization for URLs, like Go's `net/url` and `ServeMux`.
 //!
 //! The crates `url` and `form_urlencoded` would accept or normalize input that etcd refuses.
 
@@ -17,6 +17,7 @@ pub(crate) fn unescape(text: &[u8], is_form: bool) -> Result<Cow<'_, [u8]>, &[u8
     if !text.iter().any(|&byte| byte == b'%' || is_form && byte == b'+') {
         return Ok(Cow::Borrowed(text));
     }
+
     let mut decoded = Vec::with_capacity(text.len());
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
@@ -36,11 +37,18 @@ pub(crate) fn unescape(text: &[u8], is_form: bool) -> Result<Cow<'_, [u8]>, &[u8
 
 /// Decodes the valid percent escapes in `text`, and keeps the others.
 pub(crate) fn unescape_leniently(text: &str) -> String {
-    let (mut decoded, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
     while let Some((&first, after)) = rest.split_first() {
-        let escaped = after.get(..2).filter(|_| first == b'%').and_then(hex_pair);
-        decoded.push(escaped.unwrap_or(first));
-        rest = if escaped.is_some() { &after[2..] } else { after };
+        if first == b'%'
+            && let Some(byte) = after.get(..2).and_then(hex_pair)
+        {
+            decoded.push(byte);
+            rest = &after[2..];
+        } else {
+            decoded.push(first);
+            rest = after;
+        }
     }
     String::from_utf8_lossy(&decoded).into_owned()
 }
@@ -52,8 +60,8 @@ pub(super) fn hex_pair(digits: &[u8]) -> Option<u8> {
     u8::try_from(digit(high)? * 16 + digit(low)?).ok()
 }
 
-/// Removes empty, `.` and `..` parts from a decoded path, and keeps a slash at the end. Borrows a path that is clean
-/// already.
+/// Normalizes a decoded path: removes empty and `.` segments, resolves `..`, and keeps a trailing slash.
+/// Returns `Cow::Borrowed` if the path is already normalized.
 pub(crate) fn clean_path(path: &[u8]) -> Cow<'_, [u8]> {
     let is_clean = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
     if let Some(relative) = path.strip_prefix(b"/") {
@@ -62,6 +70,7 @@ pub(crate) fn clean_path(path: &[u8]) -> Cow<'_, [u8]> {
             return Cow::Borrowed(path);
         }
     }
+
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|&byte| byte == b'/') {
         match part {
