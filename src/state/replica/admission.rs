@@ -1,15 +1,17 @@
 //! Admission control: which writes the replica accepts, delays or refuses when the log or the disk is full.
 //!
-//! Log segments and snapshots are prepared on other threads, and a step never waits for them. Proposals
-//! without space yet are blocked until there is space. Proposals for which there will be none are refused.
+//! Log segments and snapshots are prepared on other threads, and a member of a cluster never waits for them
+//! during a step. If such work is about to provide space, a proposal is *blocked*: it waits in a queue. If no
+//! space is to be expected, the proposal is refused.
 //!
 //! ```text
-//!   a proposal, a Forward ──► Ready: accepted · NotYet: blocked until a flush finds space · None: refused
-//!   an Append             ──► Ready: accepted · else: handled as lost, and the leader learns of it
+//!                               Ready       NotYet                             Full
+//!   a proposal, a Forward ──►   accepted    blocked until a flush finds space  refused
+//!   an Append             ──►   accepted    entries dropped, leader told       entries dropped, leader told
 //! ```
-//! A full log accepts deletes only. Its leader transfers leadership to a member with space, and holds other
-//! writes until then. If too few members have space, the leader refuses them, and reports the reason to all
-//! members.
+//! A full log accepts only commands that free space, such as deletes. A leader whose log is full transfers
+//! leadership to a member with space, and blocks other writes until then. If too few members have space, the
+//! leader refuses these writes, and reports the reason to all members.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,10 +26,12 @@ use crate::consensus::raft::{self, Envelope, Message, ProposalError, Role};
 use crate::consensus::wal::Reserve;
 use crate::state::tree;
 
-/// Maximum size of an entry in a record without its payload: id, time, proposal id, kind and length.
+/// Maximum number of bytes that a log entry needs in addition to its payload, for its id, time, proposal id,
+/// kind and length.
 const ENTRY_BYTES: usize = 80;
 
-/// Proposal with the token of its caller, if one waits.
+/// A proposal and the token that identifies its caller. The token is `None` if the replica made the proposal
+/// itself, to expire keys.
 type Proposed = (Option<u64>, raft::Proposal);
 
 /// Proposals that wait for space, in the order of their arrival.
@@ -45,7 +49,8 @@ enum Blocked {
 }
 
 impl BlockedProposals {
-    /// Returns the number of waiting commands of this member's callers.
+    /// Returns the number of blocked commands from local callers. Commands forwarded by peers are not
+    /// counted.
     pub(super) fn len(&self) -> usize {
         self.commands
     }
@@ -64,22 +69,22 @@ impl BlockedProposals {
 }
 
 impl Replica {
-    /// Handles a message, with as many of its entries or commands as there is space for. The others are
-    /// handled as if they were lost, so they come again.
+    /// Passes a peer's message to the Raft core, after cutting off the entries or commands that do not fit
+    /// into the log. To the sender this looks like a lost message, so it sends them again.
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
         let mut reserve = Reserve::Ordinary;
+
+        // A leader checks the writes that a follower forwards in the same way as its own.
         if let Message::Forward { commands, .. } = &mut envelope.message
             && self.raft.role() == Role::Leader
         {
-            let size_of_all = |commands: &[raft::Command]| {
-                commands.iter().map(|command| command.0.len() + ENTRY_BYTES).sum::<usize>()
-            };
-            // The sender's log may have larger segments.
-            while commands.len() > 1 && size_of_all(commands) > self.record_bytes_max() {
+            // The batch may be too large for one record here, because the sender may be configured with
+            // larger log segments.
+            while commands.len() > 1 && commands_size(commands) > self.record_bytes_max() {
                 halve(commands);
             }
-            let bytes = size_of_all(commands);
-            match self.space_behind_others(bytes) {
+            let bytes = commands_size(commands);
+            match self.space_for_new_write(bytes) {
                 Availability::Ready => {}
                 Availability::NotYet => {
                     if self.may_block(bytes) {
@@ -87,39 +92,45 @@ impl Replica {
                     }
                     return;
                 }
-                Availability::None(why) => {
+                Availability::Full(why) => {
                     reserve = Reserve::Freeing;
                     self.withdraw_data(commands);
-                    // The message with the entries reports the reason to the member that forwarded the
-                    // commands.
+                    // The reason travels to the forwarding member with the message that replicates the no-op
+                    // entries.
                     self.report_refusal(&why);
                 }
             }
         }
+
+        // Halve the message until it fits. If nothing fits, a `Forward` is dropped, while an `Append` is
+        // still handled, without its entries.
         let mut missing_bytes = 0;
         while !self.has_space(&envelope.message, reserve) {
-            let brought = match &mut envelope.message {
+            let remaining = match &mut envelope.message {
                 Message::Append { entries, .. } => {
-                    missing_bytes = entries.first().map_or(0, size_of);
+                    missing_bytes = entries.first().map_or(0, entry_size);
                     halve(entries)
                 }
                 Message::Forward { commands, .. } => halve(commands),
                 _ => 0,
             };
-            if brought > 0 {
+            if remaining > 0 {
                 missing_bytes = 0;
             } else if missing_bytes == 0 {
                 return;
             }
         }
+
         if let Message::Append { .. } = envelope.message {
             self.report_space(now, missing_bytes, outputs);
         }
         self.step_raft(now, raft::Input::Receive(envelope), outputs);
     }
 
-    /// Tells leaders whether there is space for a single entry. Otherwise a leader would send the same entry
-    /// again after every answer. `short_of` is the size of the entry that did not fit, or 0.
+    /// Tells the leader, through the Raft core, when this follower runs out of log space and when it has
+    /// space again. Otherwise the leader would resend the same entry after every reply.
+    ///
+    /// `missing_bytes` is the size of the entry that did not fit, or 0 if there was no such entry.
     fn report_space(&mut self, now: Timestamp, missing_bytes: usize, outputs: &mut dyn Outputs) {
         let was_short = self.missing_bytes > 0;
         if missing_bytes > 0 || !was_short || self.has_space_to_follow(self.missing_bytes) {
@@ -132,25 +143,28 @@ impl Replica {
         }
     }
 
-    /// Replaces each forwarded command that needs space by one that does nothing. The log must not lack the
-    /// number of a proposal, and the member that forwarded it learns in this way that it was refused.
+    /// Refuses forwarded commands by replacing them with no-ops, except for commands that free space.
+    ///
+    /// They cannot simply be dropped, because a member's proposal numbers must appear in the log without a
+    /// gap. The no-op also tells the forwarding member that its command was refused.
     fn withdraw_data(&self, commands: &mut [raft::Command]) {
         for command in commands.iter_mut().filter(|command| !is_freeing(&command.0)) {
             command.0 = Arc::clone(&self.config.raft.noop_command);
         }
     }
 
+    /// Whether the log has space for all entries or commands in `message`.
     fn has_space(&mut self, message: &Message, reserve: Reserve) -> bool {
         match message {
             Message::Append { entries, .. } if !entries.is_empty() => {
-                let estimate = entries.iter().map(size_of).sum();
+                let estimate = entries.iter().map(entry_size).sum();
                 self.has_space_to_follow(estimate)
-                    // The estimate is too high for many small entries, and a message may be as large as a
-                    // record.
+                    // The estimate is too high for many small entries, and could rule out a message that just
+                    // fits into a record. So try the exact size, too.
                     || self.has_space_to_follow(codec::encoded_len(entries) + ENTRY_BYTES)
             }
             Message::Forward { commands, .. } => {
-                let bytes = commands.iter().map(|command| command.0.len() + ENTRY_BYTES).sum();
+                let bytes = commands_size(commands);
                 match reserve {
                     Reserve::Ordinary => matches!(self.space(bytes, reserve), Availability::Ready),
                     Reserve::Freeing => self.has_space_to_free(bytes),
@@ -160,57 +174,65 @@ impl Replica {
         }
     }
 
-    /// Whether there is space for data after all proposals that are held: in the log of the leader, and in
-    /// that of this member, which has to apply the data.
-    fn space_behind_others(&mut self, bytes: usize) -> Availability {
+    /// Decides whether a new write of `bytes` bytes can be proposed now, has to wait, or is refused.
+    ///
+    /// It has to wait if earlier proposals are still waiting. It also needs space both in the leader's log
+    /// and in the log of this member, which has to apply it.
+    fn space_for_new_write(&mut self, bytes: usize) -> Availability {
         if self.failure.is_some() || self.raft.is_stopped() {
-            // The core refuses it.
+            // Let the write through, because a stopped Raft core refuses it anyway.
             return Availability::Ready;
         }
         if !self.blocked.is_empty() {
             return Availability::NotYet;
         }
+
         let leads = self.raft.role() == Role::Leader;
         match self.space(bytes, Reserve::Ordinary) {
             Availability::NotYet if !self.has_waited_for_long() => Availability::NotYet,
-            Availability::NotYet => self.why_read_only().map_or(Availability::NotYet, Availability::None),
-            // No log has space for this, however much is free.
-            Availability::None(why) if bytes > self.record_bytes_max() => Availability::None(why),
-            Availability::None(why) if leads => {
+            Availability::NotYet => self.why_read_only().map_or(Availability::NotYet, Availability::Full),
+            // The write is larger than a log record can be, so neither waiting nor another leader would help.
+            Availability::Full(why) if bytes > self.record_bytes_max() => Availability::Full(why),
+            Availability::Full(why) if leads => {
                 self.note_refusal(bytes);
-                // The next leader gets the proposal.
-                if self.raft.can_hand_over() { Availability::NotYet } else { Availability::None(why) }
+                // If a member with space can take over as leader, hold the proposal for that member.
+                if self.raft.can_hand_over() { Availability::NotYet } else { Availability::Full(why) }
             }
             Availability::Ready if leads => {
-                self.why_no_quorum().map_or(Availability::Ready, Availability::None)
+                self.why_no_quorum().map_or(Availability::Ready, Availability::Full)
             }
-            // A follower with a full disk accepts data while it can still follow the leader.
-            _ => self.why_read_only().map_or(Availability::Ready, Availability::None),
+            // Even if its own disk is nearly full, a follower accepts writes as long as it can still store
+            // the leader's entries.
+            _ => self.why_read_only().map_or(Availability::Ready, Availability::Full),
         }
     }
 
-    /// Whether proposals wait for space. A later one waits behind them.
+    /// Whether any proposals are waiting for space in the log. If so, new proposals queue up behind them.
     pub(crate) fn is_blocked(&self) -> bool {
         !self.blocked.is_empty()
     }
 
     /// Proposes commands together, or one by one if the log has no space for all of them.
     ///
-    /// `all` is a `Vec`, or an array, which saves a single write an allocation.
+    /// `all` is generic so that a single write can be passed as an array, without allocating a `Vec`.
     pub(super) fn propose<A>(&mut self, now: Timestamp, all: A, outputs: &mut dyn Outputs)
     where
         A: AsRef<[Proposed]> + IntoIterator<Item = Proposed>,
     {
-        let bytes =
-            all.as_ref().iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum::<usize>()
-                + ENTRY_BYTES;
-        let is_wanted = all.as_ref().iter().any(|(token, _)| token.is_some());
+        let entry_bytes: usize =
+            all.as_ref().iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum();
+        let bytes = entry_bytes + ENTRY_BYTES;
+
+        // A proposal without a caller expires keys. That frees space, so it may skip the queue and use the
+        // log's reserve.
+        let has_caller = all.as_ref().iter().any(|(token, _)| token.is_some());
         let space =
-            if is_wanted { self.space_behind_others(bytes) } else { self.space(bytes, Reserve::Freeing) };
+            if has_caller { self.space_for_new_write(bytes) } else { self.space(bytes, Reserve::Freeing) };
+
         match space {
             Availability::Ready => self.propose_now(now, all, outputs),
-            // The next tick proposes the expiry again.
-            Availability::NotYet if !is_wanted => {}
+            // A proposal that expires keys can be dropped, because the next tick makes it again.
+            Availability::NotYet if !has_caller => {}
             Availability::NotYet if self.may_block(bytes) => {
                 self.blocked.push(Blocked::Proposed(Vec::from_iter(all)), bytes)
             }
@@ -219,16 +241,22 @@ impl Replica {
                     answer(token, Answer::Refused(ProposalError::Busy), outputs);
                 }
             }
-            Availability::None(why) => match all.as_ref() {
+            Availability::Full(why) => match all.as_ref() {
                 [(_, proposal)] if is_freeing(&proposal.command) && self.has_space_to_free(bytes) => {
                     self.propose_now(now, all, outputs);
                 }
                 [(token, _)] => answer(*token, Answer::NoSpace(why), outputs),
-                _ => all.into_iter().for_each(|one| self.propose(now, [one], outputs)),
+                _ => {
+                    for proposal in all {
+                        self.propose(now, [proposal], outputs);
+                    }
+                }
             },
         }
     }
 
+    /// Registers the callers as waiting, and passes their proposals to the Raft core without checking for
+    /// space.
     fn propose_now(
         &mut self,
         now: Timestamp,
@@ -249,12 +277,14 @@ impl Replica {
         self.step_raft(now, raft::Input::Propose(proposals), outputs);
     }
 
-    /// Whether more proposals may be blocked. The limit is that of the core, and one is always allowed.
+    /// Whether `bytes` more bytes fit into the queue of proposals that wait for space. The queue uses Raft's
+    /// limit for uncommitted bytes, but an empty queue accepts any size.
     fn may_block(&self, bytes: usize) -> bool {
         self.blocked.is_empty() || (self.blocked.bytes + bytes) as u64 <= self.config.raft.uncommitted_bytes
     }
 
-    /// Continues with the blocked proposals, as far as there is space now.
+    /// Retries the proposals that are waiting for log space, in order. A proposal is refused if its deadline
+    /// has passed, and queued again if it still has to wait.
     pub(super) fn retry_blocked(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             match waiting {
@@ -266,11 +296,16 @@ impl Replica {
                     for (token, _) in all.extract_if(.., is_late) {
                         answer(token, Answer::Refused(ProposalError::Late), outputs);
                     }
-                    match self.raft.leader() {
-                        _ if all.is_empty() => {}
-                        Some(_) => self.propose(now, all, outputs),
-                        // The core refuses them. One that stayed here would overtake those that are proposed again.
-                        None => self.propose_now(now, all, outputs),
+                    if all.is_empty() {
+                        continue;
+                    }
+
+                    if self.raft.leader().is_some() {
+                        self.propose(now, all, outputs);
+                    } else {
+                        // Without a leader, let the Raft core refuse the proposals. If they stayed in this
+                        // queue, they could overtake earlier ones that were refused and will be retried.
+                        self.propose_now(now, all, outputs);
                     }
                 }
                 Blocked::Forwarded(envelope) => self.receive(now, envelope, outputs),
@@ -278,12 +313,13 @@ impl Replica {
         }
     }
 
-    /// Refuses all blocked proposals, because nothing more is written.
+    /// Refuses all proposals that are waiting for log space. Called when the member stops or its log fails.
     pub(super) fn refuse_blocked(&mut self, outputs: &mut dyn Outputs) {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             if let Blocked::Proposed(all) = waiting {
-                all.into_iter()
-                    .for_each(|(token, _)| answer(token, Answer::Refused(ProposalError::Stopped), outputs));
+                for (token, _) in all {
+                    answer(token, Answer::Refused(ProposalError::Stopped), outputs);
+                }
             }
         }
     }
@@ -294,13 +330,19 @@ fn is_freeing(command: &[u8]) -> bool {
     codec::decode::<tree::Command>(command).is_ok_and(|command| command.is_freeing())
 }
 
-/// Keeps the first half. Returns its length.
+/// Truncates `all` to half its length, rounded down, and returns the new length.
 fn halve<T>(all: &mut Vec<T>) -> usize {
     all.truncate(all.len() / 2);
     all.len()
 }
 
-fn size_of(entry: &Entry) -> usize {
+/// Returns an upper bound for the bytes that `commands` take in the log.
+fn commands_size(commands: &[raft::Command]) -> usize {
+    commands.iter().map(|command| command.0.len() + ENTRY_BYTES).sum()
+}
+
+/// Returns an upper bound for the bytes that `entry` takes in the log.
+fn entry_size(entry: &Entry) -> usize {
     match &entry.payload {
         Payload::Command(bytes) => bytes.len() + ENTRY_BYTES,
         Payload::Membership(membership) => codec::encoded_len(membership) + ENTRY_BYTES,

@@ -1,5 +1,7 @@
-//! Applies committed commands in batches, so that readers get the tree's lock between them, and watchers
-//! learn of changes soon.
+//! Applies committed commands to the tree.
+//!
+//! Commands run in small batches. After each batch the tree is unlocked and the changes are published, so
+//! that a long run of writes delays neither readers nor watchers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,10 +16,11 @@ use crate::base::model::ids::{Index, Timestamp};
 use crate::state::tree::{Command, Effect, Signature, Tree, TreeError, is_edit, v3};
 use crate::state::watch::CatchUp;
 
-/// Number of commands that run before readers get the lock.
+/// Maximum number of commands that run before the tree's write lock is released to let readers in.
 const COMMANDS_PER_LOCK: usize = 64;
 
-/// Number of small steps that run before readers get the lock. A step looks at a timer or removes a node.
+/// Maximum number of small steps, such as checking one timer or removing one node, that run before the tree's
+/// write lock is released to let readers in.
 pub(super) const STEPS_PER_LOCK: usize = 256;
 
 /// Committed command with the log time of its entry.
@@ -27,7 +30,7 @@ pub(super) struct CommittedCommand<'a> {
     pub(super) command: &'a [u8],
     /// Token of the caller that waits for the result.
     pub(super) caller: Option<u64>,
-    /// Signature of the member that has proposed the command.
+    /// Names the member that proposed the command. The edit log uses it if the command names no author.
     pub(super) member: Arc<Signature>,
 }
 
@@ -39,17 +42,20 @@ struct DecodedCommand {
     signature: Option<Arc<Signature>>,
 }
 
-/// Receiver of results, besides the watchers.
+/// Callbacks through which the replica's owner learns the results of commands while they are being applied.
 pub trait ApplyObserver {
-    /// Returns the command of a caller, if it is still in memory. Otherwise it is decoded from its entry.
+    /// Returns the command of the caller with this token, if the observer still holds it. If this returns
+    /// `None`, the command is decoded from its log entry.
     fn command(&mut self, _caller: u64) -> Option<Command> {
         None
     }
 
-    /// The tree has changed. It has to check its timers again at `_next_wake`.
+    /// Called after each batch of commands. `_next_wake` is the log time at which to check for expired keys
+    /// next, or `None` if no key has a deadline.
     fn changed(&mut self, _next_wake: Option<Timestamp>) {}
 
-    /// Watchers may have fallen behind.
+    /// Called after a change was sent to the watchers. `_catch_up` says whether the owner has to start the
+    /// thread that serves watchers that have fallen behind.
     fn lag(&mut self, _catch_up: CatchUp) {}
 
     /// The command of a caller has run. Readers can see its changes, and watchers have been notified.
@@ -59,41 +65,44 @@ pub trait ApplyObserver {
     fn done_v3(&mut self, caller: u64, result: Box<Result<v3::Reply, v3::Error>>);
 }
 
-/// Result of a command. `T` stands for its changes.
-pub(super) enum Ran<T> {
+/// Result of running a command. `T` holds the changes that it made, or their positions in a list of effects.
+pub(super) enum CommandResult<T> {
     Changes(Result<T, TreeError>),
     V3(Box<Result<v3::Reply, v3::Error>>),
 }
 
 /// Results of callers' commands, in order.
-pub(super) type Outcomes = Vec<Ran<Vec<Arc<Change>>>>;
+pub(super) type CommandResults = Vec<CommandResult<Vec<Arc<Change>>>>;
 
-impl ApplyObserver for Outcomes {
+impl ApplyObserver for CommandResults {
     fn done(&mut self, _: u64, result: Result<&[Effect], TreeError>) {
-        self.push(Ran::Changes(result.map(|own| own.iter().map(|one| Arc::clone(&one.change)).collect())));
+        let changes = result.map(|effects| effects.iter().map(|effect| Arc::clone(&effect.change)).collect());
+        self.push(CommandResult::Changes(changes));
     }
 
     fn done_v3(&mut self, _: u64, result: Box<Result<v3::Reply, v3::Error>>) {
-        self.push(Ran::V3(result));
+        self.push(CommandResult::V3(result));
     }
 }
 
-/// The current batch and its results. Empty between calls, and kept to reuse its memory.
+/// Runs commands in batches. Its buffers are empty between calls, and only kept to reuse their allocations.
 #[derive(Default)]
 pub(super) struct Applier {
     batch: Vec<DecodedCommand>,
     effects: Vec<Effect>,
-    ran: Vec<(u64, Ran<Range<usize>>)>,
-    /// Signature of each command, with the range of its own effects.
+    /// The token and result of each waiting caller. The ranges are positions in `effects`.
+    results: Vec<(u64, CommandResult<Range<usize>>)>,
+    /// For each command of the batch: the range of `effects` that it caused, and its author and note.
     signatures: Vec<(Range<usize>, Option<Arc<Signature>>)>,
-    /// Index of the tree, if a command has ended the history after the last effect.
+    /// The tree's new index, if the last command made the index jump forward. The watchers' history restarts
+    /// there once `effects` are published.
     advanced: Option<Index>,
 }
 
 impl Applier {
     /// Runs `commands` in order. After each batch, notifies the watchers, then the callers.
     ///
-    /// Fails if a command cannot be decoded. Those before it have run.
+    /// Fails if a command cannot be decoded. All commands before that one have been applied.
     pub(super) fn apply_all<'a>(
         &mut self,
         state: &StateMachine,
@@ -113,8 +122,7 @@ impl Applier {
         decoded
     }
 
-    /// Runs a batch, and notifies the watchers and the callers. Most of a command's time is waiting for
-    /// memory, so what several commands need is read first.
+    /// Runs all commands in `batch`, and notifies the watchers and the callers.
     fn run(
         &mut self,
         state: &StateMachine,
@@ -122,31 +130,41 @@ impl Applier {
         observer: &mut dyn ApplyObserver,
     ) {
         let mut tree = state.tree.write_again();
+
+        // A command spends most of its time on cache misses, so load the nodes of all commands together.
         if batch.len() > 1 {
             tree.prefetch(batch.iter().map(|decoded| &decoded.command));
         }
+
         for DecodedCommand { time, command, caller, signature } in batch.drain(..) {
-            // Many keys may expire before the command.
+            // First expire the keys that were due before this command. There may be many, so let readers in
+            // between.
             while tree.expire_due(time, STEPS_PER_LOCK, &mut self.effects) {
                 tree = self.end_batch(state, tree, observer);
             }
+
             let may_advance = command.advances_index();
             let own = self.effects.len();
             let result = match command {
-                Command::V3(command) => Ran::V3(Box::new(tree.run_v3(*command, &mut self.effects))),
+                Command::V3(command) => CommandResult::V3(Box::new(tree.run_v3(*command, &mut self.effects))),
                 command => {
                     let result = tree.run(command, &mut self.effects);
-                    Ran::Changes(result.map(|own| own..self.effects.len()))
+                    CommandResult::Changes(result.map(|own| own..self.effects.len()))
                 }
             };
-            let has_advanced = may_advance && matches!(result, Ran::Changes(Ok(_)));
+            let has_advanced = may_advance && matches!(result, CommandResult::Changes(Ok(_)));
             self.signatures.push((own..self.effects.len(), signature));
-            // A large directory may have been deleted.
+
+            // Update the tree's indexes and timers. That takes long after a large directory was deleted, so
+            // let readers in between.
             while tree.process_edits(STEPS_PER_LOCK) == 0 {
                 drop(tree);
                 tree = state.tree.write_again();
             }
-            self.ran.extend(caller.map(|caller| (caller, result)));
+
+            if let Some(caller) = caller {
+                self.results.push((caller, result));
+            }
             if has_advanced {
                 self.advanced = Some(tree.index());
                 tree = self.end_batch(state, tree, observer);
@@ -155,7 +173,8 @@ impl Applier {
         self.publish(state, tree, observer);
     }
 
-    /// Ends a batch: notifies watchers and callers, and lets readers take the lock before it is taken again.
+    /// Unlocks the tree, notifies watchers and callers, and locks the tree again after waiting readers have
+    /// had their turn.
     fn end_batch<'a>(
         &mut self,
         state: &'a StateMachine,
@@ -166,20 +185,27 @@ impl Applier {
         state.tree.write_again()
     }
 
+    /// Unlocks the tree, and passes the collected effects to the edit log, the v3 history, the watchers and
+    /// the callers.
     fn publish(
         &mut self,
         state: &StateMachine,
         tree: ShardedLockWriteGuard<'_, Tree>,
         observer: &mut dyn ApplyObserver,
     ) {
-        let (next_wake, revision) = (tree.next_wake(), tree.revision());
+        let next_wake = tree.next_wake();
+        let revision = tree.revision();
         state.set_tree_bytes(tree.bytes());
         drop(tree);
+
         observer.changed(next_wake);
         self.record_edits(state);
+
+        // The revision is 0 until the v3 API is enabled.
         if revision != 0 {
             state.revisions().record(&self.effects, revision);
         }
+
         for effect in &self.effects {
             if effect.change.action == Action::Expire {
                 state.expired.fetch_add(1, Ordering::Relaxed);
@@ -189,25 +215,32 @@ impl Applier {
         if let Some(index) = self.advanced.take() {
             observer.lag(state.hub.skip_to(index));
         }
-        for (caller, result) in self.ran.drain(..) {
+
+        // Answer the callers last, so that a write returns only after its events were published.
+        for (caller, result) in self.results.drain(..) {
             match result {
-                Ran::Changes(result) => observer.done(caller, result.map(|own| &self.effects[own])),
-                Ran::V3(result) => observer.done_v3(caller, result),
+                CommandResult::Changes(result) => observer.done(caller, result.map(|own| &self.effects[own])),
+                CommandResult::V3(result) => observer.done_v3(caller, result),
             }
         }
         self.effects.clear();
     }
 
-    /// Adds the edits to their log. This comes before the hub gets the changes: readers of the log wait for the hub.
+    /// Adds the batch's changes to the edit log. This must happen before they are published to the watchers,
+    /// because readers of the edit log assume that it is at least as recent as the watchers' history.
     fn record_edits(&mut self, state: &StateMachine) {
         if self.effects.iter().any(is_edit) {
-            let (mut log, mut start) = (state.edits(), 0);
+            let mut log = state.edits();
+            let mut start = 0;
             for (own, signature) in &mut self.signatures {
+                // The effects from `start` to `own.start` belong to keys that expired just before the
+                // command.
                 log.record(&self.effects[start..own.end], own.start - start, signature.take());
                 start = own.end;
             }
             // Nodes may have expired after the last command.
-            if let expired @ [_, ..] = &self.effects[start..] {
+            let expired = &self.effects[start..];
+            if !expired.is_empty() {
                 log.record(expired, expired.len(), None);
             }
         }
@@ -223,7 +256,10 @@ fn decode_batch<'a>(
 ) -> Result<(), DecodeError> {
     for CommittedCommand { time, command, caller, member } in commands.take(COMMANDS_PER_LOCK) {
         let in_memory = caller.and_then(|caller| observer.command(caller));
-        let mut command = in_memory.map_or_else(|| codec::decode(command), Ok)?;
+        let mut command = match in_memory {
+            Some(command) => command,
+            None => codec::decode(command)?,
+        };
         let signature = command.take_signature(member);
         batch.push(DecodedCommand { time, command, caller, signature });
     }

@@ -22,10 +22,11 @@ pub struct SyncJob {
 }
 
 impl SyncJob {
-    /// Syncs the log, then passes the waiting messages to `send`. So they leave without a detour through the
-    /// owner. The result is for [`Input::Synced`](super::Input::Synced).
+    /// Syncs the log, then calls `send` for each message that was waiting for the sync. Sending from this
+    /// thread saves a round trip through the replica. Pass the result back as
+    /// [`Input::Synced`](super::Input::Synced).
     ///
-    /// Fails if the disk refuses. Then no message is sent.
+    /// Fails on a disk error, in which case no message is sent.
     pub fn run(self, send: impl FnMut(Envelope)) -> Result<u64, WalError> {
         self.syncer.run()?;
         self.messages.into_iter().for_each(send);
@@ -41,18 +42,19 @@ pub(super) enum JobKind {
     Spare(SpareJob),
     /// Write a snapshot.
     WriteSnapshot(Box<SnapshotJob>),
-    /// Remove the snapshots before this position, except those in `kept`.
+    /// Remove the snapshots whose last log index is less than `before`, unless that index is listed in
+    /// `kept`.
     RemoveOld { disk: Arc<dyn Disk>, before: LogIndex, kept: Vec<LogIndex> },
-    /// Check a received snapshot, read it, and give it its final name.
+    /// Verify a received snapshot, load it into memory, and rename its temporary file.
     Check { disk: Arc<dyn Disk>, received: SnapshotReceiver, snapshot: EntryId, cluster: ClusterId },
-    /// Drop a received snapshot that is not needed.
+    /// Free the memory of a received snapshot that was not installed.
     Drop(Box<CheckedSnapshot>),
 }
 
 /// Job that writes a snapshot.
 pub(super) struct SnapshotJob {
     pub(super) disk: Arc<dyn Disk>,
-    /// Syncs the log first.
+    /// If set, the log is synced with this before the snapshot is written.
     pub(super) syncer: Option<Syncer>,
     pub(super) header: SnapshotHeader,
     pub(super) content: SnapshotContent,
@@ -60,21 +62,25 @@ pub(super) struct SnapshotJob {
 }
 
 impl SnapshotJob {
-    /// Returns the last entry that the snapshot covers.
+    /// Writes the snapshot, and returns the last entry that it covers.
     fn run(self) -> Result<EntryId, WalError> {
         let Self { disk, syncer, header, mut content, is_cancelled } = self;
-        syncer.map_or(Ok(()), Syncer::run)?;
+        if let Some(syncer) = syncer {
+            syncer.run()?;
+        }
+
         let write = |content: &SnapshotContent| {
             wal::write_snapshot(&disk, &header, |writer| content.write(writer, &is_cancelled))
         };
         let mut written = write(&content);
         if matches!(written, Err(WalError::NoSpace { .. })) {
-            // History and edits have the values of deleted keys. With them, no delete would free space on a full disk.
+            // The disk is full, so retry without the history and the edit log. Both contain the values of
+            // deleted keys, so deleting keys would otherwise never make the snapshot smaller.
             content.history.clear();
             content.edits = None;
-            // The newest revision stays: clients of v3 start their watches there.
-            content.revisions =
-                content.revisions.last().map(RevisionEvents::without_previous).into_iter().collect();
+            // Keep the newest revision, because v3 clients start their watches there.
+            let newest = content.revisions.last().map(RevisionEvents::without_previous);
+            content.revisions = Vec::from_iter(newest);
             written = write(&content);
         }
         written.map(|_| header.last)
@@ -88,13 +94,15 @@ pub struct JobResult(pub(super) JobOutcome);
 pub(super) enum JobOutcome {
     Spare(Result<(), WalError>),
     SnapshotWritten(Result<EntryId, WalError>),
-    /// Old snapshots or memory were released.
+    /// A clean-up job has finished, and there is nothing to report.
     Done,
-    /// The received snapshot is valid and has its final name, or an error.
+    /// The received snapshot that ends with this entry was checked. The result is its content, or the reason
+    /// why it is unusable.
     Checked(EntryId, Result<Box<CheckedSnapshot>, WalError>),
 }
 
-/// Received snapshot that is complete and durable. It counts only when the log has marked it.
+/// A received snapshot that is verified, durable and loaded into memory. A restart ignores its file until the
+/// snapshot is also recorded in the log.
 pub(super) struct CheckedSnapshot {
     pub(super) header: SnapshotHeader,
     pub(super) meta: SnapshotMeta,
@@ -114,14 +122,14 @@ impl BackgroundJob {
         }
     }
 
-    /// Runs the job. The result is for [`Input::Done`](super::Input::Done).
+    /// Runs the job. Pass the result back to the replica as [`Input::Done`](super::Input::Done).
     #[must_use]
     pub fn run(self) -> JobResult {
         JobResult(match self.0 {
             JobKind::Spare(job) => JobOutcome::Spare(job.run()),
             JobKind::WriteSnapshot(job) => JobOutcome::SnapshotWritten(job.run()),
             JobKind::RemoveOld { disk, before, kept } => {
-                // Files that remain are removed at the next snapshot, or when the disk is opened again.
+                // Errors are ignored, because leftover files are removed after the next snapshot or restart.
                 let snapshots = wal::snapshots(&disk).unwrap_or_default().into_iter();
                 for old in snapshots.filter(|index| *index < before && !kept.contains(index)) {
                     let _ = wal::remove_snapshot(&disk, old);
@@ -152,8 +160,8 @@ fn check(
 ) -> Result<CheckedSnapshot, WalError> {
     let reader = received.finish()?;
     let (header, meta, loaded) = snapshot_content::open(reader)?;
-    let is_it = header.kind == SnapshotKind::Snapshot && header.last == snapshot;
-    if !is_it || header.identity.cluster != cluster {
+    let is_expected = header.kind == SnapshotKind::Snapshot && header.last == snapshot;
+    if !is_expected || header.identity.cluster != cluster {
         return Err(WalError::io(
             "read",
             "snapshot".into(),

@@ -3,18 +3,19 @@
 //! ```text
 //!   wall clock of the first leader ──► its monotonic clock ──► heartbeats ──► clock of the next leader
 //! ```
-//! Log time must not jump ahead when the leader changes, although the wall clocks of two machines may differ by
-//! hours. So each member remembers the newest log time that it has received, and the reading of its monotonic
-//! clock at that moment. A new leader continues from there.
+//! Log time must not jump ahead when the leader changes, although the wall clocks of two machines may differ
+//! by hours. So each member remembers the newest log time that it has received, and the reading of its
+//! monotonic clock at that moment. A new leader continues from there.
 //!
-//! That estimate is a lower bound, and follows the leader in both directions. A message that says less than
-//! expected was delayed, or the leader's clock has stopped for a while; a follower cannot tell which. If it kept
-//! its own estimate and the clock had stopped, keys would expire early once it leads, and a lock would have two
-//! holders. If the message was only delayed, the next one corrects the estimate.
+//! A follower's estimate is a lower bound, and the leader's messages correct it both forwards and backwards.
+//! If a message carries an earlier time than expected, either it was delayed or the leader's clock stood
+//! still for a while. The follower cannot tell which, so it sets its estimate back. Otherwise it could stay
+//! ahead of the leader, and after winning an election it would expire keys early and give a lock to a second
+//! holder. If the message was only delayed, the next one corrects the estimate.
 //!
-//! A member that was just started learns log time from the messages of its peers. The wall clock counts only if
-//! neither a new leader nor its voters know log time, because they were down. Keys then expire as if the cluster
-//! had run on.
+//! A member that has just started learns log time from the messages of its peers. The wall clock is used only
+//! if neither a new leader nor its voters know log time, because they were all down. Keys then expire as if
+//! the cluster had kept running.
 
 use std::time::Duration;
 
@@ -31,26 +32,29 @@ pub struct ClockReading {
 }
 
 impl ClockReading {
-    /// Returns the moment at which `timeout` ends, by the clock of [`LogClock::deadline_clock`].
+    /// Returns the moment `timeout` after this reading, on the monotonic clock that
+    /// [`LogClock::deadline_clock`] uses.
     pub(super) fn deadline(self, timeout: Duration) -> Timestamp {
         Timestamp::default().after(self.running.saturating_add(timeout))
     }
 }
 
-/// Log time as this member knows it.
+/// This member's estimate of log time, the cluster-wide clock by which keys expire.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogClock {
-    /// `None` until this process receives log time or leads.
-    known: Option<Known>,
+    /// The point from which log time is extrapolated. `None` until this process receives a log time or
+    /// becomes leader.
+    known: Option<ClockAnchor>,
     /// Term in which this process has last led, or received the time of a leader.
     term: Option<Term>,
-    /// Newest log time that was received or read in `term`. A message with an earlier one was overtaken.
+    /// The latest log time seen in `term`. A message of that term with an earlier time arrived out of order,
+    /// and is ignored.
     newest: Timestamp,
 }
 
-/// Log time at a reading of the monotonic clock.
+/// Records that log time was `time` when the local monotonic clock showed `at`.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct ClockAnchor {
     time: Timestamp,
     at: Duration,
 }
@@ -66,21 +70,23 @@ impl LogClock {
         self.known.map(|known| known.time.after(reading.running.saturating_sub(known.at)))
     }
 
-    /// Returns the clock for the deadlines of callers. It is monotonic, so corrections of log time move none.
+    /// Returns the clock against which callers' requests time out. It is the monotonic clock, so that a
+    /// correction of log time does not move their deadlines.
     pub(super) fn deadline_clock(&self, reading: ClockReading) -> DeadlineClock {
         DeadlineClock { now: reading.deadline(Duration::ZERO), log_time_term: self.term }
     }
 
     /// Sets log time, as the leader of `term`.
     pub(super) fn lead(&mut self, reading: ClockReading, term: Term, time: Timestamp) {
-        (self.term, self.newest) = (Some(term), time);
+        self.term = Some(term);
+        self.newest = time;
         if self.known(reading) != Some(time) {
             self.set(reading, time);
         }
     }
 
-    /// Adopts log time from another member, until this one has a leader. The earliest time counts: a peer that
-    /// was cut off may be ahead.
+    /// Learns log time from any peer, as long as this member has not known a leader since it started. If
+    /// peers disagree, the earliest time wins, because a peer that was cut off from the cluster may be ahead.
     pub(super) fn learn(&mut self, reading: ClockReading, time: Timestamp) {
         if self.term.is_none() && self.known(reading).is_none_or(|known| time < known) {
             self.newest = time;
@@ -90,8 +96,9 @@ impl LogClock {
 
     /// Adopts `time` from the leader of `term`.
     ///
-    /// Log time is not set ahead until this member's log ends with an entry of that term: `has_entry`. Before
-    /// that, this member may have entries that the leader lacks, and may lead and commit them later.
+    /// `has_entry` says whether this member's log ends with an entry of `term`. Until it does, log time is
+    /// only moved backwards, because this member may hold entries that the leader lacks, and may later become
+    /// leader and commit them.
     pub(super) fn follow(&mut self, reading: ClockReading, term: Term, time: Timestamp, has_entry: bool) {
         let is_overtaken = self.term.replace(term) == Some(term) && time < self.newest;
         if is_overtaken {
@@ -103,7 +110,10 @@ impl LogClock {
         }
     }
 
-    /// Takes account of an applied entry with this time. A snapshot brings entries without a leader's time.
+    /// Corrects the estimate after an entry with the log time `time` was applied.
+    ///
+    /// A snapshot can deliver entries that are newer than the last heartbeat. Their time is then the latest
+    /// news of the leader's clock, so an estimate that is ahead of it is set back.
     pub(super) fn note_applied(&mut self, reading: ClockReading, time: Timestamp) {
         if time > self.newest && self.known(reading).is_some_and(|known| time < known) {
             self.set(reading, time);
@@ -112,7 +122,7 @@ impl LogClock {
     }
 
     fn set(&mut self, reading: ClockReading, time: Timestamp) {
-        self.known = Some(Known { time, at: reading.running });
+        self.known = Some(ClockAnchor { time, at: reading.running });
     }
 }
 
@@ -126,7 +136,8 @@ mod tests {
         ClockReading { wall: Timestamp::new(wall), running: Duration::from_millis(running) }
     }
 
-    /// Returns a clock that has received the time 50,000 from its leader, at the reading 1,000.
+    /// Returns a clock that received the log time 50,000 from its leader when the monotonic clock showed
+    /// 1,000 ms.
     fn following() -> LogClock {
         let mut clock = LogClock::default();
         clock.follow(reading(0, 1_000), TERM, Timestamp::new(50_000), true);
@@ -157,7 +168,7 @@ mod tests {
     #[test]
     fn log_time_follows_the_leader_in_both_directions() {
         let mut clock = following();
-        // The leader's clock has stopped for eight seconds, or this message is so late.
+        // Either the leader's clock stood still for eight seconds, or this message was delayed by that long.
         clock.follow(reading(0, 9_100), TERM, Timestamp::new(50_100), true);
         assert_eq!(clock.now(reading(0, 9_150)), Timestamp::new(50_150));
         clock.follow(reading(0, 9_200), TERM, Timestamp::new(58_200), true);

@@ -20,10 +20,12 @@ impl Replica {
         terms
     }
 
-    /// Returns the mark of the entry `id`, if this member has that entry. It may have to read the log on disk.
+    /// Returns the id and log time of the entry `id`, which members compare to detect diverged logs. Returns
+    /// `None` if the entry is not available here. This may read from disk.
     #[must_use]
     pub fn mark_of(&self, id: EntryId) -> Option<EntryMark> {
-        // The time of a snapshot may be later than that of its last entry, so it is of no use here.
+        // The time of the last applied entry is in memory. Do not use it if it may come from a snapshot,
+        // because a snapshot's time can be later than the time of its last entry.
         if id == self.replicated.applied && id != self.last_snapshot() {
             return Some(EntryMark { time: self.replicated.time, id });
         }
@@ -37,7 +39,8 @@ impl Replica {
         stored.iter().find(|entry| entry.id == id).map(EntryMark::of)
     }
 
-    /// Returns the newest boot of `member` that the applied entries record.
+    /// Returns the highest boot id, which numbers the starts of a member, among the applied proposals of
+    /// `member`.
     #[must_use]
     pub fn newest_boot_of(&self, member: MemberId) -> BootId {
         self.replicated.applied_proposals.newest_boot(member)
@@ -45,14 +48,16 @@ impl Replica {
 
     /// Writes the commit index to the log, without a sync. The owner calls this when writes pause.
     ///
-    /// Otherwise the log learns of a commit only with the next entry. After a crash, the member would not know that its
-    /// last write was acknowledged, and a leader that has lost this write could replace it unnoticed.
+    /// Normally the commit index is stored only together with the next entry. Without this call, a member
+    /// that crashes would not know that its last write was committed, and would not notice if a leader that
+    /// has lost this write replaced it.
     pub fn record_commit_index(&mut self) {
         let Some(wal) = &mut self.wal else { return };
         if self.failure.is_none()
             && wal.try_ensure_space(COMMIT_RECORD_BYTES, Reserve::Ordinary).unwrap_or(false)
         {
-            // The index is only a hint, and a failed append changes nothing.
+            // An error can be ignored: the stored commit index is only a hint, and a failed append leaves the
+            // log unchanged.
             let _ = wal.append_commit_hint(self.raft.committed());
         }
     }

@@ -1,4 +1,4 @@
-//! Space in the log of this member: how long the log may become, and whether it takes a record now.
+//! Size limits of this member's log, and checks of whether a new record fits.
 
 use super::Replica;
 use crate::consensus::wal::{Reserve, Wal, WalError};
@@ -6,52 +6,64 @@ use crate::consensus::wal::{Reserve, Wal, WalError};
 /// Maximum size of the log, as a multiple of the size at which a snapshot is taken.
 pub const LOG_SIZES_MAX: u64 = 4;
 
-/// Size, as such a multiple, from which the log is dropped even if a member that is receiving a snapshot will
-/// need it.
+/// When the log reaches this multiple of the size at which a snapshot is taken, old entries are dropped even
+/// if a member that is receiving a snapshot will need them.
 const LOG_SIZES_KEPT: u64 = 3;
 
-/// Fraction of a segment that a full log keeps for votes and terms: one part in so many.
+/// A full log keeps `segment_bytes / VOTE_RESERVE_DIVISOR` bytes free, so that it can still record Raft's
+/// votes and terms.
 const VOTE_RESERVE_DIVISOR: u32 = 16;
 
-/// Whether the log has space.
+/// Whether the log has space for a record.
 pub(super) enum Availability {
+    /// The record can be appended now.
     Ready,
-    /// Space is being freed.
+    /// The record has to wait until a snapshot or a new segment provides space.
     NotYet,
-    /// There is no space, for this reason.
-    None(String),
+    /// There is no space, and none is to be expected. The text explains why.
+    Full(String),
 }
 
 impl Replica {
+    /// Checks whether a record of `bytes` bytes fits into the log. `reserve` says whether it may use the
+    /// space that is set aside for deletes.
     pub(super) fn space(&mut self, bytes: usize, reserve: Reserve) -> Availability {
         if reserve == Reserve::Ordinary && self.is_log_full() {
             let bytes = self.log_bytes();
-            return self.snapshots.last_error().map_or(Availability::NotYet, |why| {
-                Availability::None(format!("the log has {bytes} bytes and cannot shrink: {why}"))
-            });
+            return match self.snapshots.last_error() {
+                Some(why) => {
+                    Availability::Full(format!("the log has {bytes} bytes and cannot shrink: {why}"))
+                }
+                None => Availability::NotYet,
+            };
         }
+
+        // A standalone store can wait for a new segment. In a cluster, waiting would delay heartbeats.
         let Some(wal) = &mut self.wal else { return Availability::Ready };
-        let has_space = match self.config.is_standalone {
-            true => wal.ensure_space(bytes, reserve).map(|()| true),
-            false => wal.try_ensure_space(bytes, reserve),
+        let has_space = if self.config.is_standalone {
+            wal.ensure_space(bytes, reserve).map(|()| true)
+        } else {
+            wal.try_ensure_space(bytes, reserve)
         };
         match has_space {
             Ok(true) => Availability::Ready,
             Ok(false) => Availability::NotYet,
-            // A sync has failed. The append reports it.
+            // An earlier sync has failed. Let the write through, so that its append reports that failure.
             Err(WalError::Poisoned) => Availability::Ready,
-            Err(error) => Availability::None(error.to_string()),
+            Err(error) => Availability::Full(error.to_string()),
         }
     }
 
-    /// Whether there is space for entries from a leader. They may use the reserve, because they may free
-    /// space. A log that is too long has no such reserve, because only a snapshot makes it shorter.
+    /// Whether this follower can store `bytes` bytes of the leader's entries.
+    ///
+    /// They may use the disk space that is reserved for deletes, because they may contain deletes. But they
+    /// may not exceed the log's maximum size, because only a snapshot makes the log shorter.
     pub(super) fn has_space_to_follow(&mut self, bytes: usize) -> bool {
         !self.is_log_full() && self.has_space_to_free(bytes)
     }
 
-    /// Whether there is space for commands that free some. Some space is left for votes and terms, without
-    /// which a member fails.
+    /// Whether the log can store `bytes` bytes of commands that free space, such as deletes. Even these must
+    /// leave room for Raft's votes and terms, because a member fails if it cannot record them.
     pub(super) fn has_space_to_free(&mut self, bytes: usize) -> bool {
         let reserve = self.config.wal.segment_bytes / VOTE_RESERVE_DIVISOR;
         let bytes = (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes);
@@ -63,31 +75,31 @@ impl Replica {
         self.wal.as_ref().map_or(usize::MAX, Wal::payload_bytes_max)
     }
 
-    /// Returns the size of the full segments.
+    /// Returns the total size in bytes of the log segments that are full.
     pub(super) fn sealed_bytes(&self) -> u64 {
         self.wal.as_ref().map_or(0, Wal::sealed_bytes)
     }
 
-    /// Whether the log has its maximum size, and a snapshot would make it shorter.
+    /// Whether the log has reached its maximum size, and a new snapshot would make it shorter.
     pub(super) fn is_log_full(&self) -> bool {
         self.is_log_beyond(LOG_SIZES_MAX)
             && self.replicated.applied.index > self.snapshots.last_snapshot().index
     }
 
-    /// Whether the log is too long to keep entries for a member that is receiving a snapshot. That member
-    /// will need another one.
+    /// Whether the log is so long that old entries must be dropped even if a member that is receiving a
+    /// snapshot needs them. That member will then need a second snapshot.
     pub(super) fn is_log_too_long_to_keep(&self) -> bool {
         self.is_log_beyond(LOG_SIZES_KEPT)
     }
 
-    /// Whether the full segments are larger than `sizes` times the size at which a snapshot is taken, plus
-    /// the allowed growth.
+    /// Whether the full log segments take at least `sizes * config.log_bytes` bytes, plus
+    /// [`Replica::log_growth`].
     pub(super) fn is_log_beyond(&self, sizes: u64) -> bool {
         self.is_beyond(self.sealed_bytes(), sizes)
     }
 
-    /// Whether the entries after the newest snapshot fill so many segments that the next one is due. Segments
-    /// before it may stay for members that are behind, and another snapshot would not free them.
+    /// Whether the log has grown enough since the newest snapshot to take another one. Older segments are not
+    /// counted, because they are kept for lagging members and a new snapshot would not free them.
     pub(super) fn is_snapshot_due(&self) -> bool {
         let last_snapshot = self.snapshots.last_snapshot().index;
         self.is_beyond(self.wal.as_ref().map_or(0, |wal| wal.sealed_bytes_after(last_snapshot)), 1)
@@ -98,7 +110,8 @@ impl Replica {
         bytes >= limit && bytes >= limit.saturating_add(self.log_growth())
     }
 
-    /// Returns by how many bytes the log may grow because of the size of the tree.
+    /// Returns the number of bytes that are added to the log's size limits: the size of the tree if
+    /// `config.log_grows` is set, and otherwise 0.
     pub(super) fn log_growth(&self) -> u64 {
         if self.config.log_grows { self.state.tree_bytes() as u64 } else { 0 }
     }

@@ -1,5 +1,8 @@
-//! Replica: the Raft core, the log, the tree and the watchers of one member, without threads, clock or
-//! sockets.
+//! The decisions of one member of a cluster, separated from its threads, clock and sockets.
+//!
+//! A [`Replica`] connects four parts: the Raft state machine (the *Raft core*), the log on disk, the tree of
+//! keys, and the watchers. It takes inputs, such as a caller's write or a peer's message, and returns
+//! outputs, such as a message to send. Start reading at [`Replica::step`].
 //!
 //! ```text
 //!     ClockReading, Input ──► Replica::step ──► Output, Output, …      executed by the owner, in order
@@ -8,21 +11,35 @@
 //!   Receive, Tick ──────┴► raft┤                                      ├► raft┤
 //!   Done, Synced ──────────────┴─► tree: apply ─► hub: publish ───────┘      └─► Answer, Applied
 //! ```
-//! The owner has the threads, the clock and the sockets, and makes no decisions. It passes inputs as they
-//! arrive, executes the outputs, and calls [`Replica::flush`] when no more inputs wait. One sync then makes
-//! all new log appends durable. Slow work runs elsewhere: a [`SyncJob`] on the sync thread, a
-//! [`BackgroundJob`] on another. Their results come back as inputs.
+//! The *owner* is the code that drives the replica: an engine, or a simulation in a test. It provides the
+//! threads, the clock and the sockets, but makes no decisions. It passes inputs as they arrive, executes the
+//! outputs, and calls [`Replica::flush`] when no more inputs are waiting, so that a single sync makes all new
+//! log appends durable.
 //!
-//! The replica writes to its disk itself, in the order that the core requests. A log append only writes to
-//! memory. Only jobs wait for the disk.
+//! The replica writes to the log itself, in the order that the Raft core requests, because an append only
+//! writes to memory. Work that waits for the disk is handed to the owner: a [`SyncJob`] runs on the sync
+//! thread, and a [`BackgroundJob`] on another thread. Their results come back as inputs.
 //!
-//! A store without a cluster is a replica, too. Its owner runs the syncs on the thread that writes. Three
-//! things are special for it ([`ReplicaConfig::is_standalone`]):
+//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs the syncs on the
+//! thread that writes. Three more things differ ([`ReplicaConfig::is_standalone`]):
 //!
-//! - A step may wait for a new log segment, because no heartbeat can be late.
-//! - The owner passes results on during the step ([`Outputs::observer`]), and lends the commands that it still
-//!   has in memory, so that they are not decoded again.
-//! - There are no ticks. The space in the log is measured again after each refusal, until there is space.
+//! - A step may block until a new log segment is ready, because there are no heartbeats that this could
+//!   delay.
+//! - The owner receives results during the step ([`Outputs::observer`]). It also supplies the commands that
+//!   it still holds in memory, so that they need not be decoded from their entries.
+//! - There are no ticks on which to measure the free space in the log. Instead, measuring starts when a write
+//!   is refused, and is repeated until there is space again.
+//!
+//! # Terms
+//!
+//! - A *proposal* is a command that was submitted to Raft. Proposals are numbered, and the *applied
+//!   proposals* record which numbers have run, so that a retry does not run twice.
+//! - A *token* is a number that the owner chooses for a request, to match the answer with its caller.
+//! - A *boot* is one run of a member, from its start until it stops. Each boot gets a higher *boot id*.
+//! - *Log time* is the clock that all members share, and that decides when keys expire.
+//! - A *segment* is one file of the log. It is *sealed* when it is full.
+//! - A *snapshot mark* is a log record which says that a snapshot is complete. Recovery ignores a snapshot
+//!   without a mark.
 //!
 //! # Where to find it
 //!
@@ -35,14 +52,16 @@
 //! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
 //! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
 //! | How does a removed member go on as a new one? | `rejoin` |
-//! | What do members compare to find a fork? | `log_marks` |
+//! | What do members compare to detect that their logs have diverged? | `log_marks` |
 //! | Where does log time come from? | `clock` |
-//! | What is encoded between members? | `wire` |
+//! | How are messages between members encoded? | `wire` |
+//! | How does a mirror update its tree without Raft? | `mirrored` |
 //!
 //! # Invariants
 //!
-//! - Log appends are written in the order of their numbers. After a failure nothing is written.
-//! - A message that waits for a log append leaves after the sync that covers it, or never.
+//! - Log appends are written in the order of their sequence numbers. Once the log has failed, nothing is
+//!   written.
+//! - A message that depends on a log append is never sent before that append is durable.
 //! - Each proposal, read and request is answered exactly once, unless the replica is dropped before.
 //! - No code here reads a clock, sleeps, starts a thread, or depends on the order of a hash map.
 
@@ -94,33 +113,37 @@ use crate::state::watch::HistoryLimits;
 use snapshot_content::SnapshotContent;
 use wire::SpaceReport;
 
-/// Settings of a replica.
+/// Configuration that a replica is opened with.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
     /// Timeouts and limits of the Raft core.
     pub raft: raft::RaftConfig,
-    /// Segments of the log.
+    /// Configuration of the log's files on disk.
     pub wal: WalConfig,
-    /// Limits of the history for watchers.
+    /// Limits of the history of recent changes, from which watchers catch up.
     pub history: HistoryLimits,
-    /// Limits of the edit log.
+    /// Limits of the edit log, which records who changed which key.
     pub edits: EditLimits,
-    /// Author of the edits of a store without a cluster, whose membership has no name.
+    /// Name that the edit log shows as the author of a standalone store's writes. A member of a cluster uses
+    /// its name from the membership instead.
     pub name: Option<String>,
-    /// Size of the full log segments at which a snapshot is taken. Default: 64 MiB.
+    /// A snapshot is taken when the full log segments reach this total size in bytes. Default: 64 MiB.
     pub log_bytes: u64,
-    /// Whether the log may in addition grow by the size of the tree. A snapshot then never takes more space
-    /// than the log that it replaces. Default: no.
+    /// Whether the size of the tree is added to `log_bytes`, so that a large tree is written less often. A
+    /// snapshot then never takes more space than the log that it replaces. Default: false.
     pub log_grows: bool,
     /// Number of applied entries after which a snapshot is taken. Default: 1,000,000.
     pub log_entries: u64,
-    /// Lower bound for the boot id of a member without a log. Peers ignore all boots but the newest that they
-    /// know. So this must be greater than any boot id on a disk that was lost. Default: 0.
+    /// Lower bound for the boot id, which numbers the starts of a member, when the member starts without a
+    /// log. Default: 0.
+    ///
+    /// Peers ignore messages whose boot id is lower than one that they have seen. If the member has lost its
+    /// disk, this value must therefore be greater than every boot id that it used before.
     pub boot_id_base: BootId,
-    /// Whether this is a store without a cluster, which gets no peers while it is open. Default: no.
+    /// Whether the store belongs to no cluster, and will not gain peers while it is open. Default: false.
     pub is_standalone: bool,
-    /// Whether log appends count as durable before they are synced. They survive a crash of the process only.
-    /// For a store without a cluster. Default: no.
+    /// Whether writes are acknowledged before the log is synced. Such writes survive a crash of the process,
+    /// but not of the machine. Only for standalone stores. Default: false.
     pub defers_syncs: bool,
 }
 
@@ -142,10 +165,10 @@ impl Default for ReplicaConfig {
     }
 }
 
-/// Input of a replica.
+/// An event or request that is passed to [`Replica::step`].
 #[derive(Debug)]
 pub enum Input {
-    /// One tick has passed.
+    /// The periodic timer has fired. Raft measures its timeouts in these ticks.
     Tick,
     /// Start an election now.
     Campaign,
@@ -157,7 +180,7 @@ pub enum Input {
     Disconnected(MemberId),
     /// Run this command of a caller, without a time limit.
     Propose {
-        /// Repeated by the answer.
+        /// Identifies the request. The [`Output::Answer`] carries the same token.
         token: u64,
         /// Encoded command of the tree.
         command: Arc<[u8]>,
@@ -166,30 +189,31 @@ pub enum Input {
     ProposeAll(Vec<Proposal>),
     /// Start a linearizable read.
     Read {
-        /// Repeated by the answer.
+        /// Identifies the request. The [`Output::Answer`] carries the same token.
         token: u64,
     },
     /// Execute a request that only the leader can execute.
     Ask {
-        /// Repeated by the answer.
+        /// Identifies the request. The [`Output::Answer`] carries the same token.
         token: u64,
         /// Request for the leader.
         request: Request,
     },
-    /// Another member reports about the space in its log. Needed for [new reports](Replica::is_new_report)
-    /// only.
+    /// A peer has reported whether its log has free space. The owner only needs to pass reports that [have
+    /// changed](Replica::is_new_report).
     Space {
-        /// The member.
+        /// Sender of the report.
         member: MemberId,
-        /// Its report.
+        /// State of the sender's log.
         report: SpaceReport,
     },
-    /// One round of replies of the other initial members: see
-    /// [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers). All of them were asked together.
+    /// A member with an empty disk asks the other initial members whether the cluster already exists. These
+    /// are the replies from one round, in which all [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers)
+    /// were asked.
     BootstrapReplies(BTreeMap<MemberId, raft::InitialMemberReply>),
     /// Stop, because the data of this member conflicts with that of a peer.
     Retire,
-    /// A [`SyncJob`] has ended.
+    /// A [`SyncJob`] has ended. On success, this contains the sequence number of the last durable log append.
     Synced(Result<u64, WalError>),
     /// A [`BackgroundJob`] has ended.
     Done(JobResult),
@@ -198,21 +222,22 @@ pub enum Input {
 /// Command of a caller that waits for the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// Repeated by the answer.
+    /// Identifies the request. The [`Output::Answer`] carries the same token.
     pub token: u64,
     /// Encoded command of the tree.
     pub command: Arc<[u8]>,
-    /// Time within which a leader has to append the command. No leader appends it later, so it never
-    /// overwrites newer values. After an answer [`Unknown`](Answer::Unknown), it has run by then or never
-    /// will.
+    /// Time within which a leader has to append the command. No leader appends it later, so a delayed command
+    /// cannot overwrite newer values. Even if the answer is [`Unknown`](Answer::Unknown), the caller knows
+    /// that the command is either appended by then, or never runs.
     pub timeout: Duration,
 }
 
-/// Output of a replica. The owner executes outputs in order.
+/// An action or notification that results from a step. The replica's owner must handle outputs in order.
 pub enum Output {
     /// Send this message. It may be lost.
     Send(Envelope),
-    /// Run this on the sync thread, and return the result in [`Input::Synced`]. There is one at a time.
+    /// Run this job on the sync thread, and return the result in [`Input::Synced`]. Only one sync is in
+    /// progress at a time.
     Sync(SyncJob),
     /// Run this on a background thread, and return the result in [`Input::Done`].
     Run(BackgroundJob),
@@ -220,20 +245,21 @@ pub enum Output {
     Answer {
         /// Token of the caller's input.
         token: u64,
-        /// Result.
+        /// Result of the caller's request.
         answer: Answer,
     },
     /// These entries were applied.
     Applied(Vec<Entry>),
     /// A received snapshot has replaced the tree. This is the last entry that it covers.
     Installed(EntryId),
-    /// This member has written a snapshot and marked it in the log, or an error has prevented that.
+    /// An attempt to write a snapshot and record it in the log has finished, either successfully or with this
+    /// error message.
     SnapshotWritten(Result<(), String>),
-    /// This member takes no part any more.
+    /// This member has stopped taking part in the cluster.
     Stopped(StopReason),
     /// The log has failed, so nothing more is written. The owner has to open the replica again.
     Failed(Arc<WalError>),
-    /// A peer has sent an impossible message. The owner should close the connection.
+    /// A peer has sent a message that violates the protocol. The owner should close the connection.
     Fault {
         /// Sender of the message.
         member: MemberId,
@@ -247,8 +273,8 @@ pub trait Outputs {
     /// Receives the next output.
     fn push(&mut self, output: Output);
 
-    /// Returns the receiver of results during the step. If there is none, [`Output::Applied`] and
-    /// [`Output::Answer`] report them.
+    /// Returns an observer that receives the result of each command while the step is still running. If this
+    /// returns `None`, results are pushed as [`Output::Applied`] and [`Output::Answer`] instead.
     fn observer(&mut self) -> Option<&mut dyn ApplyObserver> {
         None
     }
@@ -260,27 +286,21 @@ impl Outputs for Vec<Output> {
     }
 }
 
-impl dyn Outputs + '_ {
-    fn extend(&mut self, outputs: impl IntoIterator<Item = Output>) {
-        outputs.into_iter().for_each(|output| self.push(output));
-    }
-}
-
-/// Result for a caller.
+/// Result of a caller's write, read, or request to the leader.
 #[derive(Clone, Debug)]
 pub enum Answer {
     /// The command has run on this member.
     Written {
         /// Entry of the command.
         entry: EntryId,
-        /// Changes in order, or the error of the tree.
+        /// The changes that the command made, in order, or the reason why the tree rejected it.
         result: Result<Vec<Arc<Change>>, TreeError>,
     },
     /// The command of etcd's v3 API has run on this member.
     WrittenV3 {
         /// Entry of the command.
         entry: EntryId,
-        /// Reply, or the error of the tree.
+        /// The reply to the command, or the reason why the tree rejected it.
         result: Box<Result<v3::Reply, v3::Error>>,
     },
     /// The linearizable read can run on this member now.
@@ -289,7 +309,7 @@ pub enum Answer {
     FromLeader(Result<LeaderResponse, LeaderError>),
     /// The command or the read was refused. It has no effect.
     Refused(ProposalError),
-    /// The log has no space for the command, for this reason. It has no effect.
+    /// The command was not run, because the log has no space for it. The text explains why.
     NoSpace(String),
     /// It is unknown whether the command has run or will run.
     Unknown,
@@ -298,13 +318,14 @@ pub enum Answer {
 /// Header and content of a snapshot of the current state.
 pub(crate) type Captured = (SnapshotHeader, SnapshotContent);
 
-/// Replica of one member. The module's documentation describes how to drive it.
+/// The Raft core, log, tree and watchers of one member. Drive it with [`Replica::step`] and
+/// [`Replica::flush`].
 pub struct Replica {
     identity: Identity,
     config: ReplicaConfig,
     raft: Raft,
     clock: clock::LogClock,
-    /// `None` in memory, and after the log was closed.
+    /// The log on disk. `None` for an in-memory store, before the log is opened, and after it is closed.
     wal: Option<Wal>,
     writes: pending_syncs::PendingSyncs,
     state: Arc<StateMachine>,
@@ -312,14 +333,16 @@ pub struct Replica {
     proposals: waiting_callers::WaitingCallers,
     snapshots: snapshots::Snapshots,
     blocked: admission::BlockedProposals,
-    /// Size of an entry for which the disk has no space. Leaders are told to send none. 0 if there is space.
+    /// Size of the leader's entry that did not fit into this member's log, or 0 if there is space. While it
+    /// is not 0, the leader is asked to send no entries.
     missing_bytes: usize,
     space_watch: space_watch::SpaceWatch,
-    /// Reports of other members about space in their logs, without those that nothing is wrong.
+    /// The latest report of each peer that is short of log space. Peers that report no problem are left out.
     reports: BTreeMap<MemberId, SpaceReport>,
-    /// Error after which nothing is written.
+    /// The error with which the log has failed. Once it is set, nothing more is written.
     failure: Option<Arc<WalError>>,
-    /// Empty between steps. Kept to reuse its memory.
+    /// Buffer for the outputs of the Raft core. It is empty between steps, and only kept to reuse its
+    /// allocation.
     raft_outputs: Vec<raft::Output>,
 }
 
@@ -348,7 +371,7 @@ impl Replica {
         self.replicated.applied
     }
 
-    /// Whether a sync is in progress. New proposals wait for the next one.
+    /// Whether the log is being synced. Entries that are appended now become durable only with the next sync.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
         self.failure.is_none() && self.writes.is_syncing()
@@ -365,7 +388,7 @@ impl Replica {
         self.wal.is_some()
     }
 
-    /// Whether the log was removed from its directory.
+    /// Whether the log's files were deleted from the data directory while the store was open.
     pub(crate) fn is_log_removed(&self) -> bool {
         self.wal.as_ref().is_some_and(Wal::is_removed)
     }
@@ -375,11 +398,12 @@ impl Replica {
         self.failure.is_none() && self.writes.has_unsynced()
     }
 
-    /// Disk with the log and the snapshots.
+    /// Returns the disk that holds the log and the snapshots.
     ///
     /// # Panics
     ///
-    /// In memory. Such a replica has no snapshots, and no peers that need entries from its log.
+    /// Panics if the replica is in memory. Such a replica never needs this, because it writes no snapshots
+    /// and has no peers to send stored entries to.
     fn disk(&self) -> &Arc<dyn Disk> {
         self.wal.as_ref().expect("the replica has a log").disk()
     }
@@ -390,14 +414,16 @@ impl Replica {
         self.proposals.len() + self.blocked.len()
     }
 
-    /// Whether `member` has taken part before, as far as this member knows.
+    /// Whether `member` is known to have been active in the cluster, because one of its proposals was applied
+    /// or it has acknowledged entries.
     #[must_use]
     pub fn has_seen(&self, member: MemberId) -> bool {
-        let has_said_what_it_has = self.raft.matched(member).is_some_and(|matched| matched.get() > 0);
-        self.replicated.applied_proposals.has_seen(member) || has_said_what_it_has
+        let has_acknowledged_entries = self.raft.matched(member).is_some_and(|matched| matched.get() > 0);
+        self.replicated.applied_proposals.has_seen(member) || has_acknowledged_entries
     }
 
-    /// Whether the cluster has applied a proposal of this boot, so that all members will know of it.
+    /// Whether a proposal that this member made since its last start has been applied. If so, all members
+    /// will learn its current boot id from the log.
     #[must_use]
     pub fn has_applied_own_proposal(&self) -> bool {
         self.replicated.applied_proposals.applied(self.identity.member, self.raft.boot()) > 0
@@ -415,26 +441,28 @@ impl Replica {
         self.snapshots.is_taking_snapshot()
     }
 
-    /// Returns log time, to compare deadlines with. Returns the wall clock while this member does not know
-    /// log time.
+    /// Returns the current log time, the cluster-wide clock by which keys expire. Falls back to the wall
+    /// clock until this member has learned log time.
     #[must_use]
     pub fn log_time(&self, reading: ClockReading) -> Timestamp {
         self.raft.log_time(self.clock.now(reading))
     }
 
-    /// Returns log time, to send with each message. `None` while this member does not know it.
+    /// Returns the current log time, which the owner attaches to each outgoing message. Returns `None` until
+    /// this member has learned it.
     #[must_use]
     pub fn known_log_time(&self, reading: ClockReading) -> Option<Timestamp> {
         self.clock.known(reading)
     }
 
-    /// Adopts the log time from a peer's message, if this member does not know it yet.
+    /// Learns log time from a peer's message. Has no effect once this member has heard from a leader, or has
+    /// led.
     pub fn learn_log_time(&mut self, reading: ClockReading, time: Timestamp) {
         self.clock.learn(reading, time);
     }
 
-    /// Captures the current state for a backup, so that it can be written while the replica continues. A
-    /// restored backup is a new cluster, so it has no applied proposals.
+    /// Captures the current state for a backup, which can then be written while the replica continues. The
+    /// record of applied proposals is left out, because restoring a backup starts a new cluster.
     pub(crate) fn capture(&self) -> Captured {
         let mut content = self.state.capture(AppliedProposals::default(), self.replicated.time);
         // A restore starts at a new revision, and has no use for earlier ones.
@@ -442,10 +470,13 @@ impl Replica {
         (self.header(SnapshotKind::Backup, &content), content)
     }
 
-    /// Closes the log. Damage to its last records can then be told from a torn write. The commit index is
-    /// written too, so that the member applies as much at its next start, before it hears from others.
+    /// Closes the log cleanly, so that the next start can tell damage to the last records from a write that a
+    /// crash interrupted.
     ///
-    /// Fails if the disk refuses. The log is then as after a crash.
+    /// The commit index is written first, so that the next start can apply all committed entries without
+    /// waiting for a leader.
+    ///
+    /// Fails on a disk error, which leaves the log in the same state as a crash would.
     pub fn close(mut self) -> Result<(), WalError> {
         self.close_log()
     }
@@ -454,13 +485,14 @@ impl Replica {
     pub(crate) fn close_log(&mut self) -> Result<(), WalError> {
         let Some(mut wal) = self.wal.take() else { return Ok(()) };
         if self.failure.is_none() && !self.config.is_standalone {
-            // If there is no space, other members report the commit index.
+            // If the disk is full, the member learns the commit index from its peers after the next start.
             let _ = wal.append(&LogAppend { committed: self.raft.committed(), ..LogAppend::default() });
         }
         wal.close()
     }
 
-    /// Returns the error after which nothing is written.
+    /// Returns the error with which the log has failed, if it has. The replica writes nothing after such an
+    /// error.
     #[must_use]
     pub fn failure(&self) -> Option<&Arc<WalError>> {
         self.failure.as_ref()

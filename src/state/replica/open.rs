@@ -25,20 +25,21 @@ use crate::state::revisions::RevisionLog;
 use crate::state::tree::{Command, EditLog, Effect, Tree};
 use crate::state::watch::History;
 
-/// Start of a member that has no log yet.
+/// How a member starts if its disk contains no log yet.
 #[derive(Clone, Debug)]
 pub enum StartMode {
-    /// Form a new cluster with these members. Each is given the same membership. A member with an empty disk
-    /// is new.
+    /// Form a new cluster. All its members must be given the same membership. An empty disk is trusted to
+    /// mean that the member has never run.
     Found(Membership),
-    /// The same, but an empty disk may be a lost one. The member takes no part until its bootstrap check
-    /// ends: see [`LogPosition`](crate::base::model::entry::LogPosition).
+    /// Form a new cluster, but allow for a member that ran before and has lost its disk. The member takes no
+    /// part until it has asked its peers whether the cluster already exists: see
+    /// [`LogPosition`](crate::base::model::entry::LogPosition).
     Bootstrap(Membership),
     /// Join an existing cluster, which has added this member.
     Join,
 }
 
-/// Error of opening a replica.
+/// Reason why a replica could not be opened.
 #[derive(Debug)]
 pub enum OpenError {
     /// The disk is unusable or damaged. Nothing was changed.
@@ -74,8 +75,9 @@ impl std::error::Error for OpenError {
     }
 }
 
-/// State from the newest snapshot and the log after it.
+/// The state of a member, rebuilt from its newest snapshot and the log entries after that snapshot.
 pub(crate) struct Recovered {
+    /// The state that the Raft core starts with.
     pub(crate) known: InitialState,
     pub(crate) tree: Tree,
     history: History,
@@ -86,8 +88,8 @@ pub(crate) struct Recovered {
     pub(crate) snapshot: EntryId,
 }
 
-/// A replica that was read from its disk, which is still unchanged. So a member can compare its data with that of its
-/// peers before it writes to a directory that may be the wrong one.
+/// A replica that was loaded from disk, but has not written anything yet. This lets a member compare its data
+/// with its peers' before it changes a directory that may be the wrong one.
 pub struct UnopenedReplica {
     replica: Replica,
     disk: Arc<dyn Disk>,
@@ -95,18 +97,19 @@ pub struct UnopenedReplica {
 }
 
 impl UnopenedReplica {
-    /// Reads the replica of `identity` from `disk`, and applies the entries that are known to be committed. `seed` must be
-    /// random.
+    /// Reads the replica of `identity` from `disk`, and applies the entries that are known to be committed.
+    /// `seed` must be random.
     pub fn read(
         disk: Arc<dyn Disk>,
         config: ReplicaConfig,
         identity: Identity,
-        founding: StartMode,
+        start_mode: StartMode,
         seed: u64,
     ) -> Result<Self, OpenError> {
-        let (recovery, mut recovered) = scan(&disk, &config, identity, founding, Recovery::committed)?;
+        let (recovery, mut recovered) = scan(&disk, &config, identity, start_mode, Recovery::committed)?;
         if recovered.known.membership().is_alone(identity.member) {
-            // The only member records no commit index, because each entry in its log is committed.
+            // A sole member does not record a commit index, because every entry in its log is committed. So
+            // apply the rest of the log, too.
             let mut effects = Vec::new();
             let next = recovered.known.applied.index.next();
             replay(&disk, &recovery, next, |entry| recovered.apply(&entry, &mut effects))?;
@@ -143,14 +146,14 @@ fn scan(
     disk: &Arc<dyn Disk>,
     config: &ReplicaConfig,
     identity: Identity,
-    founding: StartMode,
+    start_mode: StartMode,
     apply_to: impl FnOnce(&Recovery) -> LogIndex,
 ) -> Result<(Recovery, Recovered), OpenError> {
     let recovery = Recovery::scan(Arc::clone(disk))?;
     if let Some(found) = recovery.identity().filter(|found| *found != identity) {
         return Err(OpenError::OtherMember { found });
     }
-    let start = match founding {
+    let start = match start_mode {
         StartMode::Found(membership) => InitialState::found(membership),
         StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
         StartMode::Join => InitialState::join(),
@@ -159,7 +162,7 @@ fn scan(
     Ok((recovery, recovered))
 }
 
-/// Passes the entries from `first` on to `apply`.
+/// Reads the log entries from index `first` to the end, and calls `apply` for each.
 fn replay(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
@@ -177,15 +180,16 @@ fn replay(
 impl Replica {
     /// Opens the replica of `identity` on `disk`, and creates a log if there is none. `seed` must be random.
     ///
-    /// The first steps apply the log up to the known commit index. The rest follows when a leader is heard.
+    /// No entries are applied here. The first calls of [`Replica::step`] apply the log up to the stored
+    /// commit index, and the rest follows when a leader reports it as committed.
     pub fn open(
         disk: Arc<dyn Disk>,
         config: ReplicaConfig,
         identity: Identity,
-        founding: StartMode,
+        start_mode: StartMode,
         seed: u64,
     ) -> Result<Self, OpenError> {
-        let (recovery, recovered) = scan(&disk, &config, identity, founding, |_| LogIndex::default())?;
+        let (recovery, recovered) = scan(&disk, &config, identity, start_mode, |_| LogIndex::default())?;
         let replica = Self::new(identity, recovered, None, config, seed);
         Ok(UnopenedReplica { replica, disk, recovery }.open()?)
     }
@@ -225,12 +229,15 @@ impl Replica {
     }
 }
 
-/// Reads the snapshot that the log has marked, and the log after it. A snapshot without a mark does not
-/// count, because it may be ahead of the log. Without one, the member starts with `start`.
+/// Rebuilds a member's state from its snapshot and the log entries after it, without writing to the disk.
 ///
-/// Entries up to `apply_to` are applied. They must be committed. Those after it only count for the membership.
+/// Only the snapshot that is recorded in the log is used, because any other snapshot file may be ahead of the
+/// log. If there is no such snapshot, recovery begins with the state `start`.
 ///
-/// Fails if the disk refuses or is damaged. Nothing is changed.
+/// Entries up to `apply_to` must be committed, and are applied to the tree. Later entries are only made known
+/// to Raft, which needs their membership changes.
+///
+/// Fails if the disk cannot be read or its data is damaged.
 pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
@@ -250,6 +257,8 @@ pub(crate) fn recover(
     if let Some(identity) = recovery.identity() {
         recovered.tree.set_default_lineage(identity.cluster);
     }
+
+    // Replay the log, which must continue the snapshot without a gap.
     let next = recovered.snapshot.index.next();
     if recovery.first_index() > next {
         return Err(damaged("the snapshot before the first log entry is missing"));
@@ -262,19 +271,21 @@ pub(crate) fn recover(
         }
         recovered.apply(&entry, &mut effects)
     })?;
+
+    // Restore Raft's term, vote and commit index.
     let known = &mut recovered.known;
-    let first_life = HardState { boot: config.boot_id_base, ..HardState::default() };
-    known.hard_state = recovery.hard_state().unwrap_or(first_life);
+    let first_boot = HardState { boot: config.boot_id_base, ..HardState::default() };
+    known.hard_state = recovery.hard_state().unwrap_or(first_boot);
     if let Some(what) = known.contradiction() {
         return Err(damaged(what));
     }
-    // The hint may be older than a truncation of the log.
+    // The stored commit index is only a hint. It may point past the end if the log was truncated later.
     known.committed = recovery.committed().clamp(known.committed, known.last().index);
     Ok(recovered)
 }
 
 impl Recovered {
-    /// State of a member without a log.
+    /// Returns the empty state of a member that has applied no entries.
     pub(crate) fn start(known: InitialState, config: &ReplicaConfig) -> Self {
         let mut replicated = AppliedState::new(
             AppliedProposals::default(),
@@ -290,15 +301,18 @@ impl Recovered {
         Self { known, tree: Tree::new(), history, revisions, edits, replicated, snapshot: EntryId::default() }
     }
 
-    /// Makes `member` the only member, for data that is only read.
+    /// Makes `member` the only member, so that the data can be opened for reading without the rest of the
+    /// cluster.
     pub(crate) fn alone(mut self, member: MemberId) -> Self {
         self.known = self.known.alone(member);
         self.replicated.membership = self.known.membership();
-        // Their boot ids would show that this member is an old copy.
+        // Forget the applied proposals. Otherwise their boot ids would make the member conclude that it runs
+        // on an old copy of its disk.
         self.replicated.applied_proposals = AppliedProposals::default();
         self
     }
 
+    /// Loads the state from the snapshot whose last entry is `mark`.
     fn load(
         disk: &Arc<dyn Disk>,
         recovery: &Recovery,
@@ -315,15 +329,19 @@ impl Recovered {
         Ok(Self { known, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
     }
 
-    /// Applies the next entry.
+    /// Applies the next log entry during recovery. `effects` is an empty buffer that is reused between calls.
     fn apply(&mut self, entry: &Entry, effects: &mut Vec<Effect>) -> Result<(), DecodeError> {
         if let Some(command) = self.replicated.admit(entry) {
             let mut command: Command = codec::decode(command)?;
             let signature = command.take_signature(self.replicated.proposer(entry));
             let may_advance = command.advances_index();
-            // A command that was refused before is refused again. That is its result, and no error here.
+            // A command that the tree rejected when it first ran is rejected again. That does not make
+            // recovery fail.
             let result = self.tree.apply(entry.time, command, effects);
-            self.edits.record(effects, *result.as_ref().unwrap_or(&effects.len()), signature);
+
+            // If the command was rejected, all effects belong to keys that expired before it.
+            let first_own_effect = *result.as_ref().unwrap_or(&effects.len());
+            self.edits.record(effects, first_own_effect, signature);
             self.revisions.record(effects, self.tree.revision());
             for effect in effects.drain(..) {
                 self.history.push(effect.change);
@@ -337,9 +355,10 @@ impl Recovered {
     }
 }
 
-/// Reads the snapshot that the log has marked. It may come from another member.
+/// Reads the snapshot that is recorded in the log, whose last entry is `mark`. Another member of the cluster
+/// may have written it.
 ///
-/// Fails if the disk refuses, or if the file is another snapshot or of another cluster.
+/// Fails on a disk error, or if the file contains a different snapshot or belongs to another cluster.
 fn load_marked(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,

@@ -5,41 +5,49 @@ use std::collections::VecDeque;
 use crate::base::model::entry::EntryId;
 use crate::consensus::raft::Envelope;
 
-/// Appends and messages by the number of the append.
+/// Tracks which log appends are durable, and holds back the messages that depend on the others. Appends are
+/// identified by consecutive sequence numbers.
 #[derive(Debug, Default)]
 pub(super) struct PendingSyncs {
-    /// Number of the last append.
+    /// Sequence number of the last log append.
     appended: u64,
-    /// Number of the last append that the current sync covers.
+    /// Sequence number of the last append that the running sync covers. `None` if no sync is running.
     syncing: Option<u64>,
-    /// Number of the last durable append.
+    /// Sequence number of the last append that is known to be on disk.
     durable: u64,
-    /// Messages that wait for an append, ordered by its number.
+    /// Messages that are held back, each with the sequence number of the append that must be durable first.
+    /// Sorted by that number.
     waiting: VecDeque<(u64, Envelope)>,
-    /// Snapshot marks, each with the number of its append.
+    /// Appends that mark a snapshot as complete and still wait for a sync: the sequence number, and the
+    /// snapshot's last entry.
     marks: VecDeque<(u64, EntryId)>,
 }
 
 impl PendingSyncs {
-    pub(super) fn appended(&mut self, sequence: u64, mark: Option<EntryId>) {
+    /// Records a new log append. If it marks a snapshot as complete, `mark` is that snapshot's last entry.
+    pub(super) fn record_append(&mut self, sequence: u64, mark: Option<EntryId>) {
         assert!(sequence == self.appended + 1, "the numbers of log appends have a gap");
         self.appended = sequence;
-        self.marks.extend(mark.map(|mark| (sequence, mark)));
+        if let Some(mark) = mark {
+            self.marks.push_back((sequence, mark));
+        }
     }
 
-    /// Holds `envelope` until append `after` is durable. Returns it if that is so already.
-    pub(super) fn gate(&mut self, after: u64, envelope: Envelope) -> Option<Envelope> {
+    /// Holds `envelope` back until the append with the sequence number `after` is durable. If that append is
+    /// already durable, returns the envelope so that it can be sent now.
+    pub(super) fn hold_until_durable(&mut self, after: u64, envelope: Envelope) -> Option<Envelope> {
         if after <= self.durable {
             return Some(envelope);
         }
-        // A later message rarely waits for an earlier append, so the place is near the end.
+        // Keep the queue sorted. Search from the back, because a new message rarely waits for an older
+        // append.
         let place = self.waiting.iter().rposition(|(other, _)| *other <= after).map_or(0, |place| place + 1);
         self.waiting.insert(place, (after, envelope));
         None
     }
 
-    /// Starts a sync if there is a new append and no other sync. Returns the number of the last append, and
-    /// the messages to send afterwards.
+    /// Records the start of a sync. Returns the sequence number of the last append that it covers, and the
+    /// messages to send after it. Returns `None` if a sync is already running or there is nothing to sync.
     pub(super) fn begin_sync(&mut self) -> Option<(u64, Vec<Envelope>)> {
         if self.syncing.is_some() || self.appended == self.durable {
             return None;
@@ -53,29 +61,33 @@ impl PendingSyncs {
         self.syncing.is_some()
     }
 
-    /// Whether an append is not durable, as far as the results of syncs tell.
+    /// Whether there is an append that no finished sync has covered.
     pub(super) fn has_unsynced(&self) -> bool {
         self.appended > self.durable
     }
 
-    /// Whether the mark of a snapshot is not durable yet.
+    /// Whether a log record that marks a snapshot as complete is still waiting for a sync.
     pub(super) fn has_mark(&self) -> bool {
         !self.marks.is_empty()
     }
 
-    /// Ends the sync of all appends up to `sequence`.
-    pub(super) fn synced(&mut self, sequence: u64) {
+    /// Records that the running sync has finished, and that all appends up to `sequence` are durable.
+    pub(super) fn finish_sync(&mut self, sequence: u64) {
         self.syncing = None;
         self.durable = self.durable.max(sequence);
     }
 
-    /// Returns the next message that need not wait any longer.
-    pub(super) fn release(&mut self) -> Option<Envelope> {
-        self.waiting.front().filter(|(after, _)| *after <= self.durable)?;
+    /// Removes and returns the next held message whose log append has become durable.
+    pub(super) fn take_sendable(&mut self) -> Option<Envelope> {
+        let (after, _) = self.waiting.front()?;
+        if *after > self.durable {
+            return None;
+        }
         self.waiting.pop_front().map(|(_, envelope)| envelope)
     }
 
-    /// Returns the newest snapshot whose mark has become durable.
+    /// Removes the snapshot marks that have become durable, and returns the last entry of the newest such
+    /// snapshot.
     pub(super) fn take_mark(&mut self) -> Option<EntryId> {
         let marked = self.marks.iter().take_while(|(sequence, _)| *sequence <= self.durable).count();
         self.marks.drain(..marked).next_back().map(|(_, mark)| mark)

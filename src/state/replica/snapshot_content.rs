@@ -10,9 +10,11 @@
 //! ```
 //! The length is little-endian and counts the bytes after it. The next byte is the kind of the part.
 //!
-//! A block has the form of a change with an index that no tree reaches, and its key names the format of its value. Each
-//! version drops such changes from the history. So earlier versions read these snapshots, and only lose the blocks that
-//! they do not know. If they must not read a snapshot, its header has a [`SnapshotFormat`] that they refuse.
+//! A *block* carries data that was added to the format later. It is disguised as a change in the history,
+//! with an index that no tree ever reaches, and with a key that names the format of its value. Every version
+//! of Spinney drops such changes from the history, so an older version can read a newer snapshot and loses
+//! only the blocks that it does not know. If older versions must not read a snapshot, its header names a
+//! [`SnapshotFormat`] that they refuse.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -37,18 +39,21 @@ use crate::state::tree::{
     EditLimits, EditLog, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change, v3,
 };
 
+// The first byte of each part of a snapshot says what the part contains.
 const CHANGES: u8 = 1;
 const NODES: u8 = 2;
-const SESSIONS: u8 = 3;
+const APPLIED_PROPOSALS: u8 = 3;
 const REVISIONS: u8 = 4;
 
-/// Index of all blocks, and the key of each kind. A key ends with the number of the format.
+/// A change with this index is not a real change, but a block of other data that is stored among the history.
 const BLOCK_INDEX: Index = Index::new(u64::MAX);
+
+// A block's key says which data it contains, and ends with the version of that data's format.
 const EDITS_KEY: &str = "/_spinney/edits/1";
 const LINEAGE_KEY: &str = "/_spinney/lineage/1";
 const TERMS_KEY: &str = "/_spinney/terms/1";
 
-/// Size at which a part with changes is complete.
+/// Long lists and blocks of data are written to a snapshot in parts of about this many bytes.
 const PART_BYTES: usize = 64 << 10;
 
 /// Index and log time of a tree.
@@ -60,7 +65,7 @@ pub(crate) struct SnapshotMeta {
     pub(crate) time: Timestamp,
 }
 
-/// Content to write. Later changes of the tree do not affect it.
+/// A captured state, ready to be written as a snapshot or backup. Later changes to the tree do not affect it.
 pub(crate) struct SnapshotContent {
     pub(crate) meta: SnapshotMeta,
     pub(crate) root: Node,
@@ -78,10 +83,10 @@ pub(crate) struct SnapshotContent {
 #[derive(Default)]
 pub(crate) struct LoadedSnapshot {
     pub(crate) tree: Tree,
-    /// Oldest change first.
+    /// The recent changes for watchers, oldest first.
     pub(crate) history: Vec<Arc<Change>>,
     pub(crate) revisions: Vec<RevisionEvents>,
-    /// The caller sets its limits.
+    /// The edit log. The caller still has to apply the configured limits to it.
     pub(crate) edits: EditLog,
     pub(crate) terms: TermHistory,
     pub(crate) applied_proposals: AppliedProposals,
@@ -96,7 +101,9 @@ impl SnapshotContent {
         last: EntryId,
         membership: Membership,
     ) -> SnapshotHeader {
-        // A backup needs no protection, because a restore begins a new history in any version.
+        // Versions before 0.4 would lose the stamp that identifies the cluster's history, so a stamped
+        // snapshot uses a format that they refuse. A backup does not need this, because every restore begins
+        // a new history.
         let format = if self.lineage.is_stamped() && kind == SnapshotKind::Snapshot {
             SnapshotFormat::WithStamp
         } else if v3::revision(&self.root) != 0 {
@@ -107,28 +114,32 @@ impl SnapshotContent {
         SnapshotHeader { kind, identity, last, membership, format, meta: codec::encode(&self.meta) }
     }
 
-    /// Writes the content. Stops early if `stop` is set.
+    /// Writes the content to `writer`.
     ///
-    /// Returns the errors of `writer`, and one that says that it was stopped.
+    /// Fails if `writer` fails, or if another thread sets `stop` to cancel the write.
     pub(crate) fn write(&self, writer: &mut dyn Write, stop: &AtomicBool) -> io::Result<()> {
         if self.applied_proposals != AppliedProposals::default() {
-            let mut part = vec![SESSIONS];
+            let mut part = vec![APPLIED_PROPOSALS];
             codec::encode_into(&self.applied_proposals, &mut part);
             write_part(writer, &part)?;
         }
+
         if let Some(edits) = &self.edits {
             write_blocks(writer, EDITS_KEY, &edits.encode())?;
         }
-        // Any other lineage follows from the cluster id in the header.
+        // A lineage without a stamp or ancestors is not stored, because the reader can derive it from the
+        // cluster id in the header.
         if self.lineage.is_stamped() || self.lineage.has_ancestors() {
             write_blocks(writer, LINEAGE_KEY, &codec::encode(&self.lineage))?;
         }
         if !self.terms.is_empty() {
             write_blocks(writer, TERMS_KEY, &codec::encode(&self.terms))?;
         }
+
         write_items(writer, CHANGES, &self.history, |change, part| encode_change(change, part))?;
         let items = self.revisions.iter().flat_map(revision_items);
         write_items(writer, REVISIONS, items, |item, part| codec::encode_into(&item, part))?;
+
         for nodes in NodeImages::new(&self.root, NODES) {
             if stop.load(Ordering::Relaxed) {
                 return Err(io::Error::other("stopped"));
@@ -139,7 +150,8 @@ impl SnapshotContent {
     }
 }
 
-/// Writes `bytes` in as many blocks with this `key` as they fill.
+/// Splits `bytes` into blocks of at most [`PART_BYTES`], and writes each disguised as a change to `key`,
+/// which older versions ignore.
 fn write_blocks(writer: &mut dyn Write, key: &str, bytes: &[u8]) -> io::Result<()> {
     for block in bytes.chunks(PART_BYTES) {
         let file = Node::file(Key::from_canonical(key), BLOCK_INDEX, BLOCK_INDEX, None, block.into());
@@ -159,7 +171,7 @@ fn join_blocks(blocks: &[Arc<Change>], key: &str) -> Option<Vec<u8>> {
     if bytes.is_empty() { None } else { Some(bytes) }
 }
 
-/// Writes `items` in as many parts of this `kind` as they fill.
+/// Encodes `items` and writes them in parts of about [`PART_BYTES`]. Each part starts with the byte `kind`.
 fn write_items<T>(
     writer: &mut dyn Write,
     kind: u8,
@@ -183,7 +195,7 @@ fn write_part(writer: &mut dyn Write, part: &[u8]) -> io::Result<()> {
     writer.write_all(part)
 }
 
-/// Reads the next part. Returns `false` at the end.
+/// Reads the next length-prefixed part of a snapshot into `part`. Returns `false` at the end of the input.
 fn read_part(reader: &mut impl Read, part: &mut Vec<u8>) -> io::Result<bool> {
     let mut length = [0; 4];
     if reader.read(&mut length[..1])? == 0 {
@@ -192,7 +204,7 @@ fn read_part(reader: &mut impl Read, part: &mut Vec<u8>) -> io::Result<bool> {
     reader.read_exact(&mut length[1..])?;
     let length = u64::from(u32::from_le_bytes(length));
     part.clear();
-    // Memory is allocated for bytes that arrive, not for the claimed length.
+    // Let the buffer grow as bytes arrive, so that a corrupt length cannot cause a huge allocation.
     if reader.take(length).read_to_end(part)? as u64 != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -201,15 +213,15 @@ fn read_part(reader: &mut impl Read, part: &mut Vec<u8>) -> io::Result<bool> {
 
 /// Reads a whole snapshot.
 ///
-/// Fails if the file cannot be read or has impossible content. The error names the file.
+/// Fails if the file cannot be read or its content is invalid. The error names the file.
 pub(crate) fn open<R: Read>(
     snapshot: SnapshotReader<R>,
 ) -> Result<(SnapshotHeader, SnapshotMeta, LoadedSnapshot), WalError> {
     open_with(snapshot, |meta, reader| load(reader, Loader::new(), meta))
 }
 
-/// Reads a snapshot to continue it at time `now`. Each TTL has as much time left as in the snapshot. Also returns the
-/// time of the snapshot.
+/// Reads a snapshot and shifts its deadlines, so that each key has as much time left at `now` as it had when
+/// the snapshot was taken. Returns the content and the snapshot's original log time.
 pub(crate) fn open_moved<R: Read>(
     snapshot: SnapshotReader<R>,
     now: Timestamp,
@@ -232,8 +244,8 @@ fn load<R: Read>(
     Ok(LoadedSnapshot { tree, ..loaded })
 }
 
-/// Checks a whole snapshot as [`open`] does, without loading its tree into memory. Also returns the number of its
-/// files.
+/// Validates a whole snapshot as [`open`] does, but without building its tree in memory. The last value
+/// returned is the number of files in the tree.
 pub(crate) fn check<R: Read>(
     snapshot: SnapshotReader<R>,
 ) -> Result<(SnapshotHeader, SnapshotMeta, usize), WalError> {
@@ -244,6 +256,7 @@ pub(crate) fn check<R: Read>(
     })
 }
 
+/// Decodes a snapshot's metadata, and calls `read` for the content. Adds the file's name to any error.
 fn open_with<R: Read, T>(
     mut snapshot: SnapshotReader<R>,
     read: impl FnOnce(SnapshotMeta, &mut SnapshotReader<R>) -> io::Result<T>,
@@ -251,7 +264,7 @@ fn open_with<R: Read, T>(
     let header = snapshot.header().clone();
     let meta = codec::decode(&header.meta).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
     let opened = meta.and_then(|meta: SnapshotMeta| {
-        // No tree can have counted that far, and the index would soon overflow.
+        // Reject an index that no real tree can have reached, because further writes could make it overflow.
         if meta.index.get() > u64::MAX / 2 {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("an index of {}", meta.index)));
         }
@@ -261,14 +274,15 @@ fn open_with<R: Read, T>(
     Ok((header, meta, read))
 }
 
-/// Reads the output of [`SnapshotContent::write`] for a tree at `index`. The nodes go into `loader`, and the result has the
-/// other parts.
+/// Reads the output of [`SnapshotContent::write`] for a tree at `index`. The nodes are passed to `loader`, so
+/// the returned snapshot contains everything except the tree.
 ///
-/// Returns the errors of `reader`, and [`io::ErrorKind::InvalidData`] with an [`ImageError`] if the content
-/// is impossible.
+/// Fails if `reader` fails. Invalid content gives [`io::ErrorKind::InvalidData`] with an [`ImageError`].
 fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result<(LoadedSnapshot, Lineage)> {
     let invalid = |error: ImageError| io::Error::new(io::ErrorKind::InvalidData, error);
-    let (mut loaded, mut part, mut events) = (LoadedSnapshot::default(), Vec::new(), Vec::new());
+    let mut loaded = LoadedSnapshot::default();
+    let mut part = Vec::new();
+    let mut events = Vec::new();
     while read_part(reader, &mut part)? {
         let taken = match part.split_first() {
             Some((&CHANGES, changes)) => {
@@ -278,7 +292,7 @@ fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result
                 decode_revisions(items, &mut events, &mut loaded.revisions).map_err(ImageError::Decode)
             }
             Some((&NODES, nodes)) => loader.chunk(nodes),
-            Some((&SESSIONS, bytes)) => codec::decode(bytes)
+            Some((&APPLIED_PROPOSALS, bytes)) => codec::decode(bytes)
                 .map(|applied_proposals| loaded.applied_proposals = applied_proposals)
                 .map_err(ImageError::Decode),
             _ => Err(ImageError::Unknown),
@@ -286,10 +300,12 @@ fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result
         taken.map_err(invalid)?;
     }
 
+    // The edit log, the terms and the lineage are stored as blocks among the history. Separate them from the
+    // real changes.
     let blocks: Vec<_> = loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX).collect();
     loaded.edits = match join_blocks(&blocks, EDITS_KEY) {
         Some(bytes) => EditLog::decode(&bytes, index).map_err(invalid)?,
-        // The edits begin after the snapshot.
+        // The snapshot contains no edit log, so start an empty one at the snapshot's index.
         None => EditLog::new(EditLimits::default(), index),
     };
     if let Some(bytes) = join_blocks(&blocks, TERMS_KEY) {

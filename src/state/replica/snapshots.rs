@@ -16,41 +16,45 @@ use crate::consensus::raft::{self, Envelope, Message};
 use crate::consensus::wal::{self, Reserve, SnapshotHeader, SnapshotKind, SnapshotReceiver, Wal, WalError};
 use crate::state::watch::History;
 
-/// Approximate minimum size of an entry with a command.
+/// Approximate size in bytes of the smallest log entry that contains a command.
 const ENTRY_BYTES_MIN: u64 = 64;
 
-/// Maximum size of the record that marks a snapshot, with the hard state.
+/// Maximum size of the log record that marks a snapshot as complete, including Raft's term and vote.
 const MARK_BYTES: usize = 256;
 
 /// Pause before a failed snapshot or log segment is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// State of all snapshot work.
+/// Progress of writing, sending and receiving snapshots, and of preparing log segments.
 pub(super) struct Snapshots {
     /// Last entry that the newest snapshot covers.
     last_snapshot: EntryId,
     is_taking_snapshot: bool,
     /// Whether the file of the newest snapshot seems damaged. It is then written again from memory.
     is_damaged: bool,
-    /// Members that were sent all of a snapshot.
+    /// Which members were sent the last chunk of which snapshot. If one of them asks for the start again, the
+    /// file is assumed to be damaged.
     sent: BTreeSet<(MemberId, EntryId)>,
-    is_preparing: bool,
+    /// Whether a background job is creating, recycling or removing a log segment.
+    is_preparing_segment: bool,
     /// Error of the last attempt to write a snapshot.
     error: Option<String>,
-    /// Time before which no new attempt starts, by the monotonic clock.
+    /// Earliest time on the monotonic clock at which the next snapshot may start.
     retry_at: Duration,
-    /// The same for a segment.
+    /// Earliest time on the monotonic clock at which preparing a log segment may be retried.
     retry_segment_at: Duration,
-    /// Current time, by the same clock.
+    /// The latest reading of the monotonic clock.
     now: Duration,
-    /// Last position whose segments were released.
+    /// Log index up to which the log was last told that it may delete entries.
     released: LogIndex,
-    /// Set when the replica is closed: ends a snapshot that is being written.
+    /// Set when the replica closes, to abort a snapshot that is being written in the background.
     is_cancelled: Arc<AtomicBool>,
+    /// The snapshot that is arriving from the leader: its last entry, and the partly written file.
     receiving: Option<(EntryId, SnapshotReceiver)>,
     /// Whether a received snapshot is being checked. Its file must not be changed then.
     is_checking: bool,
-    /// Checked snapshot that the core installs at once or not at all.
+    /// A received snapshot that has passed its check, with its last entry. Unless the Raft core installs it
+    /// in the same step, it is discarded.
     checked: Option<(EntryId, Box<CheckedSnapshot>)>,
 }
 
@@ -61,7 +65,7 @@ impl Snapshots {
             is_taking_snapshot: false,
             is_damaged: false,
             sent: BTreeSet::new(),
-            is_preparing: false,
+            is_preparing_segment: false,
             error: None,
             retry_at: Duration::ZERO,
             retry_segment_at: Duration::ZERO,
@@ -89,10 +93,10 @@ impl Snapshots {
 
     /// Whether no job prepares a segment, or writes or checks a snapshot.
     pub(super) fn is_idle(&self) -> bool {
-        !(self.is_preparing || self.is_taking_snapshot || self.is_checking)
+        !(self.is_preparing_segment || self.is_taking_snapshot || self.is_checking)
     }
 
-    /// Notes a reading of the monotonic clock.
+    /// Stores the current time of the monotonic clock, which decides when failed jobs are retried.
     pub(super) fn set_time(&mut self, now: Duration) {
         self.now = now;
     }
@@ -102,20 +106,24 @@ impl Snapshots {
         self.retry_segment_at = Duration::ZERO;
     }
 
-    /// Notes that the log has failed before a snapshot was marked in it. Returns the error as text.
+    /// Records that the current snapshot has failed, because the log failed before the snapshot was marked in
+    /// it. Returns the error as text.
     pub(super) fn note_failure(&mut self, error: &WalError) -> String {
         self.error.insert(error.to_string()).clone()
     }
 }
 
 impl Replica {
-    /// Returns the newest position that a leader has sent, in the log or as that of a snapshot, and the
-    /// received bytes of that snapshot.
+    /// Returns how much this member has received from leaders. Normally that is its last log index and 0.
+    /// While a newer snapshot is arriving, it is the snapshot's last index and the number of bytes received
+    /// so far.
     #[must_use]
     pub fn received(&self) -> (LogIndex, u64) {
         let last = (self.raft.last().index, 0);
-        let receiving = self.snapshots.receiving.as_ref();
-        receiving.map_or(last, |(snapshot, received)| last.max((snapshot.index, received.offset())))
+        match &self.snapshots.receiving {
+            Some((snapshot, received)) => last.max((snapshot.index, received.offset())),
+            None => last,
+        }
     }
 
     /// Whether a received snapshot is being checked and read.
@@ -136,29 +144,51 @@ impl Replica {
             return;
         }
         self.measure_space_without_ticks();
-        // On a full disk, a new segment could take the space that the snapshot needs. So they take turns.
-        let lacks_space = self.lacks_space();
-        let Snapshots { is_preparing, is_taking_snapshot, .. } = self.snapshots;
-        if !(is_preparing || lacks_space && is_taking_snapshot)
-            && self.snapshots.now >= self.snapshots.retry_segment_at
-            && let Some(job) = self.wal.as_mut().and_then(Wal::spare_wanted)
-        {
-            self.snapshots.is_preparing = true;
-            outputs.push(Output::Run(BackgroundJob(JobKind::Spare(job))));
-        }
-        let applied = self.replicated.applied;
-        let entries = applied.index.get() - self.snapshots.last_snapshot.index.get();
-        // On a disk smaller than the log may grow, what the log has is all that can be given back.
-        let is_due = self.is_snapshot_due()
-            || lacks_space && self.sealed_bytes() > 0
-            || self.snapshots.error.is_some()
-            || entries >= self.config.log_entries && entries >= self.log_growth() / ENTRY_BYTES_MIN;
-        if (is_due && entries > 0 || self.snapshots.is_damaged)
-            && !(self.snapshots.is_taking_snapshot || lacks_space && self.snapshots.is_preparing)
-            && self.snapshots.now >= self.snapshots.retry_at
-        {
+        self.prepare_segment_if_needed(outputs);
+        if self.needs_snapshot() && self.may_start_snapshot() {
             self.write_snapshot(outputs);
         }
+    }
+
+    /// Starts a background job if the log needs a segment to be created, recycled or removed.
+    fn prepare_segment_if_needed(&mut self, outputs: &mut dyn Outputs) {
+        // On a full disk, a new segment could take the space that a snapshot needs, so the two take turns.
+        let waits_for_snapshot = self.lacks_space() && self.snapshots.is_taking_snapshot;
+        let is_paused = self.snapshots.now < self.snapshots.retry_segment_at;
+        if self.snapshots.is_preparing_segment || waits_for_snapshot || is_paused {
+            return;
+        }
+
+        if let Some(job) = self.wal.as_mut().and_then(Wal::spare_wanted) {
+            self.snapshots.is_preparing_segment = true;
+            outputs.push(Output::Run(BackgroundJob(JobKind::Spare(job))));
+        }
+    }
+
+    /// Whether a new snapshot should be written, either to shorten the log or to replace a damaged one.
+    fn needs_snapshot(&self) -> bool {
+        if self.snapshots.is_damaged {
+            return true;
+        }
+        let entries = self.replicated.applied.index.get() - self.snapshots.last_snapshot.index.get();
+        if entries == 0 {
+            return false;
+        }
+
+        // A small disk can fill up before the log reaches its size limit. The only way to free space is
+        // then to replace the full segments with a snapshot.
+        let would_free_space = self.lacks_space() && self.sealed_bytes() > 0;
+        let last_attempt_failed = self.snapshots.error.is_some();
+        let has_many_entries =
+            entries >= self.config.log_entries && entries >= self.log_growth() / ENTRY_BYTES_MIN;
+        self.is_snapshot_due() || would_free_space || last_attempt_failed || has_many_entries
+    }
+
+    /// Whether a snapshot can start now: no conflicting job is running, and any retry pause is over.
+    fn may_start_snapshot(&self) -> bool {
+        let waits_for_segment = self.lacks_space() && self.snapshots.is_preparing_segment;
+        let is_paused = self.snapshots.now < self.snapshots.retry_at;
+        !self.snapshots.is_taking_snapshot && !waits_for_segment && !is_paused
     }
 
     fn write_snapshot(&mut self, outputs: &mut dyn Outputs) {
@@ -166,14 +196,17 @@ impl Replica {
         let header = self.header(SnapshotKind::Snapshot, &content);
         let Some(wal) = &mut self.wal else { return };
         self.snapshots.is_taking_snapshot = true;
-        // If the end of the log were lost, there would be a gap between the log and the snapshot.
-        let syncer = self.config.defers_syncs.then(|| wal.syncer());
-        let (disk, is_cancelled) = (Arc::clone(wal.disk()), Arc::clone(&self.snapshots.is_cancelled));
+
+        // If syncs are deferred, sync the log before the snapshot is written. Otherwise a crash could lose
+        // the end of the log, and leave a gap between the log and the snapshot.
+        let syncer = if self.config.defers_syncs { Some(wal.syncer()) } else { None };
+        let disk = Arc::clone(wal.disk());
+        let is_cancelled = Arc::clone(&self.snapshots.is_cancelled);
         let job = SnapshotJob { disk, syncer, header, content, is_cancelled };
         outputs.push(Output::Run(BackgroundJob(JobKind::WriteSnapshot(Box::new(job)))));
     }
 
-    /// Ends a snapshot that is being written, because the replica is about to be closed.
+    /// Aborts a snapshot that is being written, because the replica is about to be closed.
     pub(crate) fn cancel_snapshot(&self) {
         self.snapshots.is_cancelled.store(true, Ordering::Relaxed);
     }
@@ -189,56 +222,28 @@ impl Replica {
         content.header(kind, self.identity, self.replicated.applied, self.replicated.membership.clone())
     }
 
-    /// Handles the result of a background job.
-    pub(super) fn done(&mut self, ended: JobOutcome, outputs: &mut dyn Outputs) -> Option<raft::Input> {
-        let retry_at = self.snapshots.now + RETRY_PAUSE;
-        match ended {
+    /// Handles the result of a background job. Returns an input for the Raft core if the core needs to know
+    /// the result.
+    pub(super) fn handle_job_outcome(
+        &mut self,
+        outcome: JobOutcome,
+        outputs: &mut dyn Outputs,
+    ) -> Option<raft::Input> {
+        match outcome {
             JobOutcome::Spare(result) => {
-                self.snapshots.is_preparing = false;
-                // The log remembers the error.
+                self.snapshots.is_preparing_segment = false;
+                // The log stores the error itself, so only the retry has to be scheduled here.
                 if result.is_err() {
-                    self.snapshots.retry_segment_at = retry_at;
+                    self.snapshots.retry_segment_at = self.snapshots.now + RETRY_PAUSE;
                 }
                 None
             }
-            JobOutcome::SnapshotWritten(result) => {
-                let result =
-                    result.and_then(|last_snapshot| self.check_space_for_mark().map(|()| last_snapshot));
-                self.snapshots.is_taking_snapshot = false;
-                self.snapshots.error = result.as_ref().err().map(ToString::to_string);
-                if self.lacks_space() && !self.config.is_standalone {
-                    // Each delete may call for another one.
-                    self.snapshots.retry_at = retry_at;
-                }
-                if result.is_ok() {
-                    self.snapshots.is_damaged = false;
-                    self.snapshots.sent.clear();
-                }
-                match result {
-                    // A newer snapshot may have come from a leader meanwhile.
-                    Ok(last_snapshot) if last_snapshot.index > self.snapshots.last_snapshot.index => {
-                        self.snapshots.last_snapshot = last_snapshot;
-                        Some(raft::Input::SnapshotWritten(last_snapshot))
-                    }
-                    Ok(_) => {
-                        outputs.push(Output::SnapshotWritten(Ok(())));
-                        None
-                    }
-                    Err(error) => {
-                        self.snapshots.retry_at = retry_at;
-                        outputs.push(Output::SnapshotWritten(Err(error.to_string())));
-                        // The sync of the log before the snapshot may have failed.
-                        let is_log_failure = self.config.defers_syncs
-                            && self.wal.as_ref().is_some_and(Wal::is_poisoned)
-                            && !matches!(error, WalError::Poisoned);
-                        if is_log_failure { self.fail(error, outputs) } else { None }
-                    }
-                }
-            }
+            JobOutcome::SnapshotWritten(result) => self.handle_snapshot_written(result, outputs),
             JobOutcome::Done => None,
             JobOutcome::Checked(snapshot, Ok(checked)) => {
                 self.snapshots.is_checking = false;
-                let (membership, time) = (checked.header.membership.clone(), checked.meta.time);
+                let membership = checked.header.membership.clone();
+                let time = checked.meta.time;
                 let applied_sequence =
                     checked.loaded.applied_proposals.applied(self.identity.member, self.raft.boot());
                 self.snapshots.checked = Some((snapshot, checked));
@@ -251,73 +256,129 @@ impl Replica {
         }
     }
 
-    /// Checks that a snapshot can be marked in the log.
+    /// Handles the end of the job that writes a snapshot. Returns an input for the Raft core if there is a
+    /// new snapshot to mark in the log, or if the log has failed.
+    fn handle_snapshot_written(
+        &mut self,
+        result: Result<EntryId, WalError>,
+        outputs: &mut dyn Outputs,
+    ) -> Option<raft::Input> {
+        let result = result.and_then(|last_snapshot| self.check_space_for_mark().map(|()| last_snapshot));
+        self.snapshots.is_taking_snapshot = false;
+        self.snapshots.error = result.as_ref().err().map(ToString::to_string);
+
+        // On a full disk, pause even after a success. Otherwise every delete could trigger another snapshot.
+        if result.is_err() || (self.lacks_space() && !self.config.is_standalone) {
+            self.snapshots.retry_at = self.snapshots.now + RETRY_PAUSE;
+        }
+
+        match result {
+            Ok(last_snapshot) => {
+                self.snapshots.is_damaged = false;
+                self.snapshots.sent.clear();
+
+                // A newer snapshot may have arrived from a leader while this one was being written.
+                if last_snapshot.index <= self.snapshots.last_snapshot.index {
+                    outputs.push(Output::SnapshotWritten(Ok(())));
+                    return None;
+                }
+                self.snapshots.last_snapshot = last_snapshot;
+                Some(raft::Input::SnapshotWritten(last_snapshot))
+            }
+            Err(error) => {
+                outputs.push(Output::SnapshotWritten(Err(error.to_string())));
+
+                // With deferred syncs, the job syncs the log first. If that sync caused the error, the
+                // log itself has failed.
+                let is_log_failure = self.config.defers_syncs
+                    && self.wal.as_ref().is_some_and(Wal::is_poisoned)
+                    && !matches!(error, WalError::Poisoned);
+                if is_log_failure { self.fail(error, outputs) } else { None }
+            }
+        }
+    }
+
+    /// Checks that the log has space for the record that marks a snapshot as complete.
     fn check_space_for_mark(&mut self) -> Result<(), WalError> {
         let Some(wal) = &mut self.wal else { return Ok(()) };
         wal.try_ensure_space(MARK_BYTES, Reserve::Freeing).map(drop)
     }
 
-    /// Drops a received snapshot that the core did not install, because its log was ahead. This happens on a
-    /// background thread, because a large tree takes long to drop. The file is removed when the next snapshot
-    /// is marked.
+    /// Drops a received snapshot that the Raft core did not install, because the local log was already ahead
+    /// of it.
+    ///
+    /// The memory is freed on a background thread, because that is slow for a large tree. The file stays
+    /// until the next snapshot is complete.
     pub(super) fn discard_unused_snapshot(&mut self, outputs: &mut dyn Outputs) {
-        outputs.extend(
-            self.snapshots
-                .checked
-                .take()
-                .map(|(_, checked)| Output::Run(BackgroundJob(JobKind::Drop(checked)))),
-        );
+        if let Some((_, checked)) = self.snapshots.checked.take() {
+            outputs.push(Output::Run(BackgroundJob(JobKind::Drop(checked))));
+        }
     }
 
-    /// Removes older snapshots, because the mark of `last_snapshot` is durable. Those that are being sent stay.
-    pub(super) fn marked(&mut self, last_snapshot: EntryId, outputs: &mut dyn Outputs) {
+    /// Called when the log has durably recorded `last_snapshot`. Reports the success, and removes all older
+    /// snapshots that are not being sent to a peer.
+    pub(super) fn handle_durable_mark(&mut self, last_snapshot: EntryId, outputs: &mut dyn Outputs) {
         outputs.push(Output::SnapshotWritten(Ok(())));
         let kept = self.raft.snapshots_under_way().map(|snapshot| snapshot.index).collect();
-        let (disk, before) = (Arc::clone(self.disk()), last_snapshot.index);
+        let disk = Arc::clone(self.disk());
+        let before = last_snapshot.index;
         outputs.push(Output::Run(BackgroundJob(JobKind::RemoveOld { disk, before, kept })));
     }
 
-    /// Drops the start of the log that the core does not need. Returns the last dropped position.
-    pub(super) fn release(&mut self) -> Option<LogIndex> {
+    /// Drops old log segments that a snapshot covers and that are no longer kept for a follower. Returns the
+    /// index of the last dropped entry, or `None` if nothing was dropped.
+    pub(super) fn release_old_entries(&mut self) -> Option<LogIndex> {
         if self.sealed_bytes() == 0 {
             return None;
         }
-        // Members that are behind may keep the log up to twice its limit. After that they need a snapshot.
+
+        // Keep entries for lagging followers until the log reaches twice its normal size. After that, such
+        // followers have to catch up from a snapshot.
         let is_full = self.is_log_beyond(2);
         let needed = self.raft.releasable(is_full);
-        // The entries after a snapshot in transfer stay for its receiver, but only up to a limit.
+
+        // A follower that is receiving a snapshot will need the entries after it, so these are kept longer,
+        // but not without limit.
         let last_snapshot = self.snapshots.last_snapshot.index;
         let upto = if self.is_log_too_long_to_keep() { last_snapshot } else { needed.min(last_snapshot) };
         let wal = self.wal.as_mut()?;
         let before = wal.first_index();
-        // Each call waits for a sync of what the log has by then.
+
+        // `Wal::release` takes effect only when everything appended before the call is synced. Repeating the
+        // call for the same index would postpone it again and again.
         if upto != self.snapshots.released {
             self.snapshots.released = upto;
             wal.release(upto);
         }
         wal.release_segments();
+
         let first = wal.first_index();
-        if first > before {
-            // The released segments can be recycled.
-            self.snapshots.retry_segment();
+        if first <= before {
+            return None;
         }
-        (first > before).then(|| first.previous())
+        // The released segments can be recycled, so preparing a segment may succeed now.
+        self.snapshots.retry_segment();
+        Some(first.previous())
     }
 
-    /// Sends a part of a snapshot. The receiver checks the whole file. If the file cannot be read, or its
-    /// receiver starts again, it counts as damaged.
+    /// Sends up to `bytes` bytes of a snapshot file to `member`, starting at `offset`. On failure, returns
+    /// the input that tells the Raft core.
+    ///
+    /// The receiver verifies the file once it is complete. If it then asks for the start again, or if the
+    /// file cannot be read, the file is assumed to be damaged.
     pub(super) fn send_chunk(
         &mut self,
         member: MemberId,
         term: Term,
         snapshot: EntryId,
-        (offset, bytes): (u64, u64),
+        offset: u64,
+        bytes: u64,
         outputs: &mut dyn Outputs,
     ) -> Option<raft::Input> {
         let was_refused = offset == 0 && self.snapshots.sent.contains(&(member, snapshot));
         let part = wal::read_snapshot_part(self.disk(), snapshot.index, offset, bytes);
-        match part.ok().filter(|_| !was_refused) {
-            Some((part, is_last)) => {
+        match part {
+            Ok((part, is_last)) if !was_refused => {
                 if is_last {
                     self.snapshots.sent.insert((member, snapshot));
                 }
@@ -330,14 +391,15 @@ impl Replica {
                 }));
                 None
             }
-            None => {
+            _ => {
                 self.snapshots.is_damaged |= snapshot == self.snapshots.last_snapshot;
                 Some(raft::Input::ChunkFailed { member })
             }
         }
     }
 
-    /// Writes a received part of a snapshot.
+    /// Writes a received chunk of a snapshot to disk, and starts to verify the file after the last chunk. The
+    /// returned input tells the Raft core which offset is needed next. Offset 0 restarts the transfer.
     pub(super) fn store_chunk(
         &mut self,
         snapshot: EntryId,
@@ -356,17 +418,20 @@ impl Replica {
                 Ok(received) => received,
                 Err(_) => return Some(raft::Input::ChunkStored { snapshot, offset: 0 }),
             },
-            // The transfer of this part was given up, so it starts again.
+            // This chunk does not continue the current transfer, so ask the leader to start again.
             _ => return Some(raft::Input::ChunkStored { snapshot, offset: 0 }),
         };
+
         if received.write(bytes).is_err() {
-            // For example, the disk is full. The leader offers the snapshot again.
+            // The write can fail if the disk is full, for example. The leader will offer the snapshot again.
             return Some(raft::Input::ChunkStored { snapshot, offset: 0 });
         }
+
         let offset = received.offset();
         if is_last {
             self.snapshots.is_checking = true;
-            let (disk, cluster) = (Arc::clone(self.disk()), self.identity.cluster);
+            let disk = Arc::clone(self.disk());
+            let cluster = self.identity.cluster;
             outputs.push(Output::Run(BackgroundJob(JobKind::Check { disk, received, snapshot, cluster })));
         } else {
             self.snapshots.receiving = Some((snapshot, received));
@@ -374,22 +439,26 @@ impl Replica {
         Some(raft::Input::ChunkStored { snapshot, offset })
     }
 
-    /// Replaces the state by the checked snapshot.
+    /// Replaces the tree and all other applied state with the snapshot that was just received and verified.
     pub(super) fn install(&mut self, snapshot: EntryId, outputs: &mut dyn Outputs) {
         let checked = self.snapshots.checked.take().filter(|(of, _)| *of == snapshot);
         let (_, checked) = checked.expect("the core installs only a snapshot that is stored");
-        (self.snapshots.last_snapshot, self.snapshots.error) = (snapshot, None);
+        self.snapshots.last_snapshot = snapshot;
+        self.snapshots.error = None;
         let CheckedSnapshot { header, meta, mut loaded } = *checked;
+
         let applied = self.replicated.applied;
         if applied != EntryId::default()
             && !loaded.terms.is_empty()
             && loaded.terms.term_start_at(applied.index).is_none()
         {
-            // The cluster has forgotten the term that this member was in, so nothing proves that the changes in the
-            // snapshot continue what the watchers have seen. Without those changes, the watchers get a `Resync`.
+            // The snapshot's list of terms does not reach back to this member's last applied entry, so
+            // nothing proves that its changes continue what the watchers have seen. Drop the changes, so that
+            // the watchers receive a `Resync` instead.
             loaded.history.clear();
             loaded.revisions.clear();
         }
+
         let history = History::restore(self.config.history, meta.index, loaded.history);
         let revisions = RevisionLog::restore(self.config.history, loaded.tree.revision(), loaded.revisions);
         let replicated =
@@ -397,6 +466,9 @@ impl Replica {
         let edits = loaded.edits.with_limits(self.config.edits);
         self.replicated.replace(&self.state, replicated, loaded.tree, history, edits);
         self.state.revisions().replace(revisions);
+
+        // The snapshot may cover proposals whose callers are still waiting, but it does not contain their
+        // results.
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
             outputs.push(Output::Answer { token, answer: Answer::Unknown });
         }

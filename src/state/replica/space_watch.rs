@@ -1,5 +1,7 @@
-//! Whether the logs of the members have space for data: measured here, reported to each other, and told to
-//! callers as the reason of a refusal.
+//! Tracks which members have space in their logs.
+//!
+//! Each member measures its own log on every tick, and attaches the result to its messages. A leader uses
+//! these reports to hand over to a member with space, or to tell callers why their writes are refused.
 
 use super::log_space::Availability;
 use super::wire::SpaceReport;
@@ -11,107 +13,127 @@ use crate::consensus::wal::Reserve;
 /// Size of a record with a small value. A log without space for it counts as full.
 const DATA_BYTES: usize = 1 << 10;
 
-/// Size of the records of a new term: its vote, and its first entry, which may be the membership.
+/// Log space in bytes that starting a Raft term requires: for the vote, and for the first entry, which may
+/// contain the membership.
 const NEW_TERM_BYTES: usize = 512;
 
-/// Number of election timeouts for which writes wait for space, such as until a snapshot is written. After that
-/// they are refused at once.
+/// Writes wait for log space, for example while a snapshot is written, for at most this many election
+/// timeouts. If the shortage lasts longer, writes are refused immediately.
 const TIMEOUTS_TO_WAIT: u32 = 10;
 
-/// Number of ticks for which a full log must have space before it no longer counts as full. Disks that fill up
-/// again and again must not move the leadership each time.
+/// A log that was full is still reported as full until it has had space for this many ticks. Otherwise a disk
+/// that keeps filling up would move the leadership each time.
 const SPACE_TICKS: u32 = 100;
 
-/// Interval between two checks that the log was not removed from its directory, in ticks. Without writes, no
-/// sync would find that.
+/// Number of ticks between checks that the log's files still exist. A sync would notice that they were
+/// deleted, but an idle member does not sync.
 const PRESENCE_TICKS: u32 = 100;
 
-/// Space for data in the log of this member, as of the last tick.
+/// The latest measurements of whether this member's log has space for new writes.
 #[derive(Debug, Default)]
 pub(super) struct SpaceWatch {
-    /// Number of ticks since the log was last looked for in its directory.
-    unchecked: u32,
-    /// Size of the largest proposal that had no space, since the log last had space.
+    /// Number of ticks since the last check that the log's files still exist.
+    unchecked_ticks: u32,
+    /// Size of the largest proposal that did not fit into the log. Reset to 0 once the log has space for it.
     refused_bytes: usize,
     /// Number of ticks for which writes have waited for space.
-    blocked: u32,
+    blocked_ticks: u32,
     /// Number of ticks for which the log has had space.
-    free: u32,
-    /// Reason why the log has no space.
+    free_ticks: u32,
+    /// The reason why the log is full, or `None` if it is not.
     why_full: Option<String>,
-    /// Report to the other members.
+    /// The report that this member attaches to its messages to peers.
     report: SpaceReport,
 }
 
 impl Replica {
-    /// Checks whether the log has space for data, and reports it to the core and to the other members.
+    /// Checks whether the log has space for new writes, tells the Raft core, and updates the report for
+    /// peers. Called on every tick.
     pub(super) fn watch_space(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         if self.failure.is_some() || self.raft.is_stopped() {
             return;
         }
-        self.space_watch.unchecked += 1;
-        if self.space_watch.unchecked >= PRESENCE_TICKS
+
+        // From time to time, check that nobody has deleted the log's files.
+        self.space_watch.unchecked_ticks += 1;
+        if self.space_watch.unchecked_ticks >= PRESENCE_TICKS
             && let Some(wal) = &self.wal
         {
-            self.space_watch.unchecked = 0;
+            self.space_watch.unchecked_ticks = 0;
             if let Err(removed) = wal.check_present()
                 && let Some(input) = self.fail(removed, outputs)
             {
                 return self.step_raft(now, input, outputs);
             }
         }
+
+        // Report a full log at once, but withdraw that report only after the log has had space for a while.
         self.measure_space();
         let watch = &mut self.space_watch;
-        if watch.why_full.is_some() || watch.free >= SPACE_TICKS {
+        if watch.why_full.is_some() || watch.free_ticks >= SPACE_TICKS {
             watch.report.full.clone_from(&watch.why_full);
         }
-        watch.report.is_waiting = watch.blocked > 0;
-        // Short waits are no reason to transfer leadership.
+        watch.report.is_waiting = watch.blocked_ticks > 0;
+
+        // If writes are only waiting briefly, tell Raft that there is enough space, so that it does not
+        // transfer leadership.
         let space = if watch.report.full.is_some() { LogSpace::Full } else { LogSpace::Enough };
         self.note_space(now, self.identity.member, space, outputs);
         self.space_watch.report.refusal = self.why_refused();
         self.drop_outdated_reports(now, outputs);
     }
 
-    /// Notes that a proposal of `bytes` bytes had no space.
+    /// Records that a proposal of `bytes` bytes did not fit, so that the log counts as full until it has that
+    /// much space.
     pub(super) fn note_refusal(&mut self, bytes: usize) {
         self.space_watch.refused_bytes = self.space_watch.refused_bytes.max(bytes);
         if self.config.is_standalone {
-            // Nothing but the next write would try again.
+            // A standalone store has no ticks that would retry after a pause, so allow a new segment to be
+            // prepared at once.
             self.snapshots.retry_segment();
         }
     }
 
-    /// Reports to the other members that this leader refuses data because its log is full. The first reason
-    /// since the last tick remains.
+    /// Adds to the report for peers that this leader refuses writes because its log is full. If the report
+    /// already gives a reason, that reason is kept.
     pub(super) fn report_refusal(&mut self, why: &str) {
         let why = format!("the log of member {} is full: {why}", self.name_of(self.identity.member));
         self.space_watch.report.refusal.get_or_insert(why);
     }
 
-    /// Checks whether the log has space for the largest proposal that had none.
+    /// Checks whether the log has space for the largest refused proposal, or at least for a small write, and
+    /// stores the result in `space_watch`.
     fn measure_space(&mut self) {
         let bytes = self.space_watch.refused_bytes.clamp(DATA_BYTES, self.record_bytes_max());
         let space = self.space(bytes, Reserve::Ordinary);
-        let (election, log_bytes) = (self.config.raft.election_ticks_max, self.log_bytes());
+        let election_ticks = self.config.raft.election_ticks_max;
+        let log_bytes = self.log_bytes();
         let watch = &mut self.space_watch;
         match space {
             Availability::Ready => {
-                watch.free = watch.free.saturating_add(1);
-                (watch.blocked, watch.refused_bytes, watch.why_full) = (0, 0, None);
+                watch.free_ticks = watch.free_ticks.saturating_add(1);
+                watch.blocked_ticks = 0;
+                watch.refused_bytes = 0;
+                watch.why_full = None;
             }
             Availability::NotYet => {
-                watch.blocked = watch.blocked.saturating_add(1);
-                if watch.blocked > election {
+                watch.blocked_ticks = watch.blocked_ticks.saturating_add(1);
+                if watch.blocked_ticks > election_ticks {
                     let why = format!("the log has {log_bytes} bytes and waits for the disk to free space");
-                    (watch.free, watch.why_full) = (0, Some(why));
+                    watch.free_ticks = 0;
+                    watch.why_full = Some(why);
                 }
             }
-            Availability::None(why) => (watch.blocked, watch.free, watch.why_full) = (0, 0, Some(why)),
+            Availability::Full(why) => {
+                watch.blocked_ticks = 0;
+                watch.free_ticks = 0;
+                watch.why_full = Some(why);
+            }
         }
     }
 
-    /// Measures the space again after a refusal, in a store without a cluster, which has no ticks.
+    /// If a standalone store has refused a write, checks whether its log has space again. A member of a
+    /// cluster does this on every tick, but a standalone store has no ticks.
     pub(super) fn measure_space_without_ticks(&mut self) {
         let SpaceWatch { refused_bytes, why_full, .. } = &self.space_watch;
         if self.config.is_standalone && (*refused_bytes > 0 || why_full.is_some()) {
@@ -119,24 +141,25 @@ impl Replica {
         }
     }
 
-    /// Checks that there is space for a new term, before a store without a cluster starts to write.
+    /// Checks that the log has space to start a Raft term, which a standalone store must do before its first
+    /// write. The error explains why there is no space.
     pub(crate) fn check_space_for_term(&mut self) -> Result<(), String> {
         match self.space(NEW_TERM_BYTES, Reserve::Freeing) {
             Availability::Ready | Availability::NotYet => Ok(()),
-            Availability::None(why) => {
+            Availability::Full(why) => {
                 self.note_refusal(NEW_TERM_BYTES);
                 Err(why)
             }
         }
     }
 
-    /// Whether this store without a cluster has not begun its term, because its disk had no space. A step of
-    /// the core would write the new boot id.
+    /// Whether this is a standalone store that could not yet elect itself leader because its disk is full.
+    /// The Raft core must not be stepped then, because it would try to write the new boot id to the log.
     pub(super) fn is_waiting_for_term(&self) -> bool {
         self.config.is_standalone && self.raft.role() != Role::Leader
     }
 
-    /// Whether the log of this member had no space for data at the last tick.
+    /// Whether this member's log was too full for new writes when it was last measured.
     pub(super) fn lacks_space(&self) -> bool {
         self.space_watch.why_full.is_some()
     }
@@ -144,22 +167,22 @@ impl Replica {
     /// Whether writes have waited for space for so long that they are refused now.
     pub(super) fn has_waited_for_long(&self) -> bool {
         let election = self.config.raft.election_ticks_max;
-        self.space_watch.blocked > election.saturating_mul(TIMEOUTS_TO_WAIT)
+        self.space_watch.blocked_ticks > election.saturating_mul(TIMEOUTS_TO_WAIT)
     }
 
-    /// Reason why the log of this member has no space for data, if it had none when it was last measured.
+    /// Returns why this member's log is full, or `None` if it had space when it was last measured.
     pub(crate) fn why_log_full(&self) -> Option<&str> {
         self.space_watch.why_full.as_deref()
     }
 
-    /// Report about space that this member sends to the others.
+    /// Returns the report on this member's log space, which the owner attaches to messages to peers.
     #[must_use]
     pub fn space_report(&self) -> &SpaceReport {
         &self.space_watch.report
     }
 
-    /// Whether a report differs from the last one of the same member. Only then the replica needs it, as
-    /// [`Input::Space`](super::Input::Space).
+    /// Whether `report` differs from the last report of `member`. If it does not, there is no need to pass it
+    /// to the replica as [`Input::Space`](super::Input::Space).
     #[must_use]
     pub fn is_new_report(&self, member: MemberId, report: &SpaceReport) -> bool {
         match self.reports.get(&member) {
@@ -188,8 +211,8 @@ impl Replica {
         self.note_space(now, member, space, outputs);
     }
 
-    /// Drops the reports of other followers. Only a leader gets messages from all members, so these reports
-    /// are of a time when this member led.
+    /// On a follower, forgets the space reports of all members except the leader. Followers do not hear from
+    /// each other, so these reports would never be updated.
     fn drop_outdated_reports(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         let leader = self.raft.leader();
         if leader == Some(self.identity.member) {
@@ -207,20 +230,22 @@ impl Replica {
         }
     }
 
-    /// Reason why the log of another member has no space, if it has reported one.
+    /// Returns why the log of the peer `member` is full, or `None` if that peer does not report a full log.
     #[must_use]
     pub fn why_full(&self, member: MemberId) -> Option<&str> {
         self.reports.get(&member)?.full.as_deref()
     }
 
-    /// Reason why the leader refuses data now. `None` if it accepts data, or if no leader is known.
+    /// Returns why the leader currently refuses writes for lack of space. Returns `None` if it does not
+    /// refuse them, or if no leader is known.
     #[must_use]
     pub fn why_refused(&self) -> Option<String> {
-        let (me, leader) = (self.identity.member, self.raft.leader()?);
+        let me = self.identity.member;
+        let leader = self.raft.leader()?;
         if leader != me {
             return self.reports.get(&leader)?.refusal.clone();
         }
-        let is_waiting = self.space_watch.blocked > 0 && !self.has_waited_for_long();
+        let is_waiting = self.space_watch.blocked_ticks > 0 && !self.has_waited_for_long();
         match &self.space_watch.why_full {
             Some(_) if is_waiting || self.raft.can_hand_over() => None,
             Some(why) => Some(format!("the log of member {} is full: {why}", self.name_of(me))),
@@ -228,21 +253,25 @@ impl Replica {
         }
     }
 
-    /// Reason why data that is written through this member is refused: that of the leader, or that this
-    /// member cannot follow the leader.
+    /// Returns why writes through this member are refused for lack of space: either the leader refuses them,
+    /// or this member cannot store the leader's entries. Returns `None` if neither is the case.
     #[must_use]
     pub fn why_read_only(&self) -> Option<String> {
-        let own = || self.space_watch.why_full.clone().filter(|_| self.missing_bytes > 0);
-        self.why_refused().or_else(own)
+        if let Some(why) = self.why_refused() {
+            return Some(why);
+        }
+        if self.missing_bytes > 0 { self.space_watch.why_full.clone() } else { None }
     }
 
-    /// Reason why a write may have waited in vain.
+    /// Describes a lack of log space, on the leader or on this member, that may explain why a write has timed
+    /// out. Returns `None` if there is no such lack.
     #[must_use]
     pub fn why_blocked(&self) -> Option<String> {
         self.why_refused().or_else(|| self.space_watch.why_full.clone())
     }
 
-    /// Reason why data would not be committed although this leader has space: too few other members have.
+    /// If so many followers have full logs that this leader cannot commit writes, returns a message that
+    /// names them.
     pub(super) fn why_no_quorum(&self) -> Option<String> {
         if !self.raft.lacks_space_quorum() {
             return None;

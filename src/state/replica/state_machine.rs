@@ -24,20 +24,20 @@ use crate::state::tree::{EditLog, Tree};
 use crate::state::watch::Past;
 use crate::state::watch::{CatchUp, History, Hub, Recorded, SlowWatchers, Watch, WatchRequest, WatchStats};
 
-/// Tree and watchers, shared with other threads.
+/// The part of a replica that other threads use: the tree, the edit log, the watchers and the v3 history.
 ///
-/// The locks of the tree, the edits, the hub and the revisions are never held together.
+/// Each of the four has its own lock, and no two of these locks are ever held together.
 pub struct StateMachine {
     pub(super) tree: TreeLock,
     pub(super) hub: Arc<Hub>,
     revisions: Arc<Revisions>,
     edits: Mutex<EditLog>,
-    /// Size of the tree after the last batch of commands. Each write checks it, and the lock of the tree would
-    /// make that wait for the commands that run.
+    /// Size of the tree in bytes after the last batch of commands. Every write checks the size, and reading
+    /// it from the tree would mean waiting for the lock while commands run.
     tree_bytes: AtomicUsize,
     /// Number of nodes that have expired.
     pub(super) expired: AtomicU64,
-    /// Slow watchers, once [`StateMachine::serve_watchers`] serves them.
+    /// The watchers that have fallen behind. `None` until [`StateMachine::serve_watchers`] is first called.
     slow_watchers: Mutex<Option<SlowWatchers>>,
 }
 
@@ -63,12 +63,13 @@ impl StateMachine {
         self.tree.read()
     }
 
-    /// History of etcd's v3 API, with its cursors.
+    /// Returns the recent revisions, from which watches of etcd's v3 API read their events.
     pub fn revisions(&self) -> &Arc<Revisions> {
         &self.revisions
     }
 
-    /// Locks the edit log. Writes wait meanwhile.
+    /// Locks the edit log, which records who changed which key. Writes to the store wait while the guard is
+    /// held.
     pub fn edits(&self) -> MutexGuard<'_, EditLog> {
         self.edits.lock()
     }
@@ -84,31 +85,33 @@ impl StateMachine {
 
     /// Watches `key` from `since` on, with a queue of `capacity` events.
     ///
-    /// A watcher that falls behind needs [`StateMachine::serve_watchers`] or a catch-up thread.
+    /// If the queue fills up, further events arrive only if the owner calls [`StateMachine::serve_watchers`]
+    /// or runs a catch-up thread.
     pub fn watch(&self, key: Key, recursive: bool, since: Option<Index>, capacity: usize) -> Watch {
         let request = WatchRequest { recursive, since, capacity, ..WatchRequest::new(key) };
         let (watch, _) = self.hub.watch(request);
         watch
     }
 
-    /// Starts a watch. Also returns whether the watch needs [`StateMachine::run_catch_up`], in case that is
-    /// not running.
+    /// Starts a watch. The second value says whether the caller has to start a thread that runs
+    /// [`StateMachine::run_catch_up`].
     pub(crate) fn begin_watch(&self, request: WatchRequest) -> (Watch, CatchUp) {
         self.hub.watch(request)
     }
 
-    /// Serves slow watchers on the calling thread until the state is closed.
+    /// Sends missed events to watchers that have fallen behind. Blocks the calling thread until the state
+    /// machine is closed.
     pub(crate) fn run_catch_up(&self) {
         self.hub.run_catch_up(&|key| self.content(key));
     }
 
-    /// Notes that no thread could be started for [`StateMachine::run_catch_up`], so that it is requested
-    /// again.
+    /// Records that the thread for [`StateMachine::run_catch_up`] could not be started, so that a later call
+    /// asks for it again.
     pub(crate) fn catch_up_not_started(&self) {
         self.hub.catch_up_not_started();
     }
 
-    /// Ends all watches after their last event.
+    /// Ends all watches. Subscribers still receive the events that are already in their channels.
     pub(crate) fn close(&self) {
         self.hub.close();
         self.revisions.close();
@@ -142,7 +145,8 @@ impl StateMachine {
         self.hub.newest_until(index)
     }
 
-    /// Serves slow watchers once. For owners without a catch-up thread.
+    /// Sends one round of missed events to watchers that have fallen behind, without waiting for them. An
+    /// owner that runs no catch-up thread calls this instead.
     pub fn serve_watchers(&self) {
         let mut slow_watchers = self.slow_watchers.lock();
         if slow_watchers.is_none() {
@@ -153,26 +157,35 @@ impl StateMachine {
         }
     }
 
-    /// Whether a key has expired at `now`, in log time. Also moves timers of distant deadlines to finer
-    /// wheels.
+    /// Whether any key is due to expire at the log time `now`. This removes no keys, but may lock the tree
+    /// for writing to update its timers.
     pub fn is_anything_due(&self, now: Timestamp) -> bool {
         if self.tree().next_wake().is_none_or(|wake| wake > now) {
             return false;
         }
+
+        // For a distant deadline, the timer wheel only gives an early estimate. Make it exact, and check
+        // again.
         while self.tree.write_again().refine_timers(now, STEPS_PER_LOCK) {}
         self.tree().next_wake().is_some_and(|wake| wake <= now)
     }
 
-    /// Captures the current state, to write it. The caller makes sure that no change is half published. The
-    /// log time is at least `time`.
+    /// Captures the current state for a snapshot or backup. Its log time is the later of `time` and the
+    /// tree's time.
+    ///
+    /// The tree and the histories are read one after the other, so the caller must ensure that no command is
+    /// being applied.
     pub(crate) fn capture(&self, applied_proposals: AppliedProposals, time: Timestamp) -> SnapshotContent {
         let tree = self.tree();
         let meta = SnapshotMeta { index: tree.index(), time: tree.time().max(time) };
-        let (root, files) = (tree.root().clone(), tree.file_count());
+        let root = tree.root().clone();
+        let files = tree.file_count();
         let lineage = tree.lineage();
         drop(tree);
+
         let edits = Some(self.edits().clone());
-        let (history, revisions) = (self.hub.history(), self.revisions.to_vec());
+        let history = self.hub.history();
+        let revisions = self.revisions.to_vec();
         let terms = TermHistory::default();
         SnapshotContent { meta, root, files, history, revisions, edits, lineage, terms, applied_proposals }
     }
@@ -190,21 +203,25 @@ impl Drop for StateMachine {
     }
 }
 
-/// State that applying needs, besides the tree in [`StateMachine`].
+/// The state that results from the applied entries, apart from the tree. Unlike [`StateMachine`], it is not
+/// shared with other threads.
 pub(super) struct AppliedState {
     pub(super) applied_proposals: AppliedProposals,
-    /// Membership at `applied`.
+    /// The cluster's membership as of the last applied entry.
     pub(super) membership: Membership,
     pub(super) applied: EntryId,
     /// Log time of the last applied entry.
     pub(super) time: Timestamp,
-    /// The terms up to `applied`.
+    /// The first entry of each recent Raft term, up to the last applied entry.
     pub(super) terms: TermHistory,
-    /// Boxed, because each call takes it out and puts it back.
+    /// Reusable buffers for [`AppliedState::apply`]. They are boxed, because each call moves them out and
+    /// back.
     applier: Option<Box<Applier>>,
-    /// Signature of each member of `membership` that has written. All its edits share it.
+    /// Caches the signature that names a member as an author, so that all edits of that member share one
+    /// allocation.
     signatures: BTreeMap<Option<MemberId>, Arc<Signature>>,
-    /// See [`ReplicaConfig::name`](super::ReplicaConfig::name).
+    /// The author of edits if the member has no name: see
+    /// [`ReplicaConfig::name`](super::ReplicaConfig::name).
     pub(super) name: Option<String>,
 }
 
@@ -231,7 +248,8 @@ impl AppliedState {
     /// Runs committed entries, and notifies the watchers and the observer. `caller_of` returns the token of
     /// the caller that waits for an entry.
     ///
-    /// Fails if the command of an entry cannot be decoded. No member with this version can have proposed it.
+    /// Fails if an entry's command cannot be decoded, which never happens for commands that this version has
+    /// proposed.
     pub(super) fn apply(
         &mut self,
         state: &StateMachine,
@@ -254,7 +272,9 @@ impl AppliedState {
         applied
     }
 
-    /// Returns the encoded command of an entry. `None` if it has none, or if the command is to be skipped.
+    /// Records `entry` as applied, and returns the encoded command that the caller has to run. Returns `None`
+    /// if the entry contains no command, or if deduplication rejects it, for example as a retry of an applied
+    /// proposal.
     pub(super) fn admit<'a>(&mut self, entry: &'a Entry) -> Option<&'a [u8]> {
         assert!(entry.id.index == self.applied.index.next(), "entries are applied out of order");
         if entry.id.term > self.applied.term {
@@ -262,6 +282,7 @@ impl AppliedState {
         }
         self.applied = entry.id;
         self.time = entry.time;
+
         match &entry.payload {
             Payload::Noop => None,
             Payload::Membership(membership) => {
@@ -271,29 +292,35 @@ impl AppliedState {
                 None
             }
             Payload::Command(bytes) => {
-                (self.applied_proposals.admit(entry.proposal_id) == DedupResult::Fresh).then_some(&**bytes)
+                let is_fresh = self.applied_proposals.admit(entry.proposal_id) == DedupResult::Fresh;
+                if is_fresh { Some(bytes) } else { None }
             }
         }
     }
 
-    /// Returns the signature of the member that has proposed `entry`. So a write without a user needs no bytes for it.
+    /// Returns a signature that names the member that proposed `entry`. The name comes from the membership,
+    /// so that a write without a user does not have to store its author in the log.
     pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
-        let (member, contacts) = (entry.proposal_id.map(|id| id.member), &self.membership.contacts);
+        let member = entry.proposal_id.map(|id| id.member);
+        let contacts = &self.membership.contacts;
         Arc::clone(self.signatures.entry(member).or_insert_with(|| {
-            // The proposals of an only member have no id.
-            let contact = member.map_or(contacts.values().next(), |member| contacts.get(&member));
+            let contact = match member {
+                Some(member) => contacts.get(&member),
+                // Proposals carry no id if the cluster has only one member, so that member is the author.
+                None => contacts.values().next(),
+            };
             let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
             Arc::new(Signature { author: name.or(self.name.clone()).map(Author::Member), note: None })
         }))
     }
 
-    /// Captures the current state, to write it.
+    /// Captures the current state for a snapshot, including the applied proposals and the term history.
     pub(super) fn capture(&self, state: &StateMachine) -> SnapshotContent {
         let content = state.capture(self.applied_proposals.clone(), self.time);
         SnapshotContent { terms: self.terms.clone(), ..content }
     }
 
-    /// Replaces the whole state by that of a snapshot.
+    /// Replaces `self`, the tree, the history and the edit log with the content of a received snapshot.
     pub(super) fn replace(
         &mut self,
         state: &StateMachine,
@@ -307,7 +334,7 @@ impl AppliedState {
         let _edits = std::mem::replace(&mut *state.edits(), edits);
         let _ = state.hub.replace_history(history);
         *self = with;
-        // Freeing a large tree takes long, so readers have the lock again by now.
+        // Freeing a large tree takes a long time, so do it last, when no lock is held.
         drop(replaced);
     }
 }

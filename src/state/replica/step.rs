@@ -1,13 +1,14 @@
-//! Steps of a replica: each handles an input and everything that follows from it.
+//! The main loop of a replica: passes each input to the Raft core, and executes the outputs that the core
+//! returns.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::apply::{Outcomes, Ran};
+use super::apply::{CommandResult, CommandResults};
 use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::{Answer, Input, Output, Outputs, Proposal, Replica};
-use crate::base::model::entry::{Entry, LogAppend, Payload};
+use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::consensus::raft::{self, Envelope, Message};
 use crate::consensus::wal::{Identity, WalError};
@@ -15,7 +16,7 @@ use crate::consensus::wal::{Identity, WalError};
 /// Maximum size of the entries that are read from the log at once to be applied.
 const APPLIED_BYTES: u64 = 1 << 20;
 
-/// Log time in an append or a heartbeat of a leader.
+/// The log time that a leader has attached to an append or a heartbeat.
 struct LeaderTime {
     leader: MemberId,
     term: Term,
@@ -28,6 +29,14 @@ impl LeaderTime {
         let &Message::Append { clock, .. } = message else { return None };
         Some(Self { leader: from, term, time: clock })
     }
+}
+
+/// A caller whose entry is being applied.
+struct PendingAnswer {
+    token: u64,
+    entry: EntryId,
+    /// Whether the entry contains a no-op in place of the caller's command.
+    is_withdrawn: bool,
 }
 
 impl Replica {
@@ -65,43 +74,53 @@ impl Replica {
                 self.step_raft(now, raft::Input::BootstrapReplies(answers), outputs)
             }
             Input::Retire => self.step_raft(now, raft::Input::Retire, outputs),
-            Input::Synced(Ok(sequence)) => self.synced(now, sequence, outputs),
+            Input::Synced(Ok(sequence)) => self.handle_synced(now, sequence, outputs),
             Input::Synced(Err(error)) => {
                 if let Some(input) = self.fail(error, outputs) {
                     self.step_raft(now, input, outputs);
                 }
             }
             Input::Done(done) => {
-                if let Some(input) = self.done(done.0, outputs) {
+                if let Some(input) = self.handle_job_outcome(done.0, outputs) {
                     self.step_raft(now, input, outputs);
                 }
                 self.discard_unused_snapshot(outputs);
             }
         }
+
         if self.raft.role() == raft::Role::Leader {
             self.continue_log_time(reading);
         } else {
             self.clock.note_applied(reading, self.replicated.time);
+
+            // Only a leader that is the sole member makes proposals without a number. They cannot be retried
+            // safely, so their outcome is unknown once it has stepped down.
             for token in self.proposals.take_unnumbered() {
                 answer(Some(token), Answer::Unknown, outputs);
             }
         }
     }
 
-    /// Starts a sync of new log appends, and maintains the log. The owner calls this when no more inputs
-    /// wait.
+    /// Starts a sync of the new log appends, retries proposals that wait for space, and starts a snapshot if
+    /// one is due. The owner calls this when no more inputs are waiting, so that one sync covers many writes.
     pub fn flush(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
+
         if self.is_blocked() {
             self.retry_blocked(now, outputs);
         }
-        if !self.config.defers_syncs || self.writes.has_mark() {
-            outputs.extend(self.begin_sync().map(Output::Sync));
+
+        // A snapshot mark is synced even if syncs are deferred, because the log cannot shrink until the mark
+        // is durable.
+        let needs_sync = !self.config.defers_syncs || self.writes.has_mark();
+        if needs_sync && let Some(job) = self.begin_sync() {
+            outputs.push(Output::Sync(job));
         }
         if !self.config.is_standalone {
             self.step_raft(now, raft::Input::Flush, outputs);
         }
-        if let Some(upto) = self.release()
+
+        if let Some(upto) = self.release_old_entries()
             && !self.is_waiting_for_term()
         {
             self.step_raft(now, raft::Input::Released(upto), outputs);
@@ -109,9 +128,13 @@ impl Replica {
         self.maintain_log(outputs);
     }
 
-    /// Starts a sync of new log appends, unless one is in progress. The result is for [`Input::Synced`].
+    /// Returns a job that syncs the new log appends. Pass its result back as [`Input::Synced`]. Returns
+    /// `None` if there is nothing to sync, a sync is in progress, or the log has failed.
     pub(crate) fn begin_sync(&mut self) -> Option<SyncJob> {
-        let wal = self.wal.as_mut().filter(|_| self.failure.is_none())?;
+        if self.failure.is_some() {
+            return None;
+        }
+        let wal = self.wal.as_mut()?;
         let (sequence, messages) = self.writes.begin_sync()?;
         Some(SyncJob { sequence, syncer: wal.syncer(), messages })
     }
@@ -130,18 +153,21 @@ impl Replica {
             return;
         }
         let has_entry = self.raft.last().term == term;
-        // A leader with version 1 of the protocol sends its own clock, which may be behind log time. Entries that
-        // are not committed do not count: this leader may not have them.
+        // A leader that speaks version 1 of the protocol sends its own clock, which may be behind log time.
+        // So use at least the time of the last applied entry. Uncommitted entries are ignored, because this
+        // leader may not have them.
         self.clock.follow(reading, term, time.max(self.replicated.time), has_entry);
     }
 
-    /// Continues log time as the leader, from the newest entry if that is later than the known time.
+    /// Updates the leader's log clock. If the newest entry in the log is later than the clock, the clock
+    /// moves forward to that entry's time.
     fn continue_log_time(&mut self, reading: ClockReading) {
         let time = self.log_time(reading);
         self.clock.lead(reading, self.raft.hard_state().term, time);
     }
 
-    /// Proposes a command in a replica without a log. If the core is alone, no input or output of it is needed.
+    /// Proposes a command in an in-memory replica. If this is the only member and it is idle, a fast path
+    /// commits and applies the command directly. Otherwise the command takes the normal path through Raft.
     fn propose_in_memory(
         &mut self,
         now: Timestamp,
@@ -163,8 +189,8 @@ impl Replica {
     fn tick(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         self.watch_space(now, outputs);
         self.step_raft(now, raft::Input::Tick, outputs);
-        // The leader proposes a command without effect when keys are due, so that all members expire them at
-        // the same entry.
+        // When keys are due to expire, the leader proposes a no-op. Its entry carries the current log time,
+        // so all members expire the keys at the same position in the log.
         if self.raft.role() == raft::Role::Leader
             && !self.proposals.is_expiring()
             && self.state.is_anything_due(self.raft.log_time(now))
@@ -174,18 +200,22 @@ impl Replica {
         }
     }
 
-    fn synced(&mut self, now: Timestamp, sequence: u64, outputs: &mut dyn Outputs) {
-        self.writes.synced(sequence);
-        while let Some(envelope) = self.writes.release() {
+    /// Handles a finished sync, which has made all log appends up to `sequence` durable.
+    fn handle_synced(&mut self, now: Timestamp, sequence: u64, outputs: &mut dyn Outputs) {
+        self.writes.finish_sync(sequence);
+        while let Some(envelope) = self.writes.take_sendable() {
             outputs.push(Output::Send(envelope));
         }
         self.step_raft(now, raft::Input::Persisted(sequence), outputs);
         if let Some(last_snapshot) = self.writes.take_mark() {
-            self.marked(last_snapshot, outputs);
+            self.handle_durable_mark(last_snapshot, outputs);
         }
     }
 
-    /// Stops writing after an error. Pending log appends may be lost or not.
+    /// Marks the log as failed, so that nothing more is written, and answers all waiting writers. Appends
+    /// that were not synced may or may not survive.
+    ///
+    /// Returns the input that tells the Raft core about the failure, or `None` if the log had already failed.
     pub(super) fn fail(&mut self, error: WalError, outputs: &mut dyn Outputs) -> Option<raft::Input> {
         if self.failure.is_some() {
             return None;
@@ -203,6 +233,8 @@ impl Replica {
         Some(raft::Input::PersistFailed)
     }
 
+    /// Appends `write` to the log. Returns an input for the Raft core if the outcome is already known, or
+    /// `None` if the core has to wait for a sync or the log had already failed.
     fn persist(
         &mut self,
         sequence: u64,
@@ -215,44 +247,60 @@ impl Replica {
         let Some(wal) = &mut self.wal else { return Some(raft::Input::Persisted(sequence)) };
         match wal.append(write) {
             Ok(()) => {
-                self.writes.appended(sequence, write.snapshot);
-                // A snapshot replaces the log before it only when its mark is durable.
+                self.writes.record_append(sequence, write.snapshot);
+                // With deferred syncs, an append is reported as durable at once. A snapshot mark is the
+                // exception, because the entries before the snapshot may be deleted only when the mark really
+                // is on disk.
                 let is_deferred = self.config.defers_syncs && write.snapshot.is_none();
-                is_deferred.then_some(raft::Input::Persisted(sequence))
+                if is_deferred { Some(raft::Input::Persisted(sequence)) } else { None }
             }
             Err(error) => self.fail(error, outputs),
         }
     }
 
-    /// Applies committed entries, notifies watchers, and answers callers.
+    /// Applies committed entries, notifies watchers, and answers callers. If an entry cannot be decoded,
+    /// returns the input that reports the failure to the Raft core.
     fn apply(&mut self, entries: Cow<'_, [Entry]>, outputs: &mut dyn Outputs) -> Option<raft::Input> {
         let Self { state, replicated, proposals, config, .. } = self;
         if let Some(observer) = outputs.observer() {
             let applied = replicated.apply(state, &entries, |entry| proposals.take(entry), observer);
-            return applied.err().and_then(|_| self.fail_to_decode(outputs));
+            return match applied {
+                Ok(()) => None,
+                Err(_) => self.fail_to_decode(outputs),
+            };
         }
-        let (mut callers, mut outcomes) = (Vec::new(), Outcomes::new());
+
+        // Without an observer, collect the results and report them as outputs afterwards.
+        let mut callers = Vec::new();
+        let mut outcomes = CommandResults::new();
         let caller_of = |entry: &Entry| {
             let token = proposals.take(entry)?;
-            callers.push((token, entry.id, is_expired_proposal(entry, &config.raft.noop_command)));
+            let is_withdrawn = is_withdrawn_proposal(entry, &config.raft.noop_command);
+            callers.push(PendingAnswer { token, entry: entry.id, is_withdrawn });
             Some(token)
         };
         if replicated.apply(state, &entries, caller_of, &mut outcomes).is_err() {
-            callers.into_iter().for_each(|(token, ..)| answer(Some(token), Answer::Unknown, outputs));
+            for caller in callers {
+                answer(Some(caller.token), Answer::Unknown, outputs);
+            }
             return self.fail_to_decode(outputs);
         }
+
         outputs.push(Output::Applied(entries.into_owned()));
-        for ((token, entry, is_expired_proposal), result) in callers.into_iter().zip(outcomes) {
-            let written = match result {
-                Ran::Changes(result) => Answer::Written { entry, result },
-                Ran::V3(result) => Answer::WrittenV3 { entry, result },
+        for (PendingAnswer { token, entry, is_withdrawn }, outcome) in callers.into_iter().zip(outcomes) {
+            let result = if is_withdrawn {
+                // The entry does not say why the command was replaced by a no-op. Unless the leader
+                // reports a lack of space, the command has missed its deadline.
+                match self.why_refused() {
+                    Some(why) => Answer::NoSpace(why),
+                    None => Answer::Refused(raft::ProposalError::Late),
+                }
+            } else {
+                match outcome {
+                    CommandResult::Changes(result) => Answer::Written { entry, result },
+                    CommandResult::V3(result) => Answer::WrittenV3 { entry, result },
+                }
             };
-            // The leader withdraws a command that it has no space for.
-            let withdrawn = || match self.why_refused() {
-                Some(why) => Answer::NoSpace(why),
-                None => Answer::Refused(raft::ProposalError::Late),
-            };
-            let result = if is_expired_proposal { withdrawn() } else { written };
             answer(Some(token), result, outputs);
         }
         None
@@ -263,15 +311,19 @@ impl Replica {
         self.fail(WalError::damaged(self.disk().path(""), 0_u64, what), outputs)
     }
 
-    /// Reports a later boot of this member, if the applied entries contain one. Its disk then has an old
-    /// copy. Peers ignore this boot, and rely on what the later one has acknowledged.
+    /// Checks whether the applied entries contain a proposal that this member made under a higher boot id
+    /// than its current one. If so, returns the input that tells the Raft core.
+    ///
+    /// This means that the member was started from an old copy of its disk. It must not continue, because its
+    /// peers ignore the old boot id, and rely on entries that the later run has acknowledged.
     fn check_later_boot(&self) -> Option<raft::Input> {
         let Identity { member, .. } = self.identity;
         let is_outlived = self.replicated.applied_proposals.has_later_boot(member, self.raft.boot());
-        (is_outlived && !self.raft.is_stopped()).then_some(raft::Input::LaterBootFound)
+        if is_outlived && !self.raft.is_stopped() { Some(raft::Input::LaterBootFound) } else { None }
     }
 
-    /// Applies entries that are only in the log.
+    /// Reads the committed entries `first..=last` from disk, because the Raft core does not hold them in
+    /// memory, and applies them. On an error, returns the input that reports the failure to the core.
     fn apply_stored(
         &mut self,
         first: LogIndex,
@@ -301,10 +353,13 @@ impl Replica {
         self.wal.as_ref().map_or(Ok(Vec::new()), |wal| wal.entries(first, last, bytes))
     }
 
-    /// Steps the core, and executes its outputs until there are none.
+    /// Passes `input` to the Raft core and executes all resulting outputs.
     pub(super) fn step_raft(&mut self, now: Timestamp, input: raft::Input, outputs: &mut dyn Outputs) {
         let mut raft_outputs = std::mem::take(&mut self.raft_outputs);
         self.raft.step(now, input, &mut raft_outputs);
+
+        // Executing an output can step the core again, which appends more outputs. So iterate by position,
+        // and leave an empty placeholder where an output is taken out.
         let mut next = 0;
         while next < raft_outputs.len() {
             let output = std::mem::replace(&mut raft_outputs[next], raft::Output::Apply(Vec::new()));
@@ -313,16 +368,18 @@ impl Replica {
             }
             next += 1;
         }
+
         raft_outputs.clear();
         self.raft_outputs = raft_outputs;
     }
 
-    /// Executes one output of the core. Returns the input that answers it at once.
+    /// Executes one output of the Raft core. If that has an immediate result, returns it as the core's next
+    /// input.
     fn execute(&mut self, output: raft::Output, outputs: &mut dyn Outputs) -> Option<raft::Input> {
         use raft::Output as RaftOutput;
         match output {
-            // The core assumes that its outputs were executed. After a failure they were not, so the tree may
-            // be behind.
+            // The Raft core assumes that all its earlier outputs were executed. After a log failure the tree
+            // may have missed entries, so it must neither apply further ones nor serve reads.
             RaftOutput::Apply(_) | RaftOutput::ApplyStored { .. } | RaftOutput::Install { .. }
                 if self.failure.is_some() => {}
             RaftOutput::ReadReady { token } if self.failure.is_some() => {
@@ -330,11 +387,13 @@ impl Replica {
             }
             RaftOutput::Persist { sequence, write } => return self.persist(sequence, &write, outputs),
             RaftOutput::Send { envelope, after } => {
-                let free = match after {
+                let sendable = match after {
                     None => Some(envelope),
-                    Some(sequence) => self.writes.gate(sequence, envelope),
+                    Some(sequence) => self.writes.hold_until_durable(sequence, envelope),
                 };
-                outputs.extend(free.map(Output::Send));
+                if let Some(envelope) = sendable {
+                    outputs.push(Output::Send(envelope));
+                }
             }
             RaftOutput::Apply(entries) => {
                 return self.apply(entries.into(), outputs).or_else(|| self.check_later_boot());
@@ -344,9 +403,11 @@ impl Replica {
             }
             RaftOutput::Refuse { commands, reason } => {
                 let mut refused: Vec<_> = commands.iter().map(|_| self.proposals.take_newest()).collect();
-                // Answered in the order of the proposals, so that retries keep it.
+                // Answer the oldest proposal first, so that callers retry in the original order.
                 refused.reverse();
-                refused.into_iter().for_each(|token| answer(token, Answer::Refused(reason), outputs));
+                for token in refused {
+                    answer(token, Answer::Refused(reason), outputs);
+                }
             }
             RaftOutput::ReadReady { token } => answer(Some(token), Answer::Readable, outputs),
             RaftOutput::ReadRefused { token, reason } => {
@@ -357,12 +418,12 @@ impl Replica {
                 return match self.stored_entries(first, last, bytes) {
                     Ok(entries) => Some(raft::Input::Loaded { member, entries }),
                     Err(error) if error.is_damage() => self.fail(error, outputs),
-                    // The log may be readable later. The core asks again.
+                    // The read error may be transient. Return no entries, and the Raft core will ask again.
                     Err(_) => Some(raft::Input::Loaded { member, entries: Vec::new() }),
                 };
             }
             RaftOutput::SendChunk { member, term, snapshot, offset, bytes } => {
-                return self.send_chunk(member, term, snapshot, (offset, bytes), outputs);
+                return self.send_chunk(member, term, snapshot, offset, bytes, outputs);
             }
             RaftOutput::StoreChunk { snapshot, offset, bytes, is_last } => {
                 return self.store_chunk(snapshot, offset, &bytes, is_last, outputs);
@@ -384,12 +445,17 @@ impl Replica {
     }
 }
 
-/// Whether the entry replaces a proposal that no leader has accepted before its deadline.
-fn is_expired_proposal(entry: &Entry, noop_command: &Arc<[u8]>) -> bool {
+/// Whether `entry` contains a no-op in place of a caller's command. This happens if no leader accepted the
+/// command before its deadline, or if the leader had no space for it.
+fn is_withdrawn_proposal(entry: &Entry, noop_command: &Arc<[u8]>) -> bool {
     entry.proposal_id.is_some()
         && matches!(&entry.payload, Payload::Command(command) if command == noop_command)
 }
 
+/// Sends `answer` to the caller with this `token`. Does nothing if `token` is `None`, which means that no
+/// caller is waiting.
 pub(super) fn answer(token: Option<u64>, answer: Answer, outputs: &mut dyn Outputs) {
-    outputs.extend(token.map(|token| Output::Answer { token, answer }));
+    if let Some(token) = token {
+        outputs.push(Output::Answer { token, answer });
+    }
 }

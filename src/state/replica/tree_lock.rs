@@ -1,4 +1,4 @@
-//! Lock of the tree, whose writer lets waiting readers go first.
+//! A read-write lock for the tree, whose writer can let waiting readers go first.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -37,8 +37,10 @@ impl TreeLock {
         self.tree.write().expect("the tree does not panic")
     }
 
-    /// Locks the tree for writing again, after the readers that have waited for the writer. This takes only
-    /// as long as they need to wake up, because readers that arrive now do not wait.
+    /// Locks the tree for writing, but first lets in the readers that were blocked by the previous write.
+    ///
+    /// New readers cannot starve the writer here, because they find the lock free and are never counted as
+    /// waiting.
     pub(crate) fn write_again(&self) -> ShardedLockWriteGuard<'_, Tree> {
         while self.waiting.load(Ordering::Relaxed) > 0 {
             thread::yield_now();
@@ -56,7 +58,7 @@ mod tests {
     use super::*;
     use crate::base::model::ids::Timestamp;
 
-    /// Longer than a busy machine needs.
+    /// A timeout that is long enough even on a busy machine.
     const TIMEOUT: Duration = Duration::from_secs(20);
 
     #[test]
@@ -85,7 +87,7 @@ mod tests {
                 drop(tree);
                 tree = lock.write_again();
                 tree.expire_due(Timestamp::new(round), 1, &mut Vec::new());
-                // The writer holds the lock, so a reader without it yet is too late.
+                // The writer holds the lock again. If the reader did not get its turn before, this times out.
                 let time = sees.recv_timeout(TIMEOUT);
                 assert_eq!(
                     time,

@@ -1,4 +1,9 @@
-//! Callers that wait for their proposals, by proposal.
+//! Remembers which caller waits for which proposal, so that the caller can be answered when the entry is
+//! applied.
+//!
+//! Raft normally numbers a member's proposals to detect retries, and the number identifies the caller. A
+//! leader that is the only member never retries, so its proposals are *unnumbered*, and are matched by their
+//! order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,18 +11,20 @@ use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, ProposalId};
 use crate::base::model::ids::{BootId, MemberId, Term};
 
-/// Proposals of this boot that the core has accepted, and that are not applied here yet.
+/// The proposals that this member has made since it started and has not yet applied, each with the token that
+/// identifies its caller. The token is `None` for a proposal that the replica made itself, to expire keys.
 #[derive(Debug)]
 pub(super) struct WaitingCallers {
     member: MemberId,
     boot: BootId,
-    /// Number of the next proposal.
+    /// The sequence number that the Raft core will give to the next proposal.
     next: u64,
+    /// The callers' tokens, by the sequence number of their proposal.
     numbered: BTreeMap<u64, Option<u64>>,
-    /// Callers of proposals without a number, each with the term of its proposal. Their entries are applied
-    /// in this order.
+    /// The term and the caller's token of each proposal without a sequence number, in the order in which they
+    /// will be applied.
     unnumbered: VecDeque<(Term, Option<u64>)>,
-    /// Whether the newest proposal has a number.
+    /// Whether the newest proposal was added to `numbered` rather than `unnumbered`.
     newest_is_numbered: bool,
 }
 
@@ -37,20 +44,22 @@ impl WaitingCallers {
         self.numbered.len() + self.unnumbered.len()
     }
 
-    /// Adds the caller of a proposal that gets a number.
+    /// Registers `token` as waiting for the proposal with the next sequence number.
     pub(super) fn add_numbered(&mut self, token: Option<u64>) {
         self.numbered.insert(self.next, token);
         self.next += 1;
         self.newest_is_numbered = true;
     }
 
-    /// Adds the caller of a proposal without a number, made by the leader of `term`.
+    /// Registers `token` as waiting for a proposal without a sequence number, which this member makes as the
+    /// leader of `term`.
     pub(super) fn add_unnumbered(&mut self, term: Term, token: Option<u64>) {
         self.unnumbered.push_back((term, token));
         self.newest_is_numbered = false;
     }
 
-    /// Removes the newest proposal, which the core has refused. Returns its caller.
+    /// Removes the newest proposal, after the Raft core has refused it. Returns its caller's token, if a
+    /// caller is waiting.
     pub(super) fn take_newest(&mut self) -> Option<u64> {
         if self.newest_is_numbered {
             self.next -= 1;
@@ -60,17 +69,19 @@ impl WaitingCallers {
         }
     }
 
-    /// Whether a command without a caller is in progress. Such commands expire keys.
+    /// Whether a proposal to expire keys is in progress. These are the only proposals without a caller.
     pub(super) fn is_expiring(&self) -> bool {
         self.numbered.values().chain(self.unnumbered.iter().map(|(_, token)| token)).any(Option::is_none)
     }
 
-    /// Removes the proposals without a number, because this member no longer leads. Returns their callers.
+    /// Removes all proposals without a sequence number, and returns their callers' tokens. Called when this
+    /// member is no longer the leader.
     pub(super) fn take_unnumbered(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.unnumbered).into_iter().filter_map(|(_, token)| token).collect()
     }
 
-    /// Removes the proposal of an entry, if it is of this boot. Returns its caller, if one waits.
+    /// If this member has proposed `entry` since it started, removes the proposal. Returns its caller's
+    /// token, if a caller is waiting.
     pub(super) fn take(&mut self, entry: &Entry) -> Option<u64> {
         match entry.proposal_id {
             Some(proposal_id) if proposal_id.member == self.member && proposal_id.boot == self.boot => {
@@ -78,27 +89,33 @@ impl WaitingCallers {
             }
             Some(_) => None,
             None => {
-                // Entries of an earlier boot have an earlier term.
-                self.unnumbered.front().filter(|(term, _)| *term == entry.id.term)?;
+                // An entry without a proposal id may date from before a restart. It then has an earlier term,
+                // and does not belong to the first waiting caller.
+                let (term, _) = self.unnumbered.front()?;
+                if *term != entry.id.term {
+                    return None;
+                }
                 self.unnumbered.pop_front().and_then(|(_, token)| token)
             }
         }
     }
 
-    /// Removes the proposals that a received snapshot contains, and returns their callers. Their results are
-    /// unknown.
+    /// Removes the proposals that a received snapshot already covers, and returns their callers' tokens. This
+    /// member never runs these commands itself, so it does not know their results.
     pub(super) fn take_skipped(&mut self, applied_proposals: &AppliedProposals) -> Vec<u64> {
-        let (member, boot) = (self.member, self.boot);
+        let Self { member, boot, .. } = *self;
         let mut skipped = Vec::new();
         self.numbered.retain(|sequence, token| {
             let is_skipped = applied_proposals.is_applied(ProposalId { member, boot, sequence: *sequence });
-            skipped.extend(token.filter(|_| is_skipped));
+            if is_skipped && let Some(token) = *token {
+                skipped.push(token);
+            }
             !is_skipped
         });
         skipped
     }
 
-    /// Removes all proposals. Returns their callers.
+    /// Removes all proposals, and returns their callers' tokens.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         let mut all = self.take_unnumbered();
         all.extend(std::mem::take(&mut self.numbered).into_values().flatten());

@@ -5,8 +5,9 @@
 //!   version 2   │ envelope │ extras │
 //!   version 3   │ envelope │ extras │ space report │
 //! ```
-//! A receiver knows the version by the bytes after the envelope. A sender adds only what the peer's version
-//! knows.
+//! The envelope is the Raft message with its sender, receiver and term. A sender appends only the parts that
+//! the peer's version of the protocol understands. The receiver needs no version number, because it decodes
+//! further parts as long as bytes remain.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,27 +25,29 @@ pub(crate) const VERSION_WITH_EXTRAS: u16 = 2;
 #[cfg(feature = "cluster")]
 pub(crate) const VERSION_WITH_SPACE_REPORT: u16 = 3;
 
-/// Report of a member about space for data.
+/// What a member tells its peers about the free space in its log. The default value means that all is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceReport {
-    /// Reason why the log of the sender has no space.
+    /// The reason why the sender's log is full, or `None` if it is not.
     pub full: Option<String>,
-    /// Whether data waits for space in the log of the sender.
+    /// Whether new writes have to wait until space is freed in the sender's log.
     pub is_waiting: bool,
-    /// Reason why the sender refuses data as the leader.
+    /// If the sender is the leader and refuses writes for lack of space, the reason that it gives.
     pub refusal: Option<String>,
 }
 
-/// Data after the envelope.
+/// Additional fields that are sent after a Raft message, since version 2 of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extras {
     /// Wall clock of the sender, to warn users if clocks differ.
     pub wall: Timestamp,
     /// Log time, if the sender knows it.
     pub log_time: Option<Timestamp>,
-    /// `deadline` of a [`Message::Forward`].
+    /// The deadline of a [`Message::Forward`]. It is sent here because the encoding of the message itself
+    /// leaves it out.
     deadline: Option<Timestamp>,
-    /// Report of the sender about space for data. It follows the other fields.
+    /// The sender's report on its log space. It is encoded separately after the other fields, because only
+    /// version 3 and later understand it.
     #[serde(skip)]
     pub space: Option<SpaceReport>,
 }
