@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use super::parked::Interest;
-use super::{HistoryError, KeyEvent, Revisions, State};
+use super::{HistoryError, KeyEvent, Revisions, RevisionsState};
 use crate::state::tree::v3::{KeyRange, Revision};
 
-/// Reader of the events in a range of keys. It gets each revision once, whole and in order.
+/// Reads the events for a range of keys from the v3 history. It returns revisions in order, and never repeats
+/// or splits one.
 #[derive(Debug)]
 pub struct Cursor {
     revisions: Arc<Revisions>,
     interest: Arc<Interest>,
-    /// Oldest revision that was not read.
+    /// The next revision to read.
     next: Revision,
     /// Whether the last read has reached the end of the log.
     is_parked: bool,
@@ -26,25 +27,35 @@ impl Cursor {
         Self { revisions: Arc::clone(revisions), interest, next: from, is_parked: false }
     }
 
-    /// Reads one batch of revisions up to `until`, and returns its events in the range, each with its revision. There
-    /// may be none. Read again unless the cursor [is parked](Cursor::is_parked); then `waker` tells when to.
+    /// Reads the next batch of revisions, up to and including `until`. Returns the events for the cursor's
+    /// keys, each with its revision.
+    ///
+    /// The result may be empty even though more revisions follow, so keep reading until the cursor [is
+    /// parked](Cursor::is_parked) at the end of the log. `waker` is then woken when there is more to read.
     ///
     /// # Errors
     ///
-    /// [`HistoryError::Compacted`] if the log has dropped the next revision, and [`HistoryError::Closed`].
+    /// [`HistoryError::Compacted`] if the log has dropped the next revision, or [`HistoryError::Closed`] if
+    /// the store is closed.
     pub fn read(
         &mut self,
         until: Revision,
         waker: &Waker,
     ) -> Result<Vec<(Revision, KeyEvent)>, HistoryError> {
         let mut state = self.revisions.0.lock();
-        let State { log, parked, is_closed } = &mut *state;
-        if std::mem::take(&mut self.is_parked) {
-            self.next = self.next.max(parked.remove(&self.interest).unwrap_or(log.last() + 1));
+        let RevisionsState { log, parked, is_closed } = &mut *state;
+
+        // The revisions that were added while the cursor was parked do not affect its keys. Skip to the
+        // revision that woke it, or to the end of the log if none did.
+        if self.is_parked {
+            self.is_parked = false;
+            let resume_at = parked.remove(&self.interest).unwrap_or(log.last() + 1);
+            self.next = self.next.max(resume_at);
         }
         if *is_closed {
             return Err(HistoryError::Closed);
         }
+
         let batch = log.batch(self.next, until)?;
         self.next += batch.len() as Revision;
         if self.next > log.last() {
@@ -52,17 +63,19 @@ impl Cursor {
             self.is_parked = true;
         }
         drop(state);
+
         let events = batch.iter().flat_map(|revision| {
             revision.events_in(&self.interest.range).map(|event| (revision.number, event.clone()))
         });
         Ok(events.collect())
     }
 
-    /// Waits for the next events, and returns them as [`Cursor::read`] does. Cancelling the call loses nothing.
+    /// Waits for the next events, and returns them as [`Cursor::read`] does. Cancelling the call loses
+    /// nothing.
     ///
     /// # Errors
     ///
-    /// Those of [`Cursor::read`].
+    /// Fails in the same cases as [`Cursor::read`].
     pub async fn next(&mut self) -> Result<Vec<(Revision, KeyEvent)>, HistoryError> {
         poll_fn(|context| {
             let events = self.read(Revision::MAX, context.waker())?;
@@ -70,6 +83,7 @@ impl Cursor {
                 return Poll::Ready(Ok(events));
             }
             if !self.is_parked {
+                // More revisions are waiting. Yield to other tasks, and ask to be polled again.
                 context.waker().wake_by_ref();
             }
             Poll::Pending

@@ -1,4 +1,4 @@
-//! Events of v3: the net result of a command for each key.
+//! Converts the changes that a command made to the tree into v3 events, with one event for each changed key.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -9,7 +9,8 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::state::tree::v3::{self, KeyRange, Revision};
 
-/// Approximate size of an event besides its keys and values, in memory and in a response.
+/// Approximate overhead of an event in bytes, in addition to its keys and values. Used both for memory and
+/// for the size of responses.
 const EVENT_BYTES: usize = 128;
 
 /// Put or deletion of one key in one revision.
@@ -19,12 +20,13 @@ pub struct KeyEvent {
     pub file: Option<Node>,
     /// File before the revision, if there was one.
     pub previous: Option<Node>,
-    /// Path of a deleted file that the event does not have: see [`RevisionEvents::without_previous`].
+    /// The path of the key, set by [`RevisionEvents::without_previous`]. A deletion whose `previous` was
+    /// stripped has no file left to take the path from.
     pub(super) path: Option<Box<Key>>,
 }
 
 impl KeyEvent {
-    /// Returns the key, as clients of v3 spell it.
+    /// Returns the key as v3 clients see it, rather than its path in the tree.
     pub fn key(&self) -> Cow<'_, [u8]> {
         self.path().and_then(|path| v3::key_of(path)).unwrap_or_default()
     }
@@ -33,7 +35,8 @@ impl KeyEvent {
         self.file.as_ref().or(self.previous.as_ref()).map(Node::key).or(self.path.as_deref())
     }
 
-    /// Returns the approximate size in bytes, including values that are shared.
+    /// Returns the approximate size in bytes. Values count in full, even if their memory is shared with the
+    /// tree or other events.
     pub fn bytes(&self) -> usize {
         let bytes =
             |file: &Option<Node>| file.as_ref().map_or(0, |file| file.key().len() + file.value().len());
@@ -41,7 +44,8 @@ impl KeyEvent {
     }
 }
 
-/// All events of one revision, in etcd's order: that of the operations, and for each operation that of the keys.
+/// All events of one revision. As in etcd, they are ordered by the operation that caused them, and within an
+/// operation by key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionEvents {
     /// Revision of the tree after these events.
@@ -53,9 +57,10 @@ pub struct RevisionEvents {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Events {
-    /// Most revisions have one event, and so need no allocation.
+    /// A single event. This is the usual case, so it is stored without an allocation.
     One(KeyEvent),
-    /// In the order of their keys, as each single operation has them.
+    /// Events that are sorted by key, which allows a binary search. A single operation always produces this
+    /// order.
     Sorted(Arc<[KeyEvent]>),
     Unsorted(Arc<[KeyEvent]>),
 }
@@ -66,8 +71,13 @@ impl RevisionEvents {
         match <[_; 1]>::try_from(events) {
             Ok([event]) => Self::one(number, event),
             Err(events) => {
-                let kind = if is_sorted(&events) { Events::Sorted } else { Events::Unsorted };
-                Self { number, bytes: events.iter().map(KeyEvent::bytes).sum(), events: kind(events.into()) }
+                let bytes = events.iter().map(KeyEvent::bytes).sum();
+                let events = if is_sorted(&events) {
+                    Events::Sorted(events.into())
+                } else {
+                    Events::Unsorted(events.into())
+                };
+                Self { number, events, bytes }
             }
         }
     }
@@ -76,7 +86,8 @@ impl RevisionEvents {
         Self { number, bytes: event.bytes(), events: Events::One(event) }
     }
 
-    /// Returns the revision without previous files, and so without the values of deleted keys.
+    /// Returns a copy whose events have no `previous` file, so that overwritten and deleted values take no
+    /// space.
     pub fn without_previous(&self) -> Self {
         let strip = |event: &KeyEvent| KeyEvent {
             file: event.file.clone(),
@@ -96,7 +107,8 @@ impl RevisionEvents {
     /// Iterates over the events of the keys in `range`.
     pub fn events_in(&self, range: &KeyRange) -> impl Iterator<Item = &KeyEvent> {
         let mut events = self.events();
-        // Otherwise each watch of one key would search all events of a large deletion.
+        // Use a binary search if possible. Otherwise every watch of a single key would scan all events of a
+        // large deletion.
         if matches!(self.events, Events::Sorted(_)) {
             events = &events[events.partition_point(|event| *event.key() < *range.key)..];
             events = &events[..events.partition_point(|event| range.contains(&event.key()))];
@@ -105,13 +117,16 @@ impl RevisionEvents {
     }
 }
 
-/// Iterates over the revisions that `effects` have taken.
+/// Groups the tree's `effects` by revision, and yields the v3 events of each revision in order.
 pub(super) fn revisions(mut effects: &[Effect]) -> impl Iterator<Item = RevisionEvents> {
     std::iter::from_fn(move || {
-        effects = &effects[effects.iter().position(|effect| effect.revision != 0)?..];
+        // Effects with revision 0 do not change a v3 key.
+        let start = effects.iter().position(|effect| effect.revision != 0)?;
+        effects = &effects[start..];
+
         let number = effects[0].revision;
-        let own = effects.iter().take_while(|effect| effect.revision <= number).count();
-        let own = effects.split_off(..own)?;
+        let count = effects.iter().take_while(|effect| effect.revision <= number).count();
+        let own = effects.split_off(..count)?;
         Some(match own {
             [only] if only.removed.is_none() => RevisionEvents::one(number, file_event(only)),
             _ => RevisionEvents::new(number, net_events(own, number)),
@@ -119,8 +134,8 @@ pub(super) fn revisions(mut effects: &[Effect]) -> impl Iterator<Item = Revision
     })
 }
 
-/// Returns one event for each key that the effects with this revision change. It has the state before the first of
-/// them and after the last.
+/// Returns one event for each key that `effects` change in `revision`. If a key changes several times, its
+/// event contains the state before the first change and after the last.
 fn net_events(effects: &[Effect], revision: Revision) -> Vec<KeyEvent> {
     let mut events = Vec::new();
     for effect in effects.iter().filter(|effect| effect.revision == revision) {
@@ -129,6 +144,9 @@ fn net_events(effects: &[Effect], revision: Revision) -> Vec<KeyEvent> {
             None => events.push(file_event(effect)),
         }
     }
+
+    // Merge the events of keys that changed more than once. Strictly ascending keys cannot contain such
+    // duplicates.
     if !is_sorted(&events) {
         let mut positions = HashMap::new();
         for event in std::mem::take(&mut events) {
@@ -139,19 +157,22 @@ fn net_events(effects: &[Effect], revision: Revision) -> Vec<KeyEvent> {
             }
         }
     }
-    // Such a key was created and deleted again.
+
+    // A key that was created and deleted within the same revision produces no event.
     events.retain(|event| event.file.is_some() || event.previous.is_some());
     events
 }
 
-/// Whether the keys of `events` rise, so that none is there twice.
+/// Whether the keys of `events` are strictly ascending, which also means that no key occurs twice.
 fn is_sorted(events: &[KeyEvent]) -> bool {
     events.is_sorted_by(|one, next| one.key() < next.key())
 }
 
-/// Returns the event of an effect on one file. A directory that replaces the file deletes its key.
+/// Converts a change to a single file into an event. If a directory replaces the file, v3 sees a deletion of
+/// the key.
 fn file_event(Effect { change, .. }: &Effect) -> KeyEvent {
-    let file = (!change.action.is_removal() && !change.node.is_dir()).then(|| change.node.clone());
+    let is_deleted = change.action.is_removal() || change.node.is_dir();
+    let file = if is_deleted { None } else { Some(change.node.clone()) };
     KeyEvent { file, previous: change.prev_node.clone(), path: None }
 }
 

@@ -9,15 +9,17 @@ use crate::base::node::Node;
 use crate::state::tree::v3::Revision;
 use crate::state::watch::HistoryLimits;
 
-/// Maximum number of revisions in a batch. The value is etcd's.
+/// Maximum number of revisions that a cursor reads at once. etcd uses the same limit.
 const BATCH_REVISIONS_MAX: usize = 1_000;
 
-/// Maximum size of a batch in bytes, unless it is one revision. gRPC clients refuse messages over 4 MiB by default.
+/// Maximum size in bytes of the revisions that a cursor reads at once, although a single larger revision is
+/// still returned whole. The limit exists because gRPC clients refuse messages over 4 MiB by default.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The last revisions, oldest first and without a gap.
 ///
-/// The newest revision stays whatever the limits are: clients start to watch at the revision of their last read.
+/// The newest revision is kept even if it exceeds the limits, because clients start to watch at the revision
+/// of their last read.
 #[derive(Debug, Default)]
 pub struct RevisionLog {
     limits: HistoryLimits,
@@ -26,56 +28,75 @@ pub struct RevisionLog {
 }
 
 impl RevisionLog {
-    /// Creates the log of a tree at the revision `last`, from the revisions of its snapshot.
+    /// Rebuilds the log from the `revisions` that a snapshot contains. `last` is the revision of the
+    /// snapshot's tree, and any later revisions are ignored.
     pub fn restore(limits: HistoryLimits, last: Revision, revisions: Vec<RevisionEvents>) -> Self {
         let mut log = Self { limits, ..Self::default() };
-        let possible = revisions.into_iter().filter(|revision| (1..=last).contains(&revision.number));
-        possible.for_each(|revision| log.push(revision));
+        for revision in revisions {
+            if (1..=last).contains(&revision.number) {
+                log.push(revision);
+            }
+        }
         log.advance_to(last);
         log
     }
 
-    /// Adds the revisions in `effects`, after which the tree is at `revision`.
+    /// Adds the v3 events in `effects` to the log. `revision` is the tree's revision after these effects.
     pub fn record(&mut self, effects: &[Effect], revision: Revision) {
-        event::revisions(effects).for_each(|revision| self.push(revision));
+        for events in event::revisions(effects) {
+            self.push(events);
+        }
         self.advance_to(revision);
     }
 
     /// Adds a revision, and drops the oldest ones that exceed the limits.
     ///
-    /// A gap clears the log: to the clients of a store that was restored here, its numbers stand for other revisions.
+    /// If the revision does not directly follow the last one, the log is cleared first. That happens when
+    /// another store's data is restored into this one, and to that store's clients the older numbers mean
+    /// different revisions.
     pub(super) fn push(&mut self, revision: RevisionEvents) {
         if revision.number != self.last() + 1 {
-            (self.revisions, self.bytes) = Default::default();
+            self.revisions = VecDeque::new();
+            self.bytes = 0;
         }
         self.bytes += revision.bytes;
         self.revisions.push_back(revision);
+
         while self.revisions.len() > 1
             && (self.revisions.len() > self.limits.revisions || self.bytes > self.limits.bytes)
             && let Some(oldest) = self.revisions.pop_front()
         {
             self.bytes -= oldest.bytes;
             if oldest.number % PREFETCHED as Revision == 0 {
-                let firsts =
-                    self.revisions.iter().take(PREFETCHED).filter_map(|revision| revision.events().first());
-                firsts.flat_map(|event| [&event.file, &event.previous]).flatten().for_each(Node::prefetch);
+                self.prefetch_oldest();
             }
         }
     }
 
-    /// Follows a tree that has reached `revision` without an event, because v3 was enabled or a backup restored.
+    /// Loads the nodes that will be dropped next into the processor's cache. Loading them together is
+    /// faster than taking one cache miss for each.
+    fn prefetch_oldest(&self) {
+        for revision in self.revisions.iter().take(PREFETCHED) {
+            if let Some(event) = revision.events().first() {
+                event.file.iter().chain(&event.previous).for_each(Node::prefetch);
+            }
+        }
+    }
+
+    /// Adds `revision` without events, unless the log has already reached it. The tree's revision rises
+    /// without an event when v3 is enabled or a backup is restored.
     pub(super) fn advance_to(&mut self, revision: Revision) {
         if revision > self.last() {
             self.push(RevisionEvents::new(revision, Vec::new()));
         }
     }
 
-    /// Oldest revision; 0 without v3.
+    /// Returns the oldest revision in the log, or 0 if v3 is not enabled.
     pub(super) fn first(&self) -> Revision {
         self.revisions.front().map_or(0, |revision| revision.number)
     }
 
-    /// Newest revision; 0 without v3.
+    /// Returns the newest revision in the log, or 0 if v3 is not enabled.
     pub(super) fn last(&self) -> Revision {
         self.revisions.back().map_or(0, |revision| revision.number)
     }
@@ -86,16 +107,24 @@ impl RevisionLog {
         self.revisions.range(skipped.min(self.revisions.len())..)
     }
 
-    /// Returns the first revisions from `from` to `until`, as many as fit into a batch.
+    /// Returns the revisions `from..=until`, but stops early at [`BATCH_REVISIONS_MAX`] or
+    /// [`BATCH_BYTES_MAX`]. Fails if `from` has already been dropped.
     pub(super) fn batch(&self, from: Revision, until: Revision) -> Result<Vec<RevisionEvents>, HistoryError> {
         if from < self.first() {
             return Err(HistoryError::Compacted { floor: self.first() });
         }
+
+        let mut batch = Vec::new();
         let mut bytes = 0;
-        let fits = |revision: &&RevisionEvents| {
+        for revision in self.from(from).take(BATCH_REVISIONS_MAX) {
             bytes += revision.bytes;
-            revision.number <= until && (bytes <= BATCH_BYTES_MAX || revision.number == from)
-        };
-        Ok(self.from(from).take(BATCH_REVISIONS_MAX).take_while(fits).cloned().collect())
+            // The first revision may have any size, because the reader could otherwise never get past it.
+            let fits = bytes <= BATCH_BYTES_MAX || revision.number == from;
+            if revision.number > until || !fits {
+                break;
+            }
+            batch.push(revision.clone());
+        }
+        Ok(batch)
     }
 }

@@ -1,4 +1,8 @@
-//! History of etcd's v3 API: the events of the last revisions, and the cursors that follow them.
+//! The history behind etcd's v3 API, which serves its watches and its reads of earlier revisions.
+//!
+//! A *revision* is v3's change counter: each command that changes v3 keys raises it by one, and produces one
+//! event per changed key. [`RevisionLog`] keeps the events of the recent revisions in memory, and each watch
+//! is a [`Cursor`] in that log. Start reading at [`Revisions::record`] and [`Cursor::read`].
 //!
 //! ```text
 //!                                   ┌──────────── Revisions, one lock ────────────┐
@@ -8,20 +12,20 @@
 //!                                   │   ParkedCursors  by prefix ─────────────────┼── wake ───┘
 //!                                   └─────────────────────────────────────────────┘
 //! ```
-//! The writer sends nothing: a cursor reads the log, at the pace of its client. At the end of the log, the cursor is
-//! *parked*. The next revision with a key in its range wakes it, and tells it where to continue. So a write costs
-//! nothing for a cursor of other keys, or for one that is behind.
+//! The writer does not push events to watches. Each cursor reads the log at the pace of its client. When it
+//! reaches the end, it is *parked*: it sleeps until a revision changes a key in its range, and then continues
+//! at that revision. A write therefore does no work for cursors that watch other keys or are still behind.
 //!
-//! The log shares its nodes with the history of [`watch`](crate::state::watch), but has its own length: clients of v3 expect
-//! to go back much further. It is empty until v3 is enabled.
+//! The log shares its nodes with the history in [`watch`](crate::state::watch), but has its own length limit,
+//! because v3 clients expect to go back much further. It is empty until v3 is enabled.
 //!
-//! Invariants, all under the lock:
+//! These invariants hold under the lock:
 //!
 //! - **Whole revisions.** A revision is added, read and dropped as a whole.
-//! - **No gap.** No revision since a cursor was parked has a key in its range. So a parked cursor needs none of them,
-//!   and outlives them.
-//! - **The log may be behind.** The tree applies a command before the log gets it, and the caller gets its result
-//!   afterwards. The locks of the tree and the log are never held together.
+//! - **No gap.** While a cursor is parked, none of the new revisions changes a key in its range. So it misses
+//!   nothing if the log drops these revisions.
+//! - **The log may be behind the tree.** A command is first applied to the tree, then added to the log, and
+//!   only then answered. The locks of the tree and the log are never held together.
 
 mod cursor;
 mod event;
@@ -47,12 +51,12 @@ use parked::ParkedCursors;
 /// Reason why revisions cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryError {
-    /// The revision is too old.
+    /// The requested revision is so old that it has been dropped from the history.
     Compacted {
         /// Oldest revision that can be served.
         floor: Revision,
     },
-    /// The tree has not reached the revision.
+    /// The requested revision does not exist yet.
     Future,
     /// The store is closed.
     Closed,
@@ -60,34 +64,39 @@ pub enum HistoryError {
 
 /// The log of revisions with its cursors, shared between threads.
 #[derive(Debug, Default)]
-pub struct Revisions(Mutex<State>);
+pub struct Revisions(Mutex<RevisionsState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct RevisionsState {
     log: RevisionLog,
     parked: ParkedCursors,
     is_closed: bool,
 }
 
 impl Revisions {
-    /// Adds the revisions in `effects`, after which the tree is at `revision`, and wakes the cursors that they concern.
+    /// Adds the v3 events in `effects` to the log, and wakes the cursors that wait for the changed keys.
+    /// `revision` is the tree's revision after these effects.
     pub fn record(&self, effects: &[Effect], revision: Revision) {
-        let (mut wakers, mut recorded) = (Vec::new(), 0);
+        let mut wakers = Vec::new();
+        let mut recorded = 0;
         for revision in event::revisions(effects) {
-            let State { log, parked, .. } = &mut *self.0.lock();
+            let RevisionsState { log, parked, .. } = &mut *self.0.lock();
             parked.unpark_matching(&revision, &mut wakers);
-            // An earlier command of the same batch may have enabled v3.
+            // An earlier command of the same batch may have enabled v3, which creates a revision without
+            // events. Add that revision first.
             log.advance_to(revision.number - 1);
             recorded = revision.number;
             log.push(revision);
         }
+
         if recorded != revision {
             self.0.lock().log.advance_to(revision);
         }
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Replaces the log, after the tree was replaced. Cursors continue in the new log, if it reaches back far enough.
+    /// Replaces the log, after the tree was replaced. Cursors continue in the new log, if it reaches back far
+    /// enough.
     pub fn replace(&self, log: RevisionLog) {
         let mut state = self.0.lock();
         let replaced = std::mem::replace(&mut state.log, log);
@@ -96,7 +105,7 @@ impl Revisions {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends all cursors, also later ones.
+    /// Closes the log, so that all existing and future cursors fail with [`HistoryError::Closed`].
     pub fn close(&self) {
         let mut state = self.0.lock();
         state.is_closed = true;
@@ -121,8 +130,9 @@ impl Revisions {
         self.0.lock().log.from(0).cloned().collect()
     }
 
-    /// Returns each key in `range` that has changed after the revision `at` and up to `until`, with its file at `at`.
-    /// The log must have reached `until`.
+    /// Returns what is needed to roll the keys in `range` back from the revision `until` to the revision
+    /// `at`. The result maps each key that changed in between to its file at `at`, or to `None` if it did not
+    /// exist then. The log must have reached `until`.
     ///
     /// # Errors
     ///
@@ -133,11 +143,13 @@ impl Revisions {
         at: Revision,
         until: Revision,
     ) -> Result<BTreeMap<Vec<u8>, Option<Node>>, HistoryError> {
-        let (mut files, mut next) = (BTreeMap::new(), at + 1);
+        let mut files = BTreeMap::new();
+        let mut next = at + 1;
         while next <= until {
             let batch = self.0.lock().log.batch(next, until)?;
             next = batch.last().ok_or(HistoryError::Future)?.number + 1;
             for event in batch.iter().flat_map(|revision| revision.events_in(range)) {
+                // Only a key's first event after `at` tells what the key contained at `at`.
                 files.entry(event.key().into_owned()).or_insert_with(|| event.previous.clone());
             }
         }

@@ -6,17 +6,18 @@ use std::task::Waker;
 
 use crossbeam_channel::{Receiver, Select, TryRecvError};
 
-use super::hub::{CatchUpEvent, Hub, SlowWatcher, State};
-use super::watcher::{Progress, WatcherId};
+use super::hub::{CatchUpEvent, Hub, HubState, SlowWatcher};
+use super::watcher::{CatchUpProgress, WatcherId};
 use crate::base::model::event::{Event, Resync};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// Reads the node at a key, with everything below it, and the tree's index.
-pub(crate) type Content<'a> = &'a dyn Fn(&Key) -> (Index, Option<Node>);
+/// A function that reads the tree for a `Resync` event. It returns the tree's index, and the node at the
+/// given key with everything below it, or `None` if the key does not exist.
+pub(crate) type ReadContent<'a> = &'a dyn Fn(&Key) -> (Index, Option<Node>);
 
-/// Lagging watchers of a hub, as the catch-up thread knows them.
+/// The catch-up thread's list of watchers that have fallen behind. The hub updates it through `messages`.
 #[derive(Debug)]
 pub(crate) struct SlowWatchers {
     messages: Receiver<CatchUpEvent>,
@@ -24,12 +25,12 @@ pub(crate) struct SlowWatchers {
 }
 
 impl Hub {
-    /// Serves all lagging watchers until the hub is closed. Returns at once if the hub is closed, or if
-    /// another thread does this already.
+    /// Runs the catch-up loop, which sends missed events to lagging watchers until the hub is closed. Returns
+    /// immediately if another thread already serves these watchers.
     ///
     /// `content` reads the tree. It takes the tree's lock, not the hub's, and never returns a state older
     /// than the last published change.
-    pub(crate) fn run_catch_up(&self, content: Content<'_>) {
+    pub(crate) fn run_catch_up(&self, content: ReadContent<'_>) {
         let Some(mut slow) = self.slow_watchers() else { return };
         loop {
             slow.wait();
@@ -39,24 +40,25 @@ impl Hub {
         }
     }
 
-    /// Returns the lagging watchers, for an owner that serves them without a thread of its own. `None` if
-    /// they were taken already, or if the hub is closed.
+    /// Hands the job of serving lagging watchers to the caller, who then calls [`SlowWatchers::serve_all`]
+    /// repeatedly. Returns `None` if the job was already handed out, or if the hub is closed.
     pub(crate) fn slow_watchers(&self) -> Option<SlowWatchers> {
         let messages = self.state.lock().messages.take()?;
         Some(SlowWatchers { messages, waiting: BTreeMap::new() })
     }
 
     /// Sends events to one lagging watcher. Returns whether it is still lagging.
-    fn serve(&self, waiting: &SlowWatcher, content: Content<'_>) -> bool {
+    fn serve(&self, waiting: &SlowWatcher, content: ReadContent<'_>) -> bool {
         let mut wakers = Vec::new();
         let progress = self.state.lock().advance(waiting, &mut wakers);
         wakers.drain(..).for_each(Waker::wake);
-        let Some(Progress::Missed { next, kept_from }) = progress else {
+        let Some(CatchUpProgress::Missed { next, kept_from }) = progress else {
             return is_lagging(progress);
         };
 
-        // This takes the tree's lock while the hub's is free. The watcher is lagging meanwhile, so nothing
-        // else is sent to it, and its channel keeps the free space.
+        // The history no longer reaches back far enough, so read the current content for a `Resync`. This
+        // locks the tree, so the hub must be unlocked. The free slot in the channel cannot be taken
+        // meanwhile, because the writer skips lagging watchers.
         let key = waiting.filter.key.clone();
         let (index, node) = content(&key);
         debug_assert!(index.next() >= kept_from, "the tree applies a change before it is published");
@@ -71,12 +73,12 @@ impl Hub {
     }
 }
 
-impl State {
+impl HubState {
     /// Sends events from the history to a lagging watcher. Returns `None` if the watcher is gone.
-    fn advance(&mut self, waiting: &SlowWatcher, wakers: &mut Vec<Waker>) -> Option<Progress> {
+    fn advance(&mut self, waiting: &SlowWatcher, wakers: &mut Vec<Waker>) -> Option<CatchUpProgress> {
         let watcher = self.watchers.get_mut(waiting.id, &waiting.filter)?;
         let progress = watcher.advance(&self.history, wakers);
-        if progress == Progress::Live {
+        if progress == CatchUpProgress::Live {
             self.lagging -= 1;
         }
         Some(progress)
@@ -91,16 +93,18 @@ impl State {
     }
 }
 
-/// Whether the watcher is still lagging.
-fn is_lagging(progress: Option<Progress>) -> bool {
-    !matches!(progress, None | Some(Progress::Live))
+/// Whether a watcher still has to catch up after making this `progress`. `None` means that the watcher was
+/// removed.
+fn is_lagging(progress: Option<CatchUpProgress>) -> bool {
+    !matches!(progress, None | Some(CatchUpProgress::Live))
 }
 
 impl SlowWatchers {
-    /// Serves each lagging watcher whose channel has space. Returns whether the hub is still open.
+    /// Sends missed events to each lagging watcher whose channel has space. Returns whether the hub is still
+    /// open.
     ///
     /// For `content`, see [`Hub::run_catch_up`].
-    pub(crate) fn serve_all(&mut self, hub: &Hub, content: Content<'_>) -> bool {
+    pub(crate) fn serve_all(&mut self, hub: &Hub, content: ReadContent<'_>) -> bool {
         let open = self.receive();
         if open {
             self.waiting.retain(|_, watcher| watcher.sender.is_full() || hub.serve(watcher, content));
@@ -108,10 +112,11 @@ impl SlowWatchers {
         open
     }
 
-    /// Waits for a message from the hub, or for space in any channel. All watchers with space are served
-    /// after that, so they share the cost of this wait.
+    /// Blocks until the hub sends a message, or until the channel of any lagging watcher has space. The
+    /// caller then serves all watchers that have space, so that one wait is enough for many of them.
     fn wait(&self) {
-        // The order is irrelevant, because all ready watchers are served. So the cost of shuffling is saved.
+        // A biased select avoids the cost of shuffling. Fairness does not matter, because all ready watchers
+        // are served afterwards.
         let mut select = Select::new_biased();
         select.recv(&self.messages);
         for watcher in self.waiting.values() {

@@ -12,20 +12,23 @@ pub(crate) struct Filter {
     pub(crate) key: Key,
     /// Whether changes below the key match.
     pub(crate) recursive: bool,
-    /// Whether changes below the key match even if a part of their path below it is hidden.
+    /// Whether changes to hidden keys match, too. A key is hidden if a part of its path below the watched key
+    /// starts with `_`.
     pub(crate) hidden: bool,
 }
 
 impl Filter {
-    /// Whether `change` matches. This uses only the change itself.
+    /// Whether a watch with this filter should receive `change`. TTL renewals never match.
     ///
-    /// The deletion of a directory matches every key below it. When a change is published, keys that did not
-    /// exist are excluded: see [`WatcherIndex::visit`](super::watcher_index::WatcherIndex::visit).
+    /// The deletion of a directory matches every key below it, because the change does not say which keys
+    /// existed. Live delivery is more exact: see
+    /// [`WatcherIndex::visit`](super::watcher_index::WatcherIndex::visit).
     pub(crate) fn matches(&self, change: &Change) -> bool {
         !change.refresh && self.matches_key(change)
     }
 
-    /// Whether `change` matches, even if it only sets a TTL.
+    /// Whether `change` affects a watched key. Unlike [`Filter::matches`], this includes changes that only
+    /// renew a TTL.
     pub(crate) fn matches_key(&self, change: &Change) -> bool {
         if change.key() == &self.key {
             return true;

@@ -7,14 +7,15 @@ use crate::base::model::event::{Change, Effect, PREFETCHED};
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
 
-/// Limits of the history.
+/// Limits on how many recent changes a store keeps for watches that start in the past or fall behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
     /// Maximum number of changes. 0 disables the history. Default: 1,000, as in etcd v2.
     pub changes: usize,
-    /// Maximum size of their keys and values in bytes. Default: 64 MiB.
+    /// Maximum total size in bytes of the keys and values in the history. Default: 64 MiB.
     pub bytes: usize,
-    /// Maximum number of revisions in the history of etcd's v3 API, which has `bytes` as its limit, too. Default: 100,000.
+    /// Maximum number of revisions in the separate history of etcd's v3 API. The limit `bytes` applies to
+    /// that history, too. Default: 100,000.
     pub revisions: usize,
 }
 
@@ -24,7 +25,7 @@ impl Default for HistoryLimits {
     }
 }
 
-/// Number of changes that a new store makes by itself, to this key.
+/// Number of changes that a new store makes to [`INITIAL_KEY`] by itself, before any user writes.
 const INITIAL_CHANGES: u64 = 3;
 const INITIAL_KEY: &str = "/_spinney";
 
@@ -34,20 +35,21 @@ const INITIAL_KEY: &str = "/_spinney";
 ///   index     first ……………………… last    next push
 ///   changes   │ oldest │ … │ newest │
 /// ```
-/// Renewals of TTLs are left out: no watcher gets them, and a lease of ten seconds would fill the history in
-/// less than an hour.
+/// TTL renewals take an index but are not stored. No watcher receives them, and a single lease of ten seconds
+/// would fill the history in less than an hour.
 ///
 /// Invariants:
-/// - The indexes of the changes rise. Each one from `first` to `last` that is missing was a renewal, or a change
-///   that a mirror does not get.
-/// - The history is as long as `limits` allow. So the changes are the same whether they are pushed or
-///   restored.
+///
+/// - The changes are sorted by index. An index between `first` and `last` is missing only if it was a renewal
+///   or, on a mirror, a change that the mirror does not receive.
+/// - The history keeps as many changes as `limits` allow, so its content is the same whether the changes were
+///   pushed one by one or restored from a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct History {
     limits: HistoryLimits,
     /// Size of the changes in bytes, as computed by [`Change::content_bytes`].
     bytes: usize,
-    /// Index from which on no change is missing. It is at most the index after `last`.
+    /// The history is complete from this index on. It is at most `last + 1`.
     first: Index,
     /// Index of the newest change, even if it is not in the history.
     last: Index,
@@ -55,8 +57,8 @@ pub(crate) struct History {
     changes: VecDeque<Arc<Change>>,
     /// Index and size of each change, so that dropping one need not read its nodes.
     sizes: VecDeque<(Index, usize)>,
-    /// Deleted directories with their content, oldest first. They have a limit of their own, and snapshots omit
-    /// them, so they do not affect which changes are kept.
+    /// The content of deleted directories, oldest first, which is needed to undo the deletions. Snapshots
+    /// omit it, so its size is limited separately and does not affect which changes are kept.
     removed: VecDeque<RemovedDirectory>,
     removed_bytes: usize,
 }
@@ -64,7 +66,7 @@ pub(crate) struct History {
 /// Directory that was deleted.
 #[derive(Clone, Debug)]
 struct RemovedDirectory {
-    /// Index of the change.
+    /// Index of the change that deleted the directory.
     index: Index,
     node: Node,
     bytes: usize,
@@ -73,24 +75,37 @@ struct RemovedDirectory {
 impl History {
     /// Creates an empty history for a tree at index `last`.
     pub(crate) fn new(limits: HistoryLimits, last: Index) -> Self {
-        let (changes, sizes, removed) = Default::default();
-        Self { limits, bytes: 0, first: last.next(), last, changes, sizes, removed, removed_bytes: 0 }
+        Self {
+            limits,
+            bytes: 0,
+            first: last.next(),
+            last,
+            changes: VecDeque::new(),
+            sizes: VecDeque::new(),
+            removed: VecDeque::new(),
+            removed_bytes: 0,
+        }
     }
 
     /// Creates the history of a tree at index `last` from saved changes, oldest first.
     ///
-    /// The changes come from a disk or a peer. If their indexes do not rise up to `last` at most, those
-    /// before are dropped. Earlier versions have saved renewals, too.
+    /// The changes come from a disk or a peer, so they are validated. Going backwards from the newest, the
+    /// first change that is out of order or later than `last` is dropped, along with everything before it.
     pub(crate) fn restore(limits: HistoryLimits, last: Index, mut changes: Vec<Arc<Change>>) -> Self {
         let mut next = last.next();
-        let is_usable = |change: &&Arc<Change>| {
-            let rises = change.index() < next;
+        let mut usable = 0;
+        for change in changes.iter().rev() {
+            if change.index() >= next {
+                break;
+            }
             next = change.index();
-            rises
-        };
-        let usable = changes.iter().rev().take_while(is_usable).count();
+            usable += 1;
+        }
         changes.drain(..changes.len() - usable);
+
+        // Earlier versions of Spinney also saved TTL renewals.
         changes.retain(|change| !change.refresh);
+
         let sizes: VecDeque<_> =
             changes.iter().map(|change| (change.index(), change.content_bytes())).collect();
         let bytes = sizes.iter().map(|(_, size)| size).sum();
@@ -117,8 +132,8 @@ impl History {
         }
     }
 
-    /// Adds the content of a directory that the newest change has deleted. It takes `bytes`, as computed by
-    /// [`size_of`].
+    /// Stores the content of the directory that the newest change has deleted. `bytes` is its size, as
+    /// computed by [`directory_bytes`].
     pub(crate) fn add_removed(&mut self, node: Node, bytes: usize) {
         self.removed.push_back(RemovedDirectory { index: self.last, node, bytes });
         self.removed_bytes += bytes;
@@ -129,6 +144,7 @@ impl History {
     pub(crate) fn recorded(&self, index: Index) -> Vec<Effect> {
         let mut removed = self.removed.iter().peekable();
         let record = |change: &Arc<Change>| {
+            // Both lists are sorted by index, so skip the directories that earlier changes deleted.
             while removed.next_if(|removed| removed.index < change.index()).is_some() {}
             let removed = removed.next_if(|removed| removed.index == change.index());
             Effect::new(Arc::clone(change), removed.map(|removed| removed.node.clone()))
@@ -136,20 +152,24 @@ impl History {
         self.from(index).map(record).collect()
     }
 
-    /// Records that the next change has the index after `last`, and clears the history, even if no index is
-    /// skipped: to the clients of another store, the indexes up to `last` stand for other changes.
+    /// Clears the history and continues after the index `last`, when this store takes over from another one.
+    ///
+    /// The history is cleared even if no index is skipped, because to the other store's clients the indexes
+    /// up to `last` mean different changes.
     pub(crate) fn skip_to(&mut self, last: Index) {
         debug_assert!(last >= self.last);
         *self = Self::new(self.limits, last);
     }
 
-    /// Records that the indexes up to `last` have no change for this history. Unlike [`History::skip_to`], this
-    /// clears nothing. An earlier index has no effect.
+    /// Advances the index to `last` without adding a change, or does nothing if it is already there or
+    /// beyond. A mirror uses this to step over changes that it does not receive. Unlike [`History::skip_to`],
+    /// this keeps the stored changes.
     #[cfg(feature = "connect")]
     pub(crate) fn pass_to(&mut self, last: Index) {
         self.last = self.last.max(last);
     }
 
+    /// Drops the oldest changes and deleted directories until the history is within its limits.
     fn trim(&mut self) {
         while (self.changes.len() - self.initial_changes() > self.limits.changes
             || self.bytes > self.limits.bytes)
@@ -158,10 +178,14 @@ impl History {
             self.changes.pop_front();
             self.bytes -= size;
             self.first = oldest.next();
+
+            // Load the changes that will be dropped next into the processor's cache together, which is faster
+            // than one cache miss for each.
             if self.first.get().is_multiple_of(PREFETCHED as u64) {
                 self.changes.iter().take(PREFETCHED).for_each(Change::prefetch);
             }
         }
+
         let first = self.first_index();
         while let Some(oldest) = self.removed.front()
             && (oldest.index < first || self.removed_bytes > self.limits.bytes)
@@ -171,8 +195,8 @@ impl History {
         }
     }
 
-    /// Number of changes that a new store makes by itself. They do not count: otherwise a watch from index 1 would
-    /// miss something at once if the history is short.
+    /// Returns how many of the stored changes were made by the new store itself. They do not count towards
+    /// the limit, because with a short history a watch from index 1 would otherwise miss changes right away.
     fn initial_changes(&self) -> usize {
         let is_initial =
             |change: &&Arc<Change>| change.index().get() <= INITIAL_CHANGES && change.key() == INITIAL_KEY;
@@ -183,8 +207,8 @@ impl History {
         }
     }
 
-    /// Index from which on the history has all changes that watchers get. It is at most the one after
-    /// [`History::last_index`].
+    /// Returns the oldest index at which a watch can start without missing a change. It is at most one more
+    /// than [`History::last_index`].
     pub(crate) fn first_index(&self) -> Index {
         self.first
     }
@@ -202,7 +226,8 @@ impl History {
     /// Returns the newest change whose index is at most `index`.
     #[cfg(feature = "http")]
     pub(crate) fn newest_until(&self, index: Index) -> Option<&Arc<Change>> {
-        self.changes.get(self.changes.partition_point(|change| change.index() <= index).checked_sub(1)?)
+        let count = self.changes.partition_point(|change| change.index() <= index);
+        self.changes.get(count.checked_sub(1)?)
     }
 
     /// Returns all changes, oldest first, for a snapshot.
@@ -212,7 +237,7 @@ impl History {
 }
 
 /// Returns the memory of all nodes below a directory in bytes.
-pub(super) fn size_of(directory: &Node) -> usize {
+pub(super) fn directory_bytes(directory: &Node) -> usize {
     directory.descendants_with_hidden().map(Node::bytes).sum()
 }
 
@@ -275,7 +300,7 @@ mod tests {
         assert_eq!((indexes(&history, 0), indexes(&history, 2)), (vec![1, 2], vec![2]));
         history.push(set("/a", 1_001));
         assert_eq!((history.first_index(), indexes(&history, 3)), (Index::new(2), vec![1_001]));
-        // Earlier versions have saved renewals.
+        // Earlier versions of Spinney saved TTL renewals in snapshots. Restoring drops them.
         let saved = vec![set("/a", 7), refresh("/a", 8), set("/a", 9)];
         assert_eq!(indexes(&History::restore(limits(2), Index::new(9), saved), 0), [7, 9]);
     }

@@ -10,7 +10,7 @@ use super::filter::Filter;
 use super::history::{self, History};
 use super::stream::{Registration, Watch};
 use super::waker::WakerHandle;
-use super::watcher::{Progress, Watcher, WatcherId};
+use super::watcher::{CatchUpProgress, Watcher, WatcherId};
 use super::watcher_index::WatcherIndex;
 use crate::base::model::event::{Change, Effect, Event};
 use crate::base::model::ids::Index;
@@ -27,11 +27,13 @@ pub(crate) struct WatchRequest {
     pub(crate) key: Key,
     /// Whether changes below the key match.
     pub(crate) recursive: bool,
-    /// Whether changes below the key match even if a part of their path below it is hidden.
+    /// Whether changes to hidden keys match, too. A key is hidden if a part of its path below the watched key
+    /// starts with `_`.
     pub(crate) hidden: bool,
     /// Index of the first change to deliver; `None` for changes from now on.
     pub(crate) since: Option<Index>,
-    /// Capacity of the channel in events. A watcher with a full channel is lagging. The minimum is 1.
+    /// Number of events that the watch's channel can hold. 0 is treated as 1. When the channel is full, the
+    /// watcher has to catch up from the history later.
     pub(crate) capacity: usize,
 }
 
@@ -42,14 +44,15 @@ impl WatchRequest {
     }
 }
 
-/// Tells the owner of a hub whether to start the catch-up thread.
+/// Tells the caller whether to start the catch-up thread, which sends missed events to slow watchers. That
+/// thread is started only when it is first needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum CatchUp {
-    /// Nothing to do.
+    /// No thread has to be started, because no watcher is behind or the thread was already requested.
     Served,
-    /// Start a thread that runs [`Hub::run_catch_up`]: the first watcher is lagging. Returned once for each
-    /// hub, and again after [`Hub::catch_up_not_started`].
+    /// A watcher has fallen behind, so start a thread that runs [`Hub::run_catch_up`]. This is returned only
+    /// once per hub, unless [`Hub::catch_up_not_started`] is called.
     Start,
 }
 
@@ -66,9 +69,10 @@ pub struct WatchStats {
     pub resyncs: u64,
 }
 
-/// Changes of the history that can be undone.
+/// An excerpt of the history that includes the content of deleted directories, so that its changes can be
+/// undone.
 pub(crate) struct Recorded {
-    /// Index of the oldest change in the history. If it is empty, the index after `last`.
+    /// Index of the oldest change in the whole history, or the index after `last` if the history is empty.
     pub(crate) first: Index,
     /// Index of the newest change.
     pub(crate) last: Index,
@@ -76,11 +80,11 @@ pub(crate) struct Recorded {
     pub(crate) changes: Vec<Effect>,
 }
 
-/// Range of the history.
+/// An excerpt of the history of recent changes, with the range of indexes that the whole history covers.
 #[cfg(feature = "http")]
 #[derive(Clone, Debug)]
 pub(crate) struct Past {
-    /// Index of the oldest change in the history. If it is empty, the index after `last`.
+    /// Index of the oldest change in the whole history, or the index after `last` if the history is empty.
     pub(crate) first: Index,
     /// Index of the newest change.
     pub(crate) last: Index,
@@ -91,20 +95,21 @@ pub(crate) struct Past {
 /// Delivers changes to watchers. See the [module](super) for an overview.
 #[derive(Debug)]
 pub(crate) struct Hub {
-    pub(super) state: Mutex<State>,
+    pub(super) state: Mutex<HubState>,
 }
 
-/// State of a hub.
+/// The state that a hub's lock protects.
 ///
-/// Invariants: a live watcher has been sent all matching changes up to `history.last_index()`. For each
-/// lagging watcher, the catch-up thread has got a message, or the message is in its channel.
+/// A watcher that is not lagging has been sent all matching changes up to `history.last_index()`. Every
+/// lagging watcher has been announced to the catch-up thread, although the message may still be in the
+/// channel.
 #[derive(Debug)]
-pub(super) struct State {
-    /// Last changes. Nothing with a higher index has been sent, except in a resync.
+pub(super) struct HubState {
+    /// The recent changes. No watcher has been sent anything newer, except as part of a `Resync` event.
     pub(super) history: History,
     /// All watchers, live and lagging.
     pub(super) watchers: WatcherIndex,
-    /// Number of lagging watchers.
+    /// Number of watchers that have fallen behind and are served by the catch-up thread.
     pub(super) lagging: usize,
     /// Number of resyncs sent.
     pub(super) resyncs: u64,
@@ -113,7 +118,7 @@ pub(super) struct State {
     /// Channel to the catch-up thread. `None` after the hub is closed; the thread detects that by the closed
     /// channel.
     to_catch_up: Option<Sender<CatchUpEvent>>,
-    /// Receiver of that channel, until the catch-up thread takes it.
+    /// The receiving end of `to_catch_up`. It is stored here until the catch-up thread starts and takes it.
     pub(super) messages: Option<Receiver<CatchUpEvent>>,
     /// Whether the owner was asked to start the catch-up thread.
     start_requested: bool,
@@ -123,20 +128,20 @@ pub(super) struct State {
 /// order.
 #[derive(Debug)]
 pub(super) enum CatchUpEvent {
-    /// A watcher is now lagging.
+    /// A watcher has fallen behind, so the catch-up thread has to send its events from now on.
     Lagging(SlowWatcher),
     /// A lagging watcher was removed.
     Gone(WatcherId),
 }
 
-/// Lagging watcher, as the catch-up thread knows it.
+/// The catch-up thread's handle to a watcher that has fallen behind.
 #[derive(Debug)]
 pub(super) struct SlowWatcher {
     /// Id of the watcher.
     pub(super) id: WatcherId,
-    /// Filter of the watcher. Its key is needed to find the watcher.
+    /// The watcher's filter, which is needed to look up the watcher because the hub indexes watchers by key.
     pub(super) filter: Filter,
-    /// Sender to wait on until the channel has space.
+    /// A clone of the watcher's sender, used only to wait until its channel has space.
     pub(super) sender: Sender<Event>,
 }
 
@@ -145,7 +150,7 @@ impl Hub {
     pub(crate) fn new(history: History) -> Arc<Self> {
         let (to_catch_up, messages) = unbounded();
         Arc::new(Self {
-            state: Mutex::new(State {
+            state: Mutex::new(HubState {
                 history,
                 watchers: WatcherIndex::default(),
                 lagging: 0,
@@ -168,14 +173,15 @@ impl Hub {
     ///
     /// If the index of `change` is not the next one.
     pub(crate) fn publish(&self, change: &Arc<Change>, removed: Option<&Node>) -> CatchUp {
-        let removed_bytes = removed.map(history::size_of);
+        let removed_bytes = removed.map(history::directory_bytes);
         let mut state = self.state.lock();
         state.history.push(Arc::clone(change));
         if let (Some(node), Some(bytes)) = (removed, removed_bytes) {
             state.history.add_removed(node.clone(), bytes);
         }
+
         let mut wakers = Vec::new();
-        let State { watchers, lagging, to_catch_up, .. } = &mut *state;
+        let HubState { watchers, lagging, to_catch_up, .. } = &mut *state;
         watchers.visit(change, removed, |watcher| {
             if !watcher.offer(change, &mut wakers) {
                 *lagging += 1;
@@ -184,6 +190,8 @@ impl Hub {
         });
         let catch_up = state.check_catch_up();
         drop(state);
+
+        // A waker runs the subscriber's code, so it must be called without the lock.
         wakers.into_iter().for_each(Waker::wake);
         catch_up
     }
@@ -200,14 +208,23 @@ impl Hub {
 
         let mut state = self.state.lock();
         let id = state.next_id;
+
+        // A closed hub registers no watcher. The sender is then dropped, which ends the watch.
         if state.to_catch_up.is_some() {
             state.next_id = WatcherId(id.0 + 1);
-            // No change has index 0. So a history that starts with index 1 contains all changes that a watch
-            // from index 0 needs.
+            // Indexes start at 1, so treat 0 as 1. Otherwise a watch from index 0 would seem to have missed a
+            // change even if the history is complete.
             let next = since.map_or(state.history.last_index().next(), |index| index.max(Index::new(1)));
             let filter = filter.clone();
-            let (lagging, is_polled) = (false, false);
-            state.register(Watcher { id, filter, next, lagging, sender, waker: handle, is_polled });
+            state.register(Watcher {
+                id,
+                filter,
+                next,
+                lagging: false,
+                sender,
+                waker: handle,
+                is_polled: false,
+            });
         }
         let catch_up = state.check_catch_up();
         drop(state);
@@ -222,13 +239,15 @@ impl Hub {
     ///
     /// # Panics
     ///
-    /// If the index would go back.
+    /// Panics if the new history ends at a lower index than the old one.
     pub(crate) fn replace_history(&self, history: History) -> CatchUp {
         let mut state = self.state.lock();
         let unseen = state.history.last_index().next();
         assert!(history.last_index().next() >= unseen, "the tree's index never goes back");
         state.history = history;
-        let State { history, watchers, lagging, to_catch_up, .. } = &mut *state;
+
+        // The new changes were never published, so live watchers have to catch up on them from the history.
+        let HubState { history, watchers, lagging, to_catch_up, .. } = &mut *state;
         watchers.visit_all(|watcher| {
             if !watcher.lagging && watcher.next.max(unseen) <= history.last_index() {
                 watcher.next = watcher.next.max(unseen);
@@ -240,16 +259,18 @@ impl Hub {
         state.check_catch_up()
     }
 
-    /// Records that the next change has the index after `last`, and ends the history: see
-    /// [`Command::AdvanceIndex`](crate::state::tree::Command::AdvanceIndex).
+    /// Clears the history and continues after `last`, because
+    /// [`Command::AdvanceIndex`](crate::state::tree::Command::AdvanceIndex) has made the tree's index jump
+    /// there.
     ///
-    /// Live watchers have missed nothing. But a watcher that waits for a skipped index comes from another
-    /// store, and gets a [`Resync`](Event::Resync).
+    /// Watchers that were up to date have missed nothing. But a watcher that asked to start at one of the
+    /// skipped indexes must have got that index from another store, so it receives a
+    /// [`Resync`](Event::Resync).
     pub(crate) fn skip_to(&self, last: Index) -> CatchUp {
         let mut state = self.state.lock();
         let unseen = state.history.last_index().next();
         state.history.skip_to(last);
-        let State { watchers, lagging, to_catch_up, .. } = &mut *state;
+        let HubState { watchers, lagging, to_catch_up, .. } = &mut *state;
         watchers.visit_all(|watcher| {
             if !watcher.lagging && watcher.next > unseen && watcher.next <= last {
                 watcher.lagging = true;
@@ -260,8 +281,8 @@ impl Hub {
         state.check_catch_up()
     }
 
-    /// Records that the indexes up to `last` have no change for this hub: see [`History::pass_to`]. No watcher misses
-    /// anything.
+    /// Advances the index to `last` without publishing a change. A mirror uses this to step over changes that
+    /// it does not receive. The history is kept, and watchers are not affected: see [`History::pass_to`].
     #[cfg(feature = "connect")]
     pub(crate) fn pass_to(&self, last: Index) {
         self.state.lock().history.pass_to(last);
@@ -273,8 +294,8 @@ impl Hub {
         self.state.lock().start_requested = false;
     }
 
-    /// Ends all watches, after the events in their channels, and the catch-up thread. Later watches end at
-    /// once.
+    /// Ends all watches and stops the catch-up thread. Subscribers still receive the events that are already
+    /// in their channels. Watches that are started afterwards end immediately.
     ///
     /// The owner must call this when it is dropped, because the catch-up thread holds a reference to the hub.
     pub(crate) fn close(&self) {
@@ -309,10 +330,12 @@ impl Hub {
         Past { first: history.first_index(), last: history.last_index(), changes }
     }
 
-    /// Returns the changes of the history from `index` on.
+    /// Returns the changes in the history from `index` on, with the content of the directories that they
+    /// deleted.
     pub(crate) fn recorded(&self, index: Index) -> Recorded {
         let state = self.state.lock();
-        let (first, last) = (state.history.first_index(), state.history.last_index());
+        let first = state.history.first_index();
+        let last = state.history.last_index();
         Recorded { first, last, changes: state.history.recorded(index) }
     }
 
@@ -322,8 +345,8 @@ impl Hub {
         WatchStats { watchers: state.watchers.len(), lagging: state.lagging, resyncs: state.resyncs }
     }
 
-    /// Marks a watcher as polled by a task. Later events wake this task.
-    pub(super) fn poll(&self, id: WatcherId, filter: &Filter) {
+    /// Records that an async task polls this watcher's events, so that each later event wakes that task.
+    pub(super) fn mark_polled(&self, id: WatcherId, filter: &Filter) {
         if let Some(watcher) = self.state.lock().watchers.get_mut(id, filter) {
             watcher.is_polled = true;
         }
@@ -335,6 +358,9 @@ impl Hub {
         let mut state = self.state.lock();
         let last = state.history.last_index();
         let watcher = state.watchers.get_mut(id, filter)?;
+
+        // A live watcher's `next` only moves with matching changes, but the watcher is up to date with the
+        // whole history.
         let checked = Index::new(watcher.next.get() - 1);
         Some(if watcher.lagging { checked } else { checked.max(last) })
     }
@@ -353,11 +379,12 @@ impl Hub {
     }
 }
 
-impl State {
-    /// Adds a watcher, after sending it the past changes that it requests and that fit its channel.
+impl HubState {
+    /// Adds a watcher. If it starts in the past, first fills its channel from the history, and leaves any
+    /// remaining changes to the catch-up thread.
     fn register(&mut self, mut watcher: Watcher) {
         // No task can wait for this watch yet, so there is nothing to wake.
-        if watcher.advance(&self.history, &mut Vec::new()) != Progress::Live {
+        if watcher.advance(&self.history, &mut Vec::new()) != CatchUpProgress::Live {
             self.lagging += 1;
             hand_to_catch_up(&watcher, &self.to_catch_up);
         }
@@ -383,7 +410,7 @@ fn hand_to_catch_up(watcher: &Watcher, to_catch_up: &Option<Sender<CatchUpEvent>
 
 fn send(to_catch_up: &Option<Sender<CatchUpEvent>>, message: CatchUpEvent) {
     if let Some(to_catch_up) = to_catch_up {
-        // If the catch-up thread has ended, the hub is closed.
+        // Sending fails only if the catch-up thread has ended, which means that the hub is closed.
         let _ = to_catch_up.send(message);
     }
 }

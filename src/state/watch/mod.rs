@@ -1,4 +1,9 @@
-//! Watches: each change is delivered to the matching watchers, in order, and never blocks a writer.
+//! Delivers each change of the tree to the watches that match it, in order and without blocking the writer.
+//!
+//! The *subscriber* is the code that consumes events. It holds a [`Watch`], the receiving end of a bounded
+//! channel. The sending end is a *watcher*. The [`Hub`] owns all watchers, and a [`History`] of recent
+//! changes. Start reading at [`Hub::publish`]. Watches of etcd's v3 API work differently: see
+//! [`revisions`](super::revisions).
 //!
 //! ```text
 //!                      ┌──────────────────── Hub, one lock ──────────────────────┐
@@ -10,26 +15,25 @@
 //!                      └──────────────────────────────┼─────────┼────────────────┘
 //!                                        live: publish     lagging: the catch-up thread
 //! ```
-//! A watcher is *live* until its channel is full: the writer sends each matching change to it. Then it is
-//! *lagging*: the writer skips it, and the catch-up thread sends changes from the history, starting with
-//! `next`, whenever the channel has space. At the end of the history, the watcher is live again. If the
-//! history no longer contains the next change, the watcher gets a `Resync` with the current content of its
-//! key. A watch that starts in the past starts as a lagging watcher.
+//! Normally a watcher is *live*: the writer sends each matching change straight to its channel. When the
+//! channel is full, the watcher becomes *lagging*, and the writer skips it. The *catch-up thread* then sends
+//! it changes from the history whenever the channel has space, starting at the watcher's index `next`. At the
+//! end of the history, the watcher becomes live again. If the history has already dropped the next change,
+//! the watcher receives a `Resync` event with the current content of its key instead. A watch that starts in
+//! the past catches up in the same way.
 //!
-//! The path of a change decides which watchers it matches: see [`Filter`](filter::Filter). The deletion of a
-//! directory is an exception: it also matches watchers of keys that existed below the directory. The writer
-//! knows these keys. The history does not, so a change from the history matches all watchers below the
-//! directory.
+//! The path of a change decides which watchers it matches: see [`Filter`]. Deleting a directory also matches
+//! the watchers of keys that existed below it. Only the writer checks which keys existed, so a deletion that
+//! is replayed from the history matches all watchers below the directory.
 //!
-//! Invariants, all under the hub's lock:
+//! These invariants hold under the hub's lock:
 //!
 //! - **Once, in order.** Events are sent with the lock held: by the writer to live watchers, and by the
 //!   catch-up thread to lagging ones. `next` moves past each index as it is sent.
-//! - **No gap.** A live watcher has been sent all matching changes up to the history's last index. The `next`
-//!   of a lagging watcher skips a matching change only if it sends a `Resync` with a later index.
-//! - **A resync may be ahead.** The tree applies a change before the hub publishes it, so the content of a
-//!   `Resync` may be newer than the hub. Changes that are published later with an index up to the resync's
-//!   are skipped.
+//! - **No gap.** A live watcher has been sent all matching changes up to the history's last index. A lagging
+//!   watcher skips a matching change only if it is sent a `Resync` that includes this change.
+//! - **A resync may be ahead.** The tree applies a change before the hub publishes it, so a `Resync` may
+//!   include changes that the hub has not seen yet. The watcher skips these changes when they are published.
 //!
 //! **No lock order is needed, because the locks of the tree and the hub are never held together.** The writer
 //! publishes after it has released the tree. The catch-up thread reads the tree for a `Resync` without the

@@ -20,11 +20,11 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::os::calls::Process;
 
-/// Stream of the changes of a key, in the order of their indexes, each once.
+/// A stream of the changes to a key. Each change is delivered once, in the order of the indexes.
 ///
-/// A watch can be used as an iterator, polled by an async task, used in a `select!`, or, with
-/// [`Watch::on_event`], call a function. It ends when the store is closed, after the events that were sent
-/// before. Dropping it ends the watch. It does not keep the store open.
+/// You can iterate over a watch, poll it from an async task, use it in a `select!`, or attach a callback with
+/// [`Watch::on_event`]. A watch does not keep the store open. When the store closes, the watch delivers the
+/// events that are already queued, and then ends. Drop the watch to end it earlier.
 ///
 /// A slow subscriber never blocks a writer. Events wait in a channel (see
 /// [`WatchBuilder::buffer`](crate::WatchBuilder::buffer)). If it is full, later events come from the store's
@@ -42,7 +42,8 @@ use crate::base::os::calls::Process;
 /// # Ok::<(), spinney::Error>(())
 /// ```
 ///
-/// A watch can start in the past, here with the first change after one that was read before:
+/// A watch can also start in the past. This one resumes right after a change that the program has already
+/// seen:
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
@@ -60,7 +61,8 @@ pub struct Watch {
     receiver: Receiver<Event>,
     /// Waker of the task that polls this watch.
     waker: Arc<WatchWaker>,
-    /// Completed when the hub knows that this watch is polled.
+    /// Ensures that the hub is told only once, on the first poll that has to wait, that an async task needs
+    /// to be woken.
     polled: Once,
 }
 
@@ -75,10 +77,11 @@ impl Watch {
         &self.registration.filter.key
     }
 
-    /// Index up to which all events were received or are in the channel. It also advances with changes that do not
-    /// match. `None` when the store is closed.
+    /// Returns the index up to which all matching changes have been put into the channel, or `None` if the
+    /// store is closed. Changes to other keys advance this position, too.
     ///
-    /// Read the position first, and then empty the channel: in the other order, an event can arrive in between.
+    /// To be sure that you have seen every event up to the position, read the position first and drain the
+    /// channel afterwards. In the opposite order, an event could arrive in between.
     #[cfg(feature = "http")]
     pub(crate) fn position(&self) -> Option<Index> {
         let Registration { hub, id, filter, .. } = &self.registration;
@@ -114,8 +117,9 @@ impl Watch {
         self.receiver.try_recv()
     }
 
-    /// Polls for the next event, in a task of any async runtime. If there is none, the task of `context` is
-    /// woken when there is one. Returns `None` when the store is closed and all events were received.
+    /// Polls for the next event from a task of any async runtime. If no event is ready, returns `Pending` and
+    /// wakes the task when one arrives. Returns `Ready(None)` when the store is closed and all events were
+    /// received.
     ///
     /// Only one task can wait for a watch: the last one that called this function.
     ///
@@ -147,8 +151,10 @@ impl Watch {
         if let Ok(event) = self.receiver.try_recv() {
             return Poll::Ready(Some(event));
         }
-        self.polled.call_once(|| self.registration.poll());
+
+        self.polled.call_once(|| self.registration.mark_polled());
         let ended = self.waker.listen(context.waker());
+
         // Check again: an event that was sent before the waker was stored has not woken the task.
         match self.receiver.try_recv() {
             Ok(event) => Poll::Ready(Some(event)),
@@ -167,8 +173,8 @@ impl Watch {
         self.receiver.try_iter()
     }
 
-    /// Channel of the watch, for [`crossbeam_channel::select!`]. A clone of it ends when the watch is
-    /// dropped, after the events that were sent before.
+    /// Returns the watch's channel, for use in [`crossbeam_channel::select!`]. If you clone the receiver and
+    /// drop the watch, the clone delivers the queued events and then disconnects.
     ///
     /// ```
     /// use std::time::Duration;
@@ -245,7 +251,7 @@ impl IntoIterator for Watch {
     }
 }
 
-/// Iterator over the events of a watch. It waits for each until the store is closed. Dropping it ends the
+/// A blocking iterator over the events of a watch. It ends when the store is closed. Dropping it ends the
 /// watch.
 #[derive(Debug)]
 pub struct WatchIter {
@@ -262,13 +268,13 @@ impl Iterator for WatchIter {
 
 impl FusedIterator for WatchIter {}
 
-/// Entry of a watcher in its hub. Dropping it removes the watcher.
+/// Links a [`Watch`] to its sending end in the hub. Dropping it removes that watcher from the hub.
 pub(super) struct Registration {
     /// Weak, so that a watch does not keep the hub alive.
     hub: Weak<Hub>,
     id: WatcherId,
     filter: Filter,
-    /// Process in which the hub works.
+    /// The process that started the watch, recorded to detect a drop in a forked child.
     process: Process,
 }
 
@@ -277,17 +283,20 @@ impl Registration {
         Self { hub: Arc::downgrade(hub), id, filter, process: Process::current() }
     }
 
-    fn poll(&self) {
+    fn mark_polled(&self) {
         if let Some(hub) = self.hub.upgrade() {
-            hub.poll(self.id, &self.filter);
+            hub.mark_polled(self.id, &self.filter);
         }
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        // In a fork, the hub may be locked for ever, and it serves no watcher.
-        if let Some(hub) = self.hub.upgrade().filter(|_| self.process.is_current()) {
+        // In a forked child process, the hub's lock may be held forever by a thread that no longer exists.
+        // The hub delivers nothing there, so leave it alone.
+        if let Some(hub) = self.hub.upgrade()
+            && self.process.is_current()
+        {
             hub.unregister(self.id, &self.filter);
         }
     }

@@ -11,7 +11,8 @@ use crate::base::model::event::Event;
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 
-/// Subscription that [`Watch::on_event`] has started. Dropping it ends the watch.
+/// A watch whose events are passed to a callback on a separate thread. [`Watch::on_event`] creates it, and
+/// dropping it ends the watch.
 ///
 /// After the drop has returned, the callback is not running and does not run again. Queued events are
 /// discarded. If the callback itself drops the subscription, the drop does not wait: the current call is the
@@ -21,7 +22,7 @@ pub struct Subscription {
     /// Dropping this sender stops the thread. Nothing is ever sent.
     stop: Option<Sender<Infallible>>,
     thread: Option<JoinHandle<()>>,
-    /// Process in which the thread runs.
+    /// The process that started the thread, recorded to detect a drop in a forked child.
     process: Process,
 }
 
@@ -42,7 +43,7 @@ impl Subscription {
 /// Runs the callback on the thread of a subscription.
 fn call_back(watch: &Watch, stopped: &Receiver<Infallible>, mut callback: impl FnMut(Event)) {
     loop {
-        // The order matters: after a stop, queued events are discarded.
+        // Check for a stop first, so that queued events are discarded once the subscription is dropped.
         select_biased! {
             recv(stopped) -> _ => return,
             recv(watch.receiver()) -> event => match event {
@@ -56,15 +57,18 @@ fn call_back(watch: &Watch, stopped: &Receiver<Infallible>, mut callback: impl F
 impl Drop for Subscription {
     fn drop(&mut self) {
         if !self.process.is_current() {
-            // The thread does not exist in a fork.
-            return std::mem::forget((self.stop.take(), self.thread.take()));
+            // A forked child process does not inherit the thread, so there is nothing to stop or join.
+            std::mem::forget(self.stop.take());
+            std::mem::forget(self.thread.take());
+            return;
         }
+
         self.stop = None;
         if let Some(thread) = self.thread.take()
             // A callback that drops its own subscription cannot wait for itself.
             && thread.thread().id() != thread::current().id()
         {
-            // The thread has reported a panic of the callback. It does not concern the caller of this drop.
+            // If the callback panicked, its thread has already reported that. Do not pass the panic on.
             let _ = thread.join();
         }
     }

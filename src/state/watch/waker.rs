@@ -7,18 +7,18 @@ use parking_lot::Mutex;
 
 /// Waker of the task that waits for the next event of a watch.
 #[derive(Debug, Default)]
-pub(super) struct WatchWaker(Mutex<State>);
+pub(super) struct WatchWaker(Mutex<WakerState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct WakerState {
     waker: Option<Waker>,
     /// The hub has removed the watcher: no more events will come.
     ended: bool,
 }
 
 impl WatchWaker {
-    /// Stores `waker`, which the next event wakes. Returns whether the watch has ended; all its events are in
-    /// the channel then.
+    /// Stores `waker`, so that the next event wakes it. Returns true if the watch has ended, in which case
+    /// all its remaining events are already in the channel.
     pub(super) fn listen(&self, waker: &Waker) -> bool {
         let mut state = self.0.lock();
         if !state.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {

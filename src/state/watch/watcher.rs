@@ -11,52 +11,55 @@ use super::waker::WakerHandle;
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
 
-/// Maximum number of changes that are read from the history while the hub is locked. This is a whole history
-/// of the default size. A longer one is read in parts, so that writers do not wait long.
+/// Maximum number of changes that are read from the history without releasing the hub's lock. A history of
+/// the default size is read in one go, and a longer one in parts, so that writers do not wait long.
 const SCAN_MAX: usize = 1_024;
 
 /// Id of a watcher. It is unique within a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatcherId(pub(super) u64);
 
-/// The hub's side of a watch.
+/// The sending end of a watch, which the hub owns. It tracks which changes the subscriber has been sent.
 #[derive(Debug)]
 pub(super) struct Watcher {
     /// Id of this watcher.
     pub(super) id: WatcherId,
-    /// Filter of this watcher.
+    /// Decides which changes this watcher receives.
     pub(super) filter: Filter,
     /// Index of the next change to check. Matching changes before it have been sent, later ones have not.
     pub(super) next: Index,
-    /// Whether the channel was full. The catch-up thread then sends the next events instead of the writer.
+    /// Whether the watcher has fallen behind, usually because its channel was full. The writer then skips it,
+    /// and the catch-up thread sends its events from the history.
     pub(super) lagging: bool,
     /// Sender to the subscriber. The watch ends when this sender and its clones are dropped.
     pub(super) sender: Sender<Event>,
-    /// Waker of the subscriber, if it is a task.
+    /// Wakes the subscriber, if the subscriber is an async task.
     pub(super) waker: WakerHandle,
-    /// Whether a task has ever polled this watch. Most watches are not polled, and checking the waker for
-    /// each event would cost more than all other work for it.
+    /// Whether an async task has ever polled this watch. If not, sending skips the waker. Most watches are
+    /// never polled, and checking the waker would cost more than the rest of sending an event.
     pub(super) is_polled: bool,
 }
 
-/// Result of reading the history for a watcher.
+/// How far a watcher got in catching up from the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
-    /// The watcher has all changes. The writer can send to it again.
+pub(super) enum CatchUpProgress {
+    /// The watcher has caught up, so the writer can send to it directly again.
     Live,
     /// The watcher's channel is full.
     Full,
-    /// The history has more changes to read.
+    /// Reading stopped after [`SCAN_MAX`] changes, and more remain.
     More,
-    /// The channel has space, but the history no longer contains the changes from `next` to before
-    /// `kept_from`.
+    /// The history has already dropped the changes `next..kept_from`. The watcher needs a `Resync`, and its
+    /// channel has space for one.
     Missed { next: Index, kept_from: Index },
 }
 
 impl Watcher {
-    /// Sends a matching `change`, unless it was sent before or the watcher is lagging. Returns false if the
-    /// channel is full: the watcher is then lagging, and `next` is this change. Adds the waker to call to
-    /// `wakers`.
+    /// Sends a newly published `change` that matches the filter, unless the watcher is lagging or already
+    /// past it. If a task waits for the event, adds its waker to `wakers`.
+    ///
+    /// Returns false only if this call finds the channel full. The watcher is then marked as lagging, and
+    /// will resume at this change.
     pub(super) fn offer(&mut self, change: &Arc<Change>, wakers: &mut Vec<Waker>) -> bool {
         if self.lagging || change.index() < self.next {
             return true;
@@ -67,32 +70,40 @@ impl Watcher {
     }
 
     /// Sends changes from the history, starting with `next`, until the channel is full.
-    pub(super) fn advance(&mut self, history: &History, wakers: &mut Vec<Waker>) -> Progress {
+    pub(super) fn advance(&mut self, history: &History, wakers: &mut Vec<Waker>) -> CatchUpProgress {
         let progress = self.read(history, wakers);
-        self.lagging = progress != Progress::Live;
+        self.lagging = progress != CatchUpProgress::Live;
         progress
     }
 
-    fn read(&mut self, history: &History, wakers: &mut Vec<Waker>) -> Progress {
-        let (next, kept_from) = (self.next, history.first_index());
+    fn read(&mut self, history: &History, wakers: &mut Vec<Waker>) -> CatchUpProgress {
+        let next = self.next;
+        let kept_from = history.first_index();
         if next < kept_from {
-            return if self.sender.is_full() { Progress::Full } else { Progress::Missed { next, kept_from } };
+            return if self.sender.is_full() {
+                CatchUpProgress::Full
+            } else {
+                CatchUpProgress::Missed { next, kept_from }
+            };
         }
+
         let mut scanned = 0;
         for change in history.from(self.next).take(SCAN_MAX) {
             scanned += 1;
             self.next = change.index();
             if self.filter.matches(change) && !self.send(Event::Change(Arc::clone(change)), wakers) {
-                return Progress::Full;
+                return CatchUpProgress::Full;
             }
             self.next = change.index().next();
         }
         if scanned == SCAN_MAX && self.next <= history.last_index() {
-            return Progress::More;
+            return CatchUpProgress::More;
         }
-        // The history has no further change: the rest were renewals.
+
+        // Move past the end of the history. Any remaining indexes belong to changes that it does not store,
+        // such as TTL renewals.
         self.next = self.next.max(history.last_index().next());
-        Progress::Live
+        CatchUpProgress::Live
     }
 
     /// Sends `event` and sets `next` to the index after it. Returns false if the channel is full.

@@ -14,8 +14,8 @@ use crate::base::node::Node;
 /// For each change, the index looks up the path of the change and each path above it in a hash map. For a
 /// deleted directory, it finds the watchers below in the sorted keys, where they are contiguous.
 ///
-/// Invariants: `sorted` contains the keys of `by_key`. No entry is without watchers. The watchers of a list
-/// are in the order of their ids, which is the order of their registration.
+/// Invariants: `sorted` and `by_key` contain the same keys, and each key has at least one watcher. Each list
+/// of watchers is sorted by id, which is also the order of registration.
 #[derive(Debug, Default)]
 pub(super) struct WatcherIndex {
     by_key: HashMap<Key, KeyWatchers>,
@@ -80,7 +80,9 @@ impl WatcherIndex {
     /// Calls `visitor` for every watcher.
     pub(super) fn visit_all(&mut self, mut visitor: impl FnMut(&mut Watcher)) {
         for key in &self.sorted {
-            self.by_key.get_mut(key).into_iter().flat_map(KeyWatchers::all).for_each(&mut visitor);
+            if let Some(watchers) = self.by_key.get_mut(key) {
+                watchers.all().for_each(&mut visitor);
+            }
         }
     }
 
@@ -108,22 +110,26 @@ impl WatcherIndex {
         }
     }
 
-    /// Visits the recursive watchers above `path`. Those for which the path is hidden are skipped.
+    /// Visits the recursive watchers of all directories above `path`. If a part of the path below a watcher's
+    /// directory starts with `_`, that watcher is visited only if it asked for hidden keys.
     fn visit_above(&mut self, path: &str, visitor: &mut impl FnMut(&mut Watcher)) {
         let mut hidden = false;
         let mut child = path;
         while let Some(directory) = key::parent(child) {
             hidden |= is_hidden(key::name(child));
             if let Some(watchers) = self.by_key.get_mut(directory) {
-                let shown = watchers.recursive.iter_mut().filter(|watcher| !hidden || watcher.filter.hidden);
-                shown.for_each(&mut *visitor);
+                for watcher in &mut watchers.recursive {
+                    if !hidden || watcher.filter.hidden {
+                        visitor(watcher);
+                    }
+                }
             }
             child = directory;
         }
     }
 
-    /// Visits the watchers of all keys below `directory`. With `removed`, only keys that existed in it are
-    /// visited.
+    /// Visits the watchers of the keys below the deleted `directory`. If `removed` gives the directory's
+    /// former content, watchers of keys that did not exist are skipped.
     fn visit_below(
         &mut self,
         directory: &str,
@@ -137,9 +143,13 @@ impl WatcherIndex {
         for key in from_prefix.take_while(|key| key.starts_with(&prefix)) {
             let below = &key[prefix.len()..];
             let is_gone = removed.is_none_or(|node| node.descendant(below).is_some());
-            // An empty path is the root itself, which was visited already.
-            if is_gone && !below.is_empty() {
-                self.by_key.get_mut(key).into_iter().flat_map(KeyWatchers::all).for_each(&mut *visitor);
+            // `below` is empty only for the root directory itself, whose watchers the caller has already
+            // visited.
+            if is_gone
+                && !below.is_empty()
+                && let Some(watchers) = self.by_key.get_mut(key)
+            {
+                watchers.all().for_each(&mut *visitor);
             }
         }
     }

@@ -140,7 +140,8 @@ fn a_watch_does_not_keep_the_hub_alive() {
 #[test]
 fn two_watches_can_be_selected_on() {
     let hub = hub(10);
-    let (a, b) = (begin(&hub, watch("/a")), begin(&hub, watch("/b")));
+    let a = begin(&hub, watch("/a"));
+    let b = begin(&hub, watch("/b"));
     let _ = publish(&hub, "/b", 1);
     crossbeam_channel::select! {
         recv(a.receiver()) -> event => panic!("not {event:?}"),

@@ -82,7 +82,7 @@ fn matches(filter: &Filter, change: &Change, was_there: impl Fn(&str) -> bool) -
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum MatchingStep {
     Set(String),
     Refresh(String),
     /// Removes the file or directory at this path.
@@ -99,18 +99,18 @@ fn paths() -> impl Strategy<Value = String> {
         .prop_map(|parts| format!("/{}", parts.join("/")))
 }
 
-fn steps() -> impl Strategy<Value = Step> {
+fn steps() -> impl Strategy<Value = MatchingStep> {
     let watched = prop_oneof![9 => paths(), 1 => Just("/".to_owned())];
     let watch = (watched, any::<bool>(), any::<bool>(), prop::option::of(0_u64..40)).prop_map(
-        |(path, recursive, hidden, since)| Step::Watch {
+        |(path, recursive, hidden, since)| MatchingStep::Watch {
             filter: Filter { recursive, hidden, ..filter(&path) },
             since,
         },
     );
     prop_oneof![
-        4 => paths().prop_map(Step::Set),
-        1 => paths().prop_map(Step::Refresh),
-        3 => paths().prop_map(Step::Remove),
+        4 => paths().prop_map(MatchingStep::Set),
+        1 => paths().prop_map(MatchingStep::Refresh),
+        3 => paths().prop_map(MatchingStep::Remove),
         4 => watch,
     ]
 }
@@ -134,20 +134,20 @@ impl Files {
 
     /// Returns the change of `step` and the directory that it removes. `None` if a tree would refuse the
     /// step.
-    fn apply(&mut self, step: &Step) -> Option<(Arc<Change>, Option<Node>)> {
+    fn apply(&mut self, step: &MatchingStep) -> Option<(Arc<Change>, Option<Node>)> {
         let next = self.index + 1;
         let done = match step {
-            Step::Set(path) => {
+            MatchingStep::Set(path) => {
                 let above = path.match_indices('/').map(|(slash, _)| &path[..slash]);
                 let is_refused = self.is_dir(path) || above.into_iter().any(|path| self.paths.contains(path));
-                (!is_refused).then(|| (set(path, next), None))
+                if is_refused { None } else { Some((set(path, next), None)) }
             }
-            Step::Refresh(path) => self.paths.contains(path).then(|| (refresh(path, next), None)),
-            Step::Remove(path) if self.is_dir(path) => {
+            MatchingStep::Refresh(path) if self.paths.contains(path) => Some((refresh(path, next), None)),
+            MatchingStep::Remove(path) if self.is_dir(path) => {
                 Some((remove_directory(path, next), Some(tree_of(path, &self.paths))))
             }
-            Step::Remove(path) => self.paths.contains(path).then(|| (remove(path, next), None)),
-            Step::Watch { .. } => None,
+            MatchingStep::Remove(path) if self.paths.contains(path) => Some((remove(path, next), None)),
+            MatchingStep::Refresh(_) | MatchingStep::Remove(_) | MatchingStep::Watch { .. } => None,
         };
         if done.is_some() {
             self.index = next;
@@ -155,17 +155,18 @@ impl Files {
         done
     }
 
-    /// Updates the paths. The watchers must have been checked against the old paths before.
-    fn update(&mut self, step: &Step) {
+    /// Adds or removes the files that `step` affects. Call this after computing the expected events, which
+    /// depend on the files that existed before.
+    fn update(&mut self, step: &MatchingStep) {
         match step {
-            Step::Set(path) => {
+            MatchingStep::Set(path) => {
                 self.paths.insert(path.clone());
             }
-            Step::Remove(path) => {
+            MatchingStep::Remove(path) => {
                 let prefix = format!("{path}/");
                 self.paths.retain(|file| file != path && !file.starts_with(&prefix));
             }
-            Step::Refresh(_) | Step::Watch { .. } => {}
+            MatchingStep::Refresh(_) | MatchingStep::Watch { .. } => {}
         }
     }
 }
@@ -179,7 +180,7 @@ fn watches_get_the_events_that_the_rules_select(cases: u32) {
         let mut watches: Vec<(Watch, Filter, u64, Vec<u64>)> = Vec::new();
 
         for step in &steps {
-            if let Step::Watch { filter, since } = step {
+            if let MatchingStep::Watch { filter, since } = step {
                 let request = WatchRequest {
                     key: filter.key.clone(),
                     recursive: filter.recursive,

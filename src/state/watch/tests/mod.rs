@@ -53,7 +53,8 @@ fn publish(hub: &Hub, path: &str, index: u64) -> CatchUp {
     hub.publish(&set(path, index), None)
 }
 
-/// Starts a catch-up thread for a tree in which every file has the value `index`.
+/// Starts a catch-up thread with a fake tree. `index` returns the tree's current index, which is also the
+/// value of every file.
 fn start_catch_up(hub: &Arc<Hub>, index: impl Fn() -> u64 + Send + 'static) -> JoinHandle<()> {
     let hub = Arc::clone(hub);
     thread::spawn(move || hub.run_catch_up(&|key| content(key, index())))
@@ -81,15 +82,15 @@ fn join(thread: JoinHandle<()>) {
     waiter.join().unwrap().unwrap();
 }
 
-/// Waits until `is_so` returns true.
-fn eventually(what: &str, is_so: impl Fn() -> bool) {
+/// Waits until `condition` returns true. Panics with the message `what` if that takes too long.
+fn eventually(what: &str, condition: impl Fn() -> bool) {
     let pause = Duration::from_millis(2);
     let tries = TIMEOUT.as_millis() / pause.as_millis();
-    assert!(
-        (0..tries).any(|_| is_so() || {
-            thread::sleep(pause);
-            false
-        }),
-        "{what}"
-    );
+    for _ in 0..tries {
+        if condition() {
+            return;
+        }
+        thread::sleep(pause);
+    }
+    panic!("{what}");
 }

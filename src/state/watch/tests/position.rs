@@ -1,4 +1,4 @@
-//! Positions of watches, and indexes without a change.
+//! Tests that `Watch::position` reports how far a watch has got, also when a mirror steps over indexes.
 
 use proptest::prelude::*;
 
@@ -18,8 +18,8 @@ fn a_position_advances_with_all_changes_unless_the_watcher_lags() {
 }
 
 proptest! {
-    /// A subscriber that reads the position and then empties the channel has all its changes up to the position. It
-    /// gets no resync, however many indexes are passed.
+    /// A subscriber that reads the position and then drains the channel has received all matching changes up
+    /// to that position. Stepping over indexes with `pass_to` never causes a resync.
     #[test]
     fn no_change_before_the_position_is_missing(
         slots in 1_usize..4,
@@ -28,13 +28,17 @@ proptest! {
         let hub = hub(100);
         let watch = begin(&hub, capacity(slots, watch("/a")));
         let mut slow = hub.slow_watchers().unwrap();
-        let (mut last, mut published, mut received) = (0, Vec::new(), Vec::new());
+        let mut last = 0;
+        let mut published = Vec::new();
+        let mut received = Vec::new();
         for step in steps {
             match step {
                 0 | 1 => {
                     last += 1;
                     let _ = publish(&hub, if step == 0 { "/a" } else { "/b" }, last);
-                    published.extend((step == 0).then_some(last));
+                    if step == 0 {
+                        published.push(last);
+                    }
                 }
                 2 => {
                     last += 1_000;

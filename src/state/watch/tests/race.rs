@@ -37,16 +37,17 @@ impl Random {
     }
 }
 
-/// Subscriber that knows all changes of the round, and so the events that it must get.
+/// A subscriber that knows all changes of the test round in advance, so that it can check each event that it
+/// receives.
 struct Follower<'a> {
     changes: &'a [Arc<Change>],
     filter: Filter,
-    /// First index that it has not seen.
+    /// The first index that the subscriber has not seen yet.
     next: u64,
 }
 
 impl Follower<'_> {
-    /// Returns the indexes of the events that it must get, from `next` to before `end`.
+    /// Returns the indexes in `self.next..end` of the changes that the subscriber must receive.
     fn wanted(&self, end: u64) -> impl Iterator<Item = u64> {
         let ahead = self.changes.iter().filter(|change| self.filter.matches(change));
         ahead.map(|change| change.index().get()).filter(move |index| (self.next..end).contains(index))
@@ -121,7 +122,8 @@ fn follow(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
         follower.take(&event);
         random.pause();
     }
-    // No event is repeated. A resync may still come if the last missed changes did not match the watch.
+    // Check that no duplicates are left in the channel. A resync may still arrive, if the watcher fell behind
+    // on changes that do not match it.
     watch.try_iter().for_each(|event| follower.take(&event));
 }
 
@@ -133,11 +135,12 @@ fn round(seed: u64) {
     let hub = hub(history);
     let tree = Arc::new(AtomicU64::new(0));
     let catch_up = {
-        let (tree, mut random) = (Arc::clone(&tree), Random(!seed));
+        let tree = Arc::clone(&tree);
+        let mut random = Random(!seed);
         let random = parking_lot::Mutex::new(move || random.pause());
         start_catch_up(&hub, move || {
             let index = tree.load(Ordering::SeqCst);
-            // The content may be outdated when it is sent.
+            // Pause after reading the tree, so that a resync is sometimes stale by the time it is sent.
             random.lock()();
             index
         })

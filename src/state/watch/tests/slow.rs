@@ -39,7 +39,8 @@ fn the_catch_up_skips_changes_that_did_not_match() {
     let hub = hub(100);
     let watch = begin(&hub, capacity(1, watch("/a/b")));
     let _ = publish(&hub, "/a/b", 1);
-    // The watcher does not match, because its key did not exist. A change in the history alone would match.
+    // This deletion does not match, because the watched key did not exist in the directory. It would match if
+    // it were replayed from the history, so the catch-up must start after it.
     let _ = hub.publish(&remove_directory("/a", 2), Some(&directory("/a", 2)));
     let _ = publish(&hub, "/a/b", 3);
     let catch_up = start_catch_up(&hub, || panic!("the history contains all changes"));
