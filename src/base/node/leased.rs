@@ -1,15 +1,18 @@
-//! Leased keys, which a running process keeps alive: how to recognize them, and the stored form of a contender.
+//! Recognizes *leased* keys, which exist only as long as a running process keeps them alive. Also defines the
+//! stored form of a *contender*: the key that a process creates to hold a lock or to wait for it.
 //!
-//! A revert, an import and a restore leave them alone: a copy of such a key would stand for a holder that is gone, and
-//! its deletion would end a lock. The node alone decides, so the result is the same in a view, a backup and a response.
+//! Reverts, imports and restores leave leased keys alone. A restored copy of such a key would represent a
+//! holder that no longer exists, and deleting one would release somebody's lock. Whether a key is leased
+//! depends only on the node itself, so the answer is the same in the live tree, in a backup and in a server's
+//! response.
 
 use std::fmt;
 
 use super::Node;
 use crate::base::model::ids::Index;
 
-/// Whether `node` is a leased key: a contender for a lock, a file whose TTL was renewed, or one with a lease of etcd's
-/// v3 API.
+/// Whether `node` is a file that a running process keeps alive. This is the case if it represents a holder or
+/// waiter of a lock, if its TTL has been renewed, or if it is attached to a lease of etcd's v3 API.
 pub(crate) fn is_leased(node: &Node) -> bool {
     let has_ttl = node.deadline().is_some();
     !node.is_dir()
@@ -18,37 +21,47 @@ pub(crate) fn is_leased(node: &Node) -> bool {
             || is_contender(node.name(), node.value()))
 }
 
-/// Whether a file with these indexes was renewed. A lease renews each key in the transaction that writes it.
+/// Whether a file counts as renewed, because it has a TTL and was modified after it was created. Keys that
+/// are written through a lease match from the start, because the transaction that writes them also renews
+/// them.
 pub(crate) fn is_renewed(has_ttl: bool, created: u64, modified: u64) -> bool {
     has_ttl && modified > created
 }
 
-/// Whether a file with this name and value is a contender for a lock, or a copy of one.
+/// Whether the name and value of a file are in the format that represents a holder or waiter of a lock. A
+/// copy of such a file matches, too.
 pub(crate) fn is_contender(name: &str, value: &[u8]) -> bool {
     decode(name, value).is_some()
 }
 
-/// Way in which a contender holds a lock.
+/// The way in which a process holds a lock, or wants to hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Alone.
+    /// Nobody else may hold the lock at the same time.
     Exclusive,
-    /// Together with other shared holders.
+    /// Other shared holders may hold the lock at the same time.
     Shared,
-    /// As one of so many holders of a semaphore.
+    /// The lock is a semaphore with this many permits, and the holder takes one of them.
     Permit(u32),
 }
 
-/// Returns the value of a contender's key. By the random `id`, a contender finds its key if the response is lost.
+/// Encodes the value of the key that a process creates to queue for a lock. The random `id` lets the process
+/// find its key again if the response to its write is lost.
 pub(crate) fn encode(mode: Mode, id: u128, value: &[u8]) -> Vec<u8> {
     let mut bytes = format!("{mode} {id:032x}\n").into_bytes();
     bytes.extend_from_slice(value);
     bytes
 }
 
-/// Returns token, mode and value of a contender's key. Returns `None` if the key is something else.
+/// Decodes the file of a lock's holder or waiter. Returns the fencing token, which is the index in the file's
+/// name, the lock mode, and the holder's own value. Returns `None` if the file is not in this format.
 pub(crate) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, &'a [u8])> {
-    let token = Some(name).filter(|name| name.len() == 20)?.parse().ok()?;
+    if name.len() != 20 {
+        return None;
+    }
+    let token = name.parse().ok()?;
+
+    // The first line contains the mode and the random id. The holder's value follows.
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     let (mode, id) = std::str::from_utf8(&bytes[..end]).ok()?.split_once(' ')?;
     u128::from_str_radix(id, 16).ok()?;

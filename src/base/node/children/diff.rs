@@ -7,11 +7,12 @@ use super::Named;
 use super::iter::Iter;
 use super::page::Page;
 
-/// Iterator over two maps at once that skips shared pages.
+/// An iterator that walks two maps side by side in name order, and skips the B+-tree pages that they share.
 ///
-/// Each side has a next item: a child, or a page that was not entered yet. If both sides have the same page,
-/// both skip it. Otherwise the iterator enters the page with the lower bound `low`; if both are equal, it
-/// enters the higher page. So both sides reach shared pages at the same time.
+/// The next item of each side is either a child, or a page that has not been entered yet. If both sides are
+/// at the same page, both skip it. If they are at different pages, the iterator enters the one with the
+/// smaller lower bound, or the taller one if the bounds are equal. This keeps the sides aligned, so that they
+/// reach a shared page at the same time.
 pub(super) struct Differences<'a, T> {
     left: Side<'a, T>,
     right: Side<'a, T>,
@@ -22,25 +23,29 @@ struct Side<'a, T> {
     rest: Iter<'a, T>,
 }
 
-/// Next item of a map.
+/// The next item on one side of a comparison of two maps.
 enum Front<'a, T> {
     Child(&'a T),
     /// Page that was not entered yet, and the lower bound of its names.
     Page(&'a [u8], &'a Arc<Page<T>>),
 }
 
-/// Next step, given the next items of both sides.
-enum Step {
+/// What the comparison of two maps does next.
+enum DiffStep {
+    /// Returns the next child of the selected sides.
     Yield(Sides),
+    /// Descends into the next page of the selected sides.
     Enter(Sides),
+    /// Skips a page that both maps share.
     SkipBoth,
 }
 
-/// Selects the left side, the right side or both.
-type Sides = (bool, bool);
-const LEFT: Sides = (true, false);
-const RIGHT: Sides = (false, true);
-const BOTH: Sides = (true, true);
+/// Selects one of the two maps that are being compared, or both.
+enum Sides {
+    Left,
+    Right,
+    Both,
+}
 
 impl<'a, T: Named + Clone> Differences<'a, T> {
     pub(super) fn new(left: Option<&'a Arc<Page<T>>>, right: Option<&'a Arc<Page<T>>>) -> Self {
@@ -57,22 +62,17 @@ impl<'a, T: Named + Clone> Iterator for Differences<'a, T> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            match step(self.left.front.as_ref(), self.right.front.as_ref())? {
-                Step::Yield((left, right)) => {
-                    return Some((
-                        left.then(|| self.left.take()).flatten(),
-                        right.then(|| self.right.take()).flatten(),
-                    ));
+            match next_step(self.left.front.as_ref(), self.right.front.as_ref())? {
+                DiffStep::Yield(Sides::Left) => return Some((self.left.take(), None)),
+                DiffStep::Yield(Sides::Right) => return Some((None, self.right.take())),
+                DiffStep::Yield(Sides::Both) => return Some((self.left.take(), self.right.take())),
+                DiffStep::Enter(Sides::Left) => self.left.enter(),
+                DiffStep::Enter(Sides::Right) => self.right.enter(),
+                DiffStep::Enter(Sides::Both) => {
+                    self.left.enter();
+                    self.right.enter();
                 }
-                Step::Enter((left, right)) => {
-                    if left {
-                        self.left.enter();
-                    }
-                    if right {
-                        self.right.enter();
-                    }
-                }
-                Step::SkipBoth => {
+                DiffStep::SkipBoth => {
                     self.left.advance();
                     self.right.advance();
                 }
@@ -82,29 +82,36 @@ impl<'a, T: Named + Clone> Iterator for Differences<'a, T> {
 }
 
 /// Selects the next step. Returns `None` at the end of both maps.
-fn step<T: Named + Clone>(left: Option<&Front<'_, T>>, right: Option<&Front<'_, T>>) -> Option<Step> {
+fn next_step<T: Named + Clone>(
+    left: Option<&Front<'_, T>>,
+    right: Option<&Front<'_, T>>,
+) -> Option<DiffStep> {
     use Front::{Child, Page};
     Some(match (left, right) {
         (None, None) => return None,
-        (Some(Child(_)), None) => Step::Yield(LEFT),
-        (None, Some(Child(_))) => Step::Yield(RIGHT),
-        (Some(Page(..)), None) => Step::Enter(LEFT),
-        (None, Some(Page(..))) => Step::Enter(RIGHT),
+        (Some(Child(_)), None) => DiffStep::Yield(Sides::Left),
+        (None, Some(Child(_))) => DiffStep::Yield(Sides::Right),
+        (Some(Page(..)), None) => DiffStep::Enter(Sides::Left),
+        (None, Some(Page(..))) => DiffStep::Enter(Sides::Right),
         (Some(Child(left)), Some(Child(right))) => match left.name().cmp(right.name()) {
-            Ordering::Less => Step::Yield(LEFT),
-            Ordering::Equal => Step::Yield(BOTH),
-            Ordering::Greater => Step::Yield(RIGHT),
+            Ordering::Less => DiffStep::Yield(Sides::Left),
+            Ordering::Equal => DiffStep::Yield(Sides::Both),
+            Ordering::Greater => DiffStep::Yield(Sides::Right),
         },
-        (Some(Child(left)), Some(Page(low, _))) if left.name().as_bytes() < *low => Step::Yield(LEFT),
-        (Some(Child(_)), Some(Page(..))) => Step::Enter(RIGHT),
-        (Some(Page(low, _)), Some(Child(right))) if right.name().as_bytes() < *low => Step::Yield(RIGHT),
-        (Some(Page(..)), Some(Child(_))) => Step::Enter(LEFT),
-        (Some(Page(_, left)), Some(Page(_, right))) if Arc::ptr_eq(left, right) => Step::SkipBoth,
+        (Some(Child(left)), Some(Page(low, _))) if left.name().as_bytes() < *low => {
+            DiffStep::Yield(Sides::Left)
+        }
+        (Some(Child(_)), Some(Page(..))) => DiffStep::Enter(Sides::Right),
+        (Some(Page(low, _)), Some(Child(right))) if right.name().as_bytes() < *low => {
+            DiffStep::Yield(Sides::Right)
+        }
+        (Some(Page(..)), Some(Child(_))) => DiffStep::Enter(Sides::Left),
+        (Some(Page(_, left)), Some(Page(_, right))) if Arc::ptr_eq(left, right) => DiffStep::SkipBoth,
         (Some(Page(left_low, left)), Some(Page(right_low, right))) => {
             match left_low.cmp(right_low).then_with(|| right.height().cmp(&left.height())) {
-                Ordering::Less => Step::Enter(LEFT),
-                Ordering::Equal => Step::Enter(BOTH),
-                Ordering::Greater => Step::Enter(RIGHT),
+                Ordering::Less => DiffStep::Enter(Sides::Left),
+                Ordering::Equal => DiffStep::Enter(Sides::Both),
+                Ordering::Greater => DiffStep::Enter(Sides::Right),
             }
         }
     })
@@ -129,7 +136,7 @@ impl<'a, T: Named> Side<'a, T> {
         }
     }
 
-    /// Replaces the next item, a page, by the first item in it.
+    /// Descends into the page that this side is at, so that the page's first item comes next.
     fn enter(&mut self) {
         if let Some(Front::Page(_, page)) = self.front {
             self.rest.enter(page);

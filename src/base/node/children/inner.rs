@@ -1,39 +1,42 @@
-//! Inner pages: they lead to the page that contains a name.
+//! The inner pages of the B+-tree, which direct a search to the leaf that contains a name.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::Named;
-use super::name_prefix::{prefix, shared};
-use super::page::{Inserted, Page, Place, split_point};
+use super::name_prefix::{common_len, prefix};
+use super::page::{InsertHint, Inserted, Page, split_point};
 
-/// Maximum number of pages below an inner page: 1 KiB of branches.
+/// The maximum number of branches in an inner page. Together they take 1 KiB.
 pub(super) const BRANCHES_MAX: usize = 32;
 
-/// Pages in the order of their names.
+/// An inner page of the B+-tree. It points to the pages one level down, in the order of the names that they
+/// contain.
 #[derive(Clone)]
 pub(super) struct Inner<T> {
-    /// Number of children below this page.
+    /// The total number of children in all leaves below this page.
     pub(super) len: usize,
-    /// Number of bytes that each `low` except the first shares. The prefixes follow after them.
+    /// The number of leading bytes that the lower bounds of all branches, except the first branch, have in
+    /// common. Each branch's `prefix` starts after these bytes.
     pub(super) skip: u16,
-    /// Number of levels below. Each page below has a height that is one less.
+    /// The number of levels below this page. It is 1 if the branches point to leaves.
     pub(super) height: u16,
     pub(super) branches: Vec<Branch<T>>,
 }
 
-/// Page with the lower bound of its names.
+/// A pointer from an inner page to a page one level down, with a lower bound for the names in that page.
 #[derive(Clone)]
 pub(super) struct Branch<T> {
-    /// Prefix of `low`. Not used in the first branch of an inner page.
+    /// Eight bytes of `low`, starting at the inner page's `skip`, as a number for fast comparisons. It is not
+    /// used in the page's first branch.
     pub(super) prefix: u64,
-    /// Lower bound: names in this page are not less, and names in the previous page are less.
+    /// All names in this branch are at least `low`, and all names in the previous branch are less than `low`.
     pub(super) low: Arc<[u8]>,
     pub(super) page: Arc<Page<T>>,
 }
 
 impl<T> Branch<T> {
-    /// Creates a branch. Its prefix is set when it is inserted.
+    /// Creates a branch. Its `prefix` is computed later, when the branch is inserted into an inner page.
     pub(super) fn new(low: Arc<[u8]>, page: Arc<Page<T>>) -> Self {
         Self { prefix: 0, low, page }
     }
@@ -43,7 +46,7 @@ impl<T: Named + Clone> Branch<T> {
     /// Sets the lower bound of this page, and of the first page in each level below.
     fn set_low(&mut self, low: &Arc<[u8]>) {
         self.low = Arc::clone(low);
-        // Leaves have no lower bounds, so they can stay shared.
+        // A leaf stores no lower bound, so skip `make_mut`, which would copy a shared leaf needlessly.
         if self.page.height() > 0
             && let Page::Inner(inner) = Arc::make_mut(&mut self.page)
         {
@@ -65,10 +68,13 @@ impl<T: Named + Clone> Inner<T> {
         inner
     }
 
-    /// Returns the position of the branch that contains `name` or the place for it.
+    /// Returns the position of the branch that contains `name`, or into which it would be inserted.
     pub(super) fn route(&self, name: &[u8]) -> usize {
         let later = &self.branches[1..];
         let skip = usize::from(self.skip);
+
+        // Prefixes can only be compared if `name` starts with the bytes that the bounds have in common. Any
+        // other name sorts before or after all these bounds.
         if skip > 0 {
             let begin = &name[..skip.min(name.len())];
             match begin.cmp(&later[0].low[..skip]) {
@@ -77,35 +83,40 @@ impl<T: Named + Clone> Inner<T> {
                 Ordering::Greater => return later.len(),
             }
         }
+
         let prefix = prefix(name, self.skip);
         later.partition_point(|branch| {
-            branch.prefix < prefix || branch.prefix == prefix && *branch.low <= *name
+            branch.prefix < prefix || (branch.prefix == prefix && *branch.low <= *name)
         })
     }
 
-    pub(super) fn insert(&mut self, child: T, place: Place) -> Inserted<T> {
+    pub(super) fn insert(&mut self, child: T, hint: InsertHint) -> Inserted<T> {
         let last = self.branches.len() - 1;
-        let route = if place == Place::End { last } else { self.route(child.name().as_bytes()) };
-        let place = if route == last { place } else { Place::Within };
-        let inserted = Page::insert(&mut self.branches[route].page, child, place);
+        let route = if hint == InsertHint::End { last } else { self.route(child.name().as_bytes()) };
+        let hint = if route == last { hint } else { InsertHint::EarlierPage };
+        let inserted = Page::insert(&mut self.branches[route].page, child, hint);
         let Inserted::Added(split) = inserted else { return inserted };
         self.len += 1;
-        Inserted::Added(split.and_then(|right| self.add(route + 1, right, place)))
+
+        // If the page below was split, its right half needs a branch here, which may split this page in turn.
+        Inserted::Added(split.and_then(|right| self.add(route + 1, right, hint)))
     }
 
     /// Inserts a branch at `position`. If that splits the page, returns the new page to the right.
-    fn add(&mut self, position: usize, branch: Branch<T>, place: Place) -> Option<Branch<T>> {
+    fn add(&mut self, position: usize, branch: Branch<T>, hint: InsertHint) -> Option<Branch<T>> {
         if self.branches.len() < BRANCHES_MAX {
             self.put(position, branch);
             return None;
         }
-        let middle = split_point(position, self.branches.len(), place);
+
+        let middle = split_point(position, self.branches.len(), hint);
         let mut right = self.branches.split_off(middle);
         if position < middle {
             self.branches.insert(position, branch);
         } else {
             right.insert(position - middle, branch);
         }
+
         let right = Self::new(self.height, right);
         self.len -= right.len;
         self.branches.shrink_to_fit();
@@ -113,14 +124,18 @@ impl<T: Named + Clone> Inner<T> {
         Some(Branch::new(Arc::clone(&right.branches[0].low), Arc::new(Page::Inner(right))))
     }
 
-    /// Inserts a branch at `position`, which is not the first one. The page must not be full.
+    /// Inserts a branch without splitting the page. `position` must not be 0, and the page must not be full.
     fn put(&mut self, position: usize, mut branch: Branch<T>) {
         branch.prefix = prefix(&branch.low, self.skip);
+
+        // `skip` must be recomputed if the new bound does not start with the common bytes, or if its prefix
+        // does not distinguish it from a neighbour.
         let begins_alike =
-            self.branches.get(1).is_some_and(|second| shared(&second.low, &branch.low) >= self.skip);
+            self.branches.get(1).is_some_and(|second| common_len(&second.low, &branch.low) >= self.skip);
         let is_like = |neighbour: &Branch<T>| neighbour.prefix == branch.prefix;
         let is_ambiguous = self.branches.get(position).is_some_and(is_like)
             || position > 1 && is_like(&self.branches[position - 1]);
+
         self.branches.reserve_exact(1);
         self.branches.insert(position, branch);
         if !begins_alike || is_ambiguous {
@@ -164,7 +179,7 @@ impl<T: Named + Clone> Inner<T> {
         if position == 0
             && let Some(first) = self.branches.first_mut()
         {
-            // Names of the removed page's range now belong to this page.
+            // The new first branch takes over the range of names that the removed branch covered.
             first.set_low(&dropped.low);
         }
         self.fit_skip();
@@ -177,10 +192,11 @@ impl<T: Named + Clone> Inner<T> {
         self.fit_skip();
     }
 
-    /// Sets `skip` to the number of bytes that each `low` except the first shares, and updates the prefixes.
+    /// Recomputes `skip`, the number of leading bytes that the lower bounds of all branches but the first
+    /// have in common, and then recomputes each branch's prefix.
     fn fit_skip(&mut self) {
         self.skip = match &self.branches[..] {
-            [_, second, .., last] => shared(&second.low, &last.low),
+            [_, second, .., last] => common_len(&second.low, &last.low),
             _ => 0,
         };
         for branch in &mut self.branches {

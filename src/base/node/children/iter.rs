@@ -4,12 +4,14 @@ use std::slice;
 
 use super::Named;
 use super::inner::Branch;
-use super::leaf::Slot;
+use super::leaf::LeafSlot;
 use super::page::Page;
 
-/// Iterator over children, sorted by name. Cloning it copies one position for each level.
+/// An iterator over a directory's children, sorted by name. Cloning it is cheap, because it stores only one
+/// position per level of the B+-tree.
 pub(crate) struct Iter<'a, T> {
-    /// Remaining branches of the inner pages on the path, from the root on.
+    /// For each inner page from the root down to the current leaf, the branches that have not been visited
+    /// yet.
     pub(super) above: Vec<slice::Iter<'a, Branch<T>>>,
     pub(super) items: Items<'a, T>,
 }
@@ -17,7 +19,7 @@ pub(crate) struct Iter<'a, T> {
 /// Remaining children of the current page.
 pub(super) enum Items<'a, T> {
     Small(slice::Iter<'a, Option<T>>),
-    Leaf(slice::Iter<'a, Slot<T>>),
+    Leaf(slice::Iter<'a, LeafSlot<T>>),
 }
 
 impl<'a, T: Named + Clone> Iter<'a, T> {
@@ -35,7 +37,7 @@ impl<'a, T> Iter<'a, T> {
         Self { above: Vec::new(), items: Items::Small([].iter()) }
     }
 
-    /// Continues with the content of `page`.
+    /// Descends into `page`, so that the iterator returns its children next.
     pub(super) fn enter(&mut self, page: &'a Page<T>) {
         match page {
             Page::Small(small) => self.items = Items::Small(small.0.iter()),
@@ -44,22 +46,25 @@ impl<'a, T> Iter<'a, T> {
         }
     }
 
-    /// Continues with the child at `position` below `page`.
+    /// Descends into `page`, and skips the first `position` children below it.
     pub(super) fn enter_at(&mut self, mut page: &'a Page<T>, mut position: usize)
     where
         T: Named + Clone,
     {
         while let Page::Inner(inner) = page {
-            let is_before = |branch: &&Branch<T>| {
-                let is_before = branch.page.len() <= position;
-                position -= if is_before { branch.page.len() } else { 0 };
-                is_before
-            };
-            let passed = inner.branches.iter().take_while(is_before).count();
+            // Skip the branches that end before the wanted child.
+            let mut passed = 0;
+            while let Some(branch) = inner.branches.get(passed)
+                && branch.page.len() <= position
+            {
+                position -= branch.page.len();
+                passed += 1;
+            }
             let Some(branch) = inner.branches.get(passed) else { return };
             self.above.push(inner.branches[passed + 1..].iter());
             page = &branch.page;
         }
+
         match page {
             Page::Small(small) => {
                 self.items = Items::Small(small.0.get(position..).unwrap_or_default().iter())
@@ -71,7 +76,7 @@ impl<'a, T> Iter<'a, T> {
         }
     }
 
-    /// Continues with the first child below `page` whose name is not less than `name`.
+    /// Descends into `page`, and skips the children whose names are less than `name`.
     pub(super) fn enter_at_name(&mut self, page: &'a Page<T>, name: &[u8])
     where
         T: Named + Clone,
@@ -112,7 +117,7 @@ impl<'a, T> Iterator for Iter<'a, T> {
         }
     }
 
-    /// Runs one loop for each page, which takes half the time of repeated calls of `next`.
+    /// Overridden to run one tight loop per page, which is twice as fast as calling `next` repeatedly.
     fn fold<B, F: FnMut(B, &'a T) -> B>(mut self, mut result: B, mut add: F) -> B {
         loop {
             result = match std::mem::replace(&mut self.items, Items::Small([].iter())) {

@@ -1,30 +1,33 @@
-//! Leaf pages: they contain the children.
+//! The leaf pages of the B+-tree, which store the children of a directory.
 
 use std::mem;
 use std::sync::Arc;
 
 use super::Named;
 use super::inner::Branch;
-use super::name_prefix::{prefix, separator, shared};
-use super::page::{Inserted, Page, Place, split_point};
+use super::name_prefix::{common_len, prefix, separator};
+use super::page::{InsertHint, Inserted, Page, split_point};
 
-/// Maximum number of children in a leaf: 1 KiB of slots.
+/// The maximum number of children in a leaf. Together their slots take 1 KiB.
 pub(super) const SLOTS_MAX: usize = 64;
 
-/// Number of slots by which the memory of a leaf grows and shrinks.
+/// A leaf's capacity grows and shrinks by this many slots at a time. A search also scans the slots in groups
+/// of this size.
 const STEP: usize = 8;
 
-/// Children, sorted by name.
+/// A leaf page of the B+-tree. It stores children, sorted by name.
 #[derive(Clone)]
 pub(super) struct Leaf<T> {
-    /// Number of bytes that all names share. The prefixes follow after them.
+    /// A number of leading bytes that all names in the leaf have in common. Each slot's `prefix` starts after
+    /// these bytes.
     pub(super) skip: u16,
-    pub(super) slots: Vec<Slot<T>>,
+    pub(super) slots: Vec<LeafSlot<T>>,
 }
 
-/// Child with the prefix of its name.
+/// A child in a leaf. `prefix` caches eight bytes of its name, so that most comparisons need not load the
+/// child.
 #[derive(Clone)]
-pub(super) struct Slot<T> {
+pub(super) struct LeafSlot<T> {
     pub(super) prefix: u64,
     pub(super) child: T,
 }
@@ -33,7 +36,7 @@ impl<T: Named> Leaf<T> {
     /// Creates a leaf from sorted children.
     pub(super) fn new(children: impl Iterator<Item = T>) -> Self {
         let mut slots = Vec::with_capacity(STEP);
-        slots.extend(children.map(|child| Slot { prefix: prefix(child.name().as_bytes(), 0), child }));
+        slots.extend(children.map(|child| LeafSlot { prefix: prefix(child.name().as_bytes(), 0), child }));
         let mut leaf = Self { skip: 0, slots };
         leaf.fit_skip();
         leaf
@@ -41,20 +44,21 @@ impl<T: Named> Leaf<T> {
 
     /// Returns the position of the child with this name.
     fn find(&self, name: &[u8]) -> Option<usize> {
-        // The search assumes that `name` starts with the shared bytes. If it does not, the comparison of full
-        // names fails.
+        // `search` assumes that `name` starts with the bytes that all names in the leaf share. Any other name
+        // is still reported as missing, because a match is confirmed by comparing the full names.
         self.search(name).ok()
     }
 
-    /// Returns the position of the child with this name, or the position for a new one. The name must start
-    /// with the shared bytes.
+    /// Returns `Ok` with the position of the child `name`, or `Err` with the position at which to insert it.
+    /// The name must start with the `skip` bytes that all names in the leaf share.
     fn search(&self, name: &[u8]) -> Result<usize, usize> {
         let prefix = prefix(name, self.skip);
         // Compare prefixes first: this does not access the children's memory.
         let begin = self.lower_bound(prefix);
         let alike = self.slots[begin..].iter().take_while(|slot| slot.prefix == prefix).count();
-        // Names have no zero byte. So if nothing is skipped, a prefix that ends with one contains the whole
-        // name.
+
+        // Names contain no zero bytes, so a zero at the end of a prefix is padding. If no bytes are skipped
+        // either, the prefix contains the whole name, and equal prefixes mean equal names.
         if alike > 0 && self.skip == 0 && prefix.trailing_zeros() >= 8 {
             return Ok(begin);
         }
@@ -64,10 +68,11 @@ impl<T: Named> Leaf<T> {
 
     /// Returns the number of slots with a smaller prefix.
     ///
-    /// Reads one slot of each step, then all of one step. The processor loads these together. Each
-    /// comparison of a binary search would wait for the one before, and for memory.
+    /// It first reads every eighth slot to find the right group, and then all slots of that group. This is
+    /// faster than a binary search, because the CPU can load these slots in parallel, whereas each load of a
+    /// binary search depends on the previous one.
     fn lower_bound(&self, prefix: u64) -> usize {
-        let is_before = |slot: &&Slot<T>| slot.prefix < prefix;
+        let is_before = |slot: &&LeafSlot<T>| slot.prefix < prefix;
         let begin = self.slots.iter().step_by(STEP).skip(1).filter(is_before).count() * STEP;
         begin + self.slots[begin..].iter().take(STEP).filter(is_before).count()
     }
@@ -93,43 +98,46 @@ impl<T: Named> Leaf<T> {
     pub(super) fn append_page(&mut self, right: Self) {
         self.slots.reserve_exact(right.slots.len());
         self.slots.extend(right.slots);
-        // The two leaves may have different values of `skip`.
+        // Recompute all prefixes, because the two leaves may have used different values of `skip`.
         self.set_skip(self.shared_by_all());
     }
 
-    /// Inserts `child` at `position`. Its name must start with the shared bytes.
+    /// Inserts `child` at `position`. Its name must start with the `skip` bytes that all names in the leaf
+    /// share.
     fn put(&mut self, position: usize, child: T) {
         if self.slots.len() == self.slots.capacity() {
             self.slots.reserve_exact(STEP);
         }
         let prefix = prefix(child.name().as_bytes(), self.skip);
-        self.slots.insert(position, Slot { prefix, child });
+        self.slots.insert(position, LeafSlot { prefix, child });
     }
 
-    /// Reduces `skip` to the number of bytes that `name` shares with the existing names.
+    /// Prepares for inserting `name`: if it shares fewer than `skip` leading bytes with the existing names,
+    /// lowers `skip` to that number.
     fn reduce_skip_for(&mut self, name: &[u8]) {
         if self.skip > 0
             && let Some(first) = self.slots.first()
         {
-            let shared = shared(first.name(), name);
+            let shared = common_len(first.name(), name);
             if shared < self.skip {
                 self.set_skip(shared);
             }
         }
     }
 
-    /// Increases `skip` if two neighbours have the same prefix. Checking this does not access the children's
-    /// memory.
+    /// If two neighbouring slots have equal prefixes, raises `skip` as far as possible, so that the prefixes
+    /// cover bytes in which the names differ. The check itself is cheap, because it loads no child.
     fn fit_skip(&mut self) {
         if self.slots.windows(2).any(|pair| pair[0].prefix == pair[1].prefix) {
             self.set_skip(self.shared_by_all());
         }
     }
 
-    /// Returns the number of bytes that all names share. It is enough to compare the first and the last.
+    /// Returns how many leading bytes all names in the leaf share. They are sorted, so it is enough to
+    /// compare the first and the last.
     fn shared_by_all(&self) -> u16 {
         match (self.slots.first(), self.slots.last()) {
-            (Some(first), Some(last)) => shared(first.name(), last.name()),
+            (Some(first), Some(last)) => common_len(first.name(), last.name()),
             _ => 0,
         }
     }
@@ -143,10 +151,10 @@ impl<T: Named> Leaf<T> {
 }
 
 impl<T: Named + Clone> Leaf<T> {
-    pub(super) fn insert(&mut self, child: T, place: Place) -> Inserted<T> {
+    pub(super) fn insert(&mut self, child: T, hint: InsertHint) -> Inserted<T> {
         let name = child.name().as_bytes();
         self.reduce_skip_for(name);
-        let position = if place == Place::End {
+        let position = if hint == InsertHint::End {
             self.slots.len()
         } else {
             match self.search(name) {
@@ -156,17 +164,18 @@ impl<T: Named + Clone> Leaf<T> {
                 Err(position) => position,
             }
         };
+
         if self.slots.len() < SLOTS_MAX {
             self.put(position, child);
             return Inserted::Added(None);
         }
-        Inserted::Added(Some(self.split_for(position, child, place)))
+        Inserted::Added(Some(self.split_for(position, child, hint)))
     }
 
     /// Splits this full leaf and inserts `child`, which belongs at `position`, into one half. Returns the
     /// right half.
-    fn split_for(&mut self, position: usize, child: T, place: Place) -> Branch<T> {
-        let middle = split_point(position, self.slots.len(), place);
+    fn split_for(&mut self, position: usize, child: T, hint: InsertHint) -> Branch<T> {
+        let middle = split_point(position, self.slots.len(), hint);
         let mut right = Self { skip: self.skip, slots: self.slots.split_off(middle) };
         self.slots.shrink_to(middle.next_multiple_of(STEP));
         if position < middle {
@@ -174,19 +183,21 @@ impl<T: Named + Clone> Leaf<T> {
         } else {
             right.put(position - middle, child);
         }
+
         self.fit_skip();
         right.fit_skip();
         if let [only] = &right.slots[..] {
-            // The child is probably the first of several in order, which will share the same bytes as the
-            // previous names.
-            right.set_skip(self.skip.min(shared(self.slots[0].name(), only.name())));
+            // The new leaf contains only the new child, so names are probably arriving in ascending order.
+            // Assume that the next names will share the same leading bytes as the previous ones.
+            right.set_skip(self.skip.min(common_len(self.slots[0].name(), only.name())));
         }
+
         let low = separator(self.slots[self.slots.len() - 1].name(), right.slots[0].name());
         Branch::new(low, Arc::new(Page::Leaf(right)))
     }
 }
 
-impl<T: Named> Slot<T> {
+impl<T: Named> LeafSlot<T> {
     pub(super) fn name(&self) -> &[u8] {
         self.child.name().as_bytes()
     }

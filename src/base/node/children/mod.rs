@@ -1,4 +1,7 @@
-//! Children of a directory by name: a copy-on-write B+-tree.
+//! The children of a directory, sorted by name and stored in a copy-on-write B+-tree.
+//!
+//! The nodes of the B+-tree are called *pages*, to distinguish them from the nodes of the key tree. Start
+//! reading at [`Children`], and continue with `page.rs`, which dispatches to the three kinds of pages:
 //!
 //! ```text
 //!   Children ──► nothing                                          an empty directory
@@ -10,11 +13,14 @@
 //! its path otherwise. So cloning a map increments one reference count, and the first write after that copies
 //! one page for each level, whatever the size of the directory.
 //!
-//! Names are stored only in the children. Beside each child, its leaf has a *prefix*: the eight bytes of the
-//! name after the first `skip` bytes, which all names of the page share. Most comparisons need only the
-//! prefixes and do not access the children's memory. This holds even if all names start alike, as the
-//! numbered keys of a queue do. Inner pages contain the shortest texts that separate the pages below (`low`),
-//! not names, so a removal does not change them.
+//! Full names are stored only in the children, so comparing a name means following a pointer. To avoid that,
+//! a leaf stores a *prefix* beside each child: eight bytes of the name, which decide most comparisons. The
+//! prefix starts after the first `skip` bytes, which all names in the page share. It is therefore useful even
+//! if all names begin alike, as the numbered keys of a queue do.
+//!
+//! An inner page stores a lower bound, `low`, for each page below it. This is the shortest byte string that
+//! separates the page from the previous one. It need not be an existing name, so it stays valid when a child
+//! is removed.
 //!
 //! Invariants:
 //!
@@ -45,10 +51,11 @@ pub(crate) use iter::Iter;
 
 use diff::Differences;
 use inner::Inner;
-use page::{Inserted, Page, Place};
+use page::{InsertHint, Inserted, Page};
 use small_page::SmallPage;
 
-/// Value with a name. The name has no zero byte and must not change while the value is in a map.
+/// A value that can be stored in [`Children`] under its own name. The name must not contain a zero byte, and
+/// must not change while the value is in a map.
 pub(crate) trait Named {
     /// The name.
     fn name(&self) -> &str;
@@ -79,8 +86,8 @@ impl<T: Named + Clone> Children<T> {
         self.0.as_deref()?.get(name.as_bytes())
     }
 
-    /// Returns the child with this name for a change. Its name must stay the same. Shared pages on the path
-    /// are copied.
+    /// Returns mutable access to the child `name`. The caller must not change its name. Pages on the way to
+    /// it are copied first if another map shares them.
     pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut T> {
         Page::get_mut(self.0.as_mut()?, name.as_bytes())
     }
@@ -90,27 +97,28 @@ impl<T: Named + Clone> Children<T> {
         self.0.as_deref()?.last()
     }
 
-    /// Inserts `child`. Returns the previous child with this name.
+    /// Inserts `child`. If a child with the same name exists, it is replaced and returned.
     pub(crate) fn insert(&mut self, child: T) -> Option<T> {
-        self.insert_at(child, Place::Edge)
+        self.insert_at(child, InsertHint::LastPage)
     }
 
-    /// Does the same as [`Children::insert`], but is faster if the name sorts after all others. A map that is
-    /// built in order has full pages.
+    /// Inserts `child` like [`Children::insert`], but is faster if its name sorts after all others. Building
+    /// a map in ascending order fills its pages completely.
     pub(crate) fn append(&mut self, child: T) -> Option<T> {
         let is_greatest = self.last().is_none_or(|last| last.name() < child.name());
-        self.insert_at(child, if is_greatest { Place::End } else { Place::Edge })
+        self.insert_at(child, if is_greatest { InsertHint::End } else { InsertHint::LastPage })
     }
 
-    fn insert_at(&mut self, child: T, place: Place) -> Option<T> {
+    fn insert_at(&mut self, child: T, hint: InsertHint) -> Option<T> {
         let Some(root) = &mut self.0 else {
             self.0 = Some(Arc::new(Page::Small(SmallPage::new(child))));
             return None;
         };
-        match Page::insert(root, child, place) {
+        match Page::insert(root, child, hint) {
             Inserted::Replaced(previous) => Some(previous),
             Inserted::Added(None) => None,
             Inserted::Added(Some(right)) => {
+                // The root was split, so the B+-tree grows by one level.
                 let left = Arc::clone(root);
                 self.0 = Some(Arc::new(Page::Inner(Inner::over(left, right))));
                 None
@@ -118,10 +126,14 @@ impl<T: Named + Clone> Children<T> {
         }
     }
 
-    /// Removes and returns the child with this name. Shared pages on the path are copied.
+    /// Removes and returns the child `name`. Pages on the way to it are copied first if another map shares
+    /// them.
     pub(crate) fn remove(&mut self, name: &str) -> Option<T> {
         let root = self.0.as_mut()?;
         let removed = Page::remove(root, name.as_bytes())?;
+
+        // Shrink the root: drop levels with a single branch, and use a more compact form if few children
+        // remain.
         while let Some(only) = root.only_branch() {
             *root = only;
         }
@@ -138,8 +150,8 @@ impl<T: Named + Clone> Children<T> {
         Iter::new(self.0.as_deref())
     }
 
-    /// Iterates over the children from `position` on, in order. Finding the position takes one step for each
-    /// level.
+    /// Iterates over the children in name order, skipping the first `position` of them. Whole pages are
+    /// skipped without visiting their children.
     pub(crate) fn iter_from(&self, position: usize) -> Iter<'_, T> {
         let mut iter = Iter::empty();
         if let Some(root) = self.0.as_deref() {
@@ -157,8 +169,8 @@ impl<T: Named + Clone> Children<T> {
         iter
     }
 
-    /// Compares two maps. Yields the two children of each name, in order, but skips pages that both maps
-    /// share.
+    /// Compares two maps. For each name in order, yields the child in `self` and the child in `other`, with
+    /// `None` where the name is missing. Names in pages that both maps share are skipped.
     ///
     /// If one map is a clone of the other with a few changes, this visits little more than the changes.
     /// Children in pages that are not shared are yielded even if they are equal.

@@ -1,8 +1,10 @@
-//! Prefixes of names: eight bytes as a number, for fast comparisons.
+//! Packs eight bytes of a name into a `u64`, called its *prefix*, so that most names can be compared as
+//! numbers.
 
 use std::sync::Arc;
 
-/// Returns the eight bytes of `name` after the first `skip`, filled up with zeros, as a number.
+/// Skips the first `skip` bytes of `name`, and returns the next eight as a big-endian number, padded with
+/// zeros.
 ///
 /// For names that share their first `skip` bytes, the order of the prefixes is the order of the names. Equal
 /// prefixes say nothing about the order.
@@ -11,12 +13,18 @@ pub(super) fn prefix(name: &[u8], skip: u16) -> u64 {
     let rest = name.get(usize::from(skip)..).unwrap_or_default();
     match rest.first_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
-        None => (rest.iter().zip(0..)).fold(0, |prefix, (&byte, i)| prefix | u64::from(byte) << (56 - 8 * i)),
+        None => {
+            let mut prefix = 0;
+            for (position, &byte) in rest.iter().enumerate() {
+                prefix |= u64::from(byte) << (56 - 8 * position);
+            }
+            prefix
+        }
     }
 }
 
-/// Returns the number of bytes that both names start with, limited to the range of `skip`.
-pub(super) fn shared(a: &[u8], b: &[u8]) -> u16 {
+/// Returns how many leading bytes `a` and `b` have in common, but at most `u16::MAX`.
+pub(super) fn common_len(a: &[u8], b: &[u8]) -> u16 {
     let count = a.iter().zip(b).take_while(|(a, b)| a == b).count();
     u16::try_from(count).unwrap_or(u16::MAX)
 }
@@ -46,6 +54,6 @@ mod tests {
         assert_eq!(&*separator(b"apple", b"banana"), b"b");
         assert_eq!(&*separator(b"job-0041", b"job-0050"), b"job-005");
         assert_eq!(&*separator(b"a", b"ab"), b"ab");
-        assert_eq!(shared(b"job-0041", b"job-0050"), 6);
+        assert_eq!(common_len(b"job-0041", b"job-0050"), 6);
     }
 }

@@ -1,4 +1,5 @@
-//! Functions that all three kinds of pages have.
+//! A page of the B+-tree, and the operations that dispatch to its three kinds: small pages, leaves and inner
+//! pages.
 
 use std::sync::Arc;
 
@@ -15,17 +16,19 @@ pub(super) enum Page<T> {
     Inner(Inner<T>),
 }
 
-/// Known position of a new child.
+/// What is known about where a new child goes. It is used to skip searches, and to choose where to split a
+/// full page.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
-    /// In a page that is not the last of its level.
-    Within,
-    /// In the last page of its level.
-    Edge,
-    /// After all existing children.
+pub(super) enum InsertHint {
+    /// The child goes into a page that is not the rightmost one of its level.
+    EarlierPage,
+    /// The child goes somewhere into the rightmost page of the current level.
+    LastPage,
+    /// The child sorts after all existing children, so no search is needed.
     End,
 }
 
+/// The result of inserting a child into a page.
 pub(super) enum Inserted<T> {
     /// The name existed. Contains the replaced child.
     Replaced(T),
@@ -52,7 +55,7 @@ impl<T: Named + Clone> Page<T> {
         }
     }
 
-    /// Maximum width of this kind of page.
+    /// Returns how many children or branches fit in this kind of page.
     pub(super) fn width_max(&self) -> usize {
         match self {
             Self::Small(_) => SMALL_PAGE_MAX,
@@ -61,7 +64,7 @@ impl<T: Named + Clone> Page<T> {
         }
     }
 
-    /// Number of levels below.
+    /// Returns the number of B+-tree levels below this page, which is 0 for a leaf or a small page.
     pub(super) fn height(&self) -> u16 {
         match self {
             Self::Small(_) | Self::Leaf(_) => 0,
@@ -104,8 +107,10 @@ impl<T: Named + Clone> Page<T> {
         }
     }
 
-    pub(super) fn insert(page: &mut Arc<Self>, child: T, place: Place) -> Inserted<T> {
+    pub(super) fn insert(page: &mut Arc<Self>, child: T, hint: InsertHint) -> Inserted<T> {
         let page = Arc::make_mut(page);
+
+        // A full small page must become a leaf before it can take another name.
         if let Self::Small(small) = page
             && small.is_full()
             && small.get(child.name().as_bytes()).is_none()
@@ -114,12 +119,13 @@ impl<T: Named + Clone> Page<T> {
         }
         match page {
             Self::Small(small) => small.insert(child).map_or(Inserted::Added(None), Inserted::Replaced),
-            Self::Leaf(leaf) => leaf.insert(child, place),
-            Self::Inner(inner) => inner.insert(child, place),
+            Self::Leaf(leaf) => leaf.insert(child, hint),
+            Self::Inner(inner) => inner.insert(child, hint),
         }
     }
 
-    /// Removes the child with this name. The page may be too narrow or empty after that.
+    /// Removes and returns the child `name`. This may leave the page underfull or empty, which the caller
+    /// must handle.
     pub(super) fn remove(page: &mut Arc<Self>, name: &[u8]) -> Option<T> {
         match Arc::make_mut(page) {
             Self::Small(small) => small.remove(name),
@@ -145,7 +151,8 @@ impl<T: Named + Clone> Page<T> {
         }
     }
 
-    /// Returns the children of a leaf as a small page, if they fill at most half of it.
+    /// If this is a leaf whose children would fill at most half of a [`SmallPage`], returns a small page with
+    /// the same children.
     pub(super) fn as_small_page(&self) -> Option<SmallPage<T>> {
         match self {
             Self::Leaf(leaf) if leaf.slots.len() <= SMALL_PAGE_MAX / 2 => {
@@ -157,13 +164,14 @@ impl<T: Named + Clone> Page<T> {
     }
 }
 
-/// Returns the position at which to split a full page of `width`, for a new item at `position`.
+/// Returns where to split a full page of `width` items when a new item is to be inserted at `position`.
 ///
-/// This is the middle, unless names seem to arrive in order. Then the side that will not grow stays full, or
-/// nearly full if it is not the last page. A few existing names beyond the new one do not hide the order.
-pub(super) fn split_point(position: usize, width: usize, place: Place) -> usize {
+/// A page is normally split in the middle. An insertion at or near either end suggests that names arrive in
+/// sorted order, so that one half would never grow again. The page is then split near that end, which leaves
+/// the other side nearly full. When appending to the rightmost page, the old page stays completely full.
+pub(super) fn split_point(position: usize, width: usize, hint: InsertHint) -> usize {
     let margin = width / 16;
-    if position == width && place != Place::Within {
+    if position == width && hint != InsertHint::EarlierPage {
         width
     } else if position >= width - margin {
         width - margin

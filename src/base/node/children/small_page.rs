@@ -1,11 +1,12 @@
-//! Page of a small directory: a few children in an array, without prefixes.
+//! The compact form of a small directory: up to four children in a plain array.
 
 use std::cmp::Ordering;
 
 use super::Named;
 use super::leaf::Leaf;
 
-/// Maximum number of children. The page is then no larger than the headers of the other kinds.
+/// The maximum number of children in a small page. An array of this size is no larger than the other variants
+/// of `Page`.
 pub(super) const SMALL_PAGE_MAX: usize = 4;
 
 /// Up to [`SMALL_PAGE_MAX`] children, sorted by name, at the start of the array.
@@ -21,16 +22,16 @@ impl<T: Named> SmallPage<T> {
         self.0.iter().flatten().count()
     }
 
-    /// Returns the position of the child with this name, or the position for a new one, which may be the
-    /// length.
+    /// Returns `Ok` with the position of the child `name`, or `Err` with the position at which to insert it.
     pub(super) fn find(&self, name: &[u8]) -> Result<usize, usize> {
-        let mut children = self.0.iter().flatten().enumerate();
-        let found = children.find_map(|(position, child)| match child.name().as_bytes().cmp(name) {
-            Ordering::Less => None,
-            Ordering::Equal => Some(Ok(position)),
-            Ordering::Greater => Some(Err(position)),
-        });
-        found.unwrap_or_else(|| Err(self.len()))
+        for (position, child) in self.0.iter().flatten().enumerate() {
+            match child.name().as_bytes().cmp(name) {
+                Ordering::Less => {}
+                Ordering::Equal => return Ok(position),
+                Ordering::Greater => return Err(position),
+            }
+        }
+        Err(self.len())
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<&T> {
@@ -49,7 +50,8 @@ impl<T: Named> SmallPage<T> {
         self.0[SMALL_PAGE_MAX - 1].is_some()
     }
 
-    /// Inserts `child` and returns the previous child with this name. A full page accepts no new name.
+    /// Inserts `child`, and returns the child with the same name that it replaces, if any. If the name is
+    /// new, the page must not be full.
     pub(super) fn insert(&mut self, child: T) -> Option<T> {
         match self.find(child.name().as_bytes()) {
             Ok(position) => self.0[position].replace(child),

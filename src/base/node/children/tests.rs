@@ -113,7 +113,7 @@ fn leaf_widths(children: &Children<Child>) -> Vec<usize> {
     leaves
 }
 
-/// Number of pages of `children` that are not in `before`.
+/// Counts the pages that `children` does not share with `before`.
 fn pages_copied(before: &Children<Child>, children: &Children<Child>) -> usize {
     fn pages(page: &Arc<Page<Child>>, found: &mut Vec<*const Page<Child>>) {
         found.push(Arc::as_ptr(page));
@@ -121,7 +121,8 @@ fn pages_copied(before: &Children<Child>, children: &Children<Child>) -> usize {
             inner.branches.iter().for_each(|branch| pages(&branch.page, found));
         }
     }
-    let [mut old, mut new] = [Vec::new(), Vec::new()];
+    let mut old = Vec::new();
+    let mut new = Vec::new();
     pages(before.0.as_ref().unwrap(), &mut old);
     pages(children.0.as_ref().unwrap(), &mut new);
     old.sort_unstable();
@@ -174,7 +175,8 @@ fn inserting_in_order_fills_pages() {
     children.append(Child::new("00000000000000000007", 1));
     assert_eq!((children.len(), children.get("00000000000000000007").unwrap().0.1), (1_000, 1));
 
-    // Names in descending order, and names in ascending order before a greater one, leave nearly full pages.
+    // Pages also end up nearly full if names arrive in descending order, or if they arrive in ascending order
+    // but all sort before an existing name.
     let mut below_config = Children::default();
     below_config.insert(Child::new("config", 0));
     (0..10_000).for_each(|number| {
@@ -186,7 +188,8 @@ fn inserting_in_order_fills_pages() {
     }
 }
 
-/// Names that are inserted in descending order right behind a full page do not get a page each.
+/// Inserting names in descending order just after the end of a full page must not create a new page for each
+/// name.
 #[test]
 fn a_full_page_in_the_middle_is_split_evenly() {
     let mut children = numbered(0..640);
@@ -197,7 +200,7 @@ fn a_full_page_in_the_middle_is_split_evenly() {
     assert!(leaf_widths(&children).len() <= 15, "{:?}", leaf_widths(&children));
 }
 
-/// Number of neighbours in one page that have the same prefix.
+/// Counts the adjacent entries whose eight-byte prefixes are equal, in `page` and all pages below it.
 fn ambiguous(page: &Page<Child>) -> usize {
     match page {
         Page::Small(_) => 0,
@@ -215,7 +218,8 @@ fn similar_names_have_different_prefixes() {
     for children in [numbered(0..5_000), numbered(scattered(5_000))] {
         assert_eq!(ambiguous(children.0.as_deref().unwrap()), 0);
     }
-    // A few names with another beginning reduce the prefixes of one page only.
+    // A few names that begin differently from all others must make the prefixes ambiguous in at most one
+    // page.
     for numbers in [(0..5_000).collect::<Vec<_>>(), scattered(5_000).collect()] {
         let mut children = numbered(0..0);
         for name in ["a", "b", "c", "d", "e"] {
@@ -264,7 +268,7 @@ fn differences_visit_little_more_than_the_changes() {
     }
 }
 
-/// Whether any two neighbours under one parent fill more than half a page together.
+/// Whether every pair of adjacent pages under the same parent fills more than half a page together.
 fn is_filled(page: &Page<Child>) -> bool {
     let Page::Inner(inner) = page else { return true };
     inner.branches.iter().all(|branch| is_filled(&branch.page))
@@ -283,7 +287,8 @@ fn removals_from_either_end_keep_the_invariants(count: u32) {
             if i % 50 == 14 {
                 check(&children);
                 assert!(is_filled(children.0.as_deref().unwrap()));
-                // A name of a removed page's range can be inserted again.
+                // It must be possible to insert the name again, even if the page that contained it was
+                // removed.
                 children.insert(Child::new(&format!("{number:020}"), 0));
                 check(&children);
                 children.remove(&format!("{number:020}"));
@@ -315,7 +320,7 @@ fn removals_merge_pages(count: u32) {
 
 quick_and_long!(removals_merge_pages, 10_000, 30_000);
 
-/// Short and long names, names that share more bytes than a prefix has, and names beyond ASCII.
+/// Generates short and long names, names that share more than eight leading bytes, and non-ASCII names.
 fn name() -> impl Strategy<Value = String> {
     let number = 0_u32..40;
     prop_oneof![
@@ -391,7 +396,7 @@ fn run(op: Op, children: &mut Children<Child>, model: &mut Model) {
     }
 }
 
-/// Name with its values on both sides.
+/// A name, with its value in the left and in the right map.
 type Difference = (String, [Option<u32>; 2]);
 
 fn naive_differences(left: &Model, right: &Model) -> Vec<Difference> {
@@ -461,9 +466,11 @@ fn large_maps_behave_like_a_sorted_map() {
             run(if i % 5 == 4 { Op::Remove(name) } else { Op::Insert(name, i) }, &mut children, &mut model);
         }
         prop_assert!(model.len() > 10_000);
-        // Whole pages are removed and created, including inner ones.
+        // Insert and remove long runs of names, so that whole pages are created and removed, including inner
+        // pages.
         for (is_removal, first, count) in runs {
-            let (old, old_model) = (children.clone(), model.clone());
+            let old = children.clone();
+            let old_model = model.clone();
             for number in first..first + count {
                 let name = format!("{number:06}");
                 run(if is_removal { Op::Remove(name) } else { Op::Insert(name, 0) }, &mut children, &mut model);
