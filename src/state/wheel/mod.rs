@@ -1,5 +1,12 @@
-//! Hierarchical timer wheel with a resolution of one millisecond (G. Varghese and T. Lauck, "Hashed and
-//! hierarchical timing wheels", SOSP 1987, scheme 7).
+//! A hierarchical timer wheel with a resolution of one millisecond (G. Varghese and T. Lauck, "Hashed and
+//! hierarchical timing wheels", SOSP 1987, scheme 7). The tree uses it to find the keys whose TTL has run
+//! out.
+//!
+//! The wheel sorts timers into *slots*, each of which covers a span of time. The slots form *levels*: near
+//! deadlines go into the narrow slots of level 0, and distant ones into the wider slots of higher levels.
+//! When the wheel's time reaches a slot, the slot is *drained*. At level 0, its timers are then due. At a
+//! higher level, they *cascade*, which means that they move to lower levels. Start reading at
+//! [`Wheel::insert`] and [`Wheel::take_due`].
 //!
 //! ```text
 //!   deadline and now, 64 bits in groups of 8   │ 8 │ 8 │ 8 │ 8 │ 8 │ 8 │ 8 │ 8 │
@@ -10,22 +17,21 @@
 //!   level 0   │   │   │ · │ · │   │ …  256 slots of 1 ms        and the value of that group is its slot
 //!   overdue   │ · │
 //! ```
-//! A slot is a doubly linked list in one arena, so a timer is found, moved and removed in constant time.
-//! Following a list costs one cache miss for each timer, which is most of the cost of a wheel. So levels are
-//! wide, and the links are stored apart from the timers' items, four to a cache line.
+//! Each slot is a doubly linked list, and all timers live in one vector, the *arena*. A timer can therefore
+//! be found, moved and removed in constant time. Most of the wheel's cost is one cache miss per timer when it
+//! follows a list. To reduce this cost, each level has many slots, so that timers move rarely, and the links
+//! are stored apart from the timers' items, so that four fit in a cache line.
 //!
 //! Invariants:
 //!
-//! - The list of a timer follows from its deadline and the wheel's time: see `list_of`. The time moves from
-//!   slot to slot, and each slot that it reaches is drained. Timers of a level 0 slot are due; timers of
-//!   other slots move to lower levels.
-//! - Only timers in the slot `draining` may belong to a lower level already. A slot can contain many timers,
-//!   so it is drained in several steps.
-//! - Each slot is later than all slots of lower levels and all slots before it, and nothing wraps around. The
-//!   slot `draining` comes first.
-//! - A bit of `occupied` is set exactly if the slot's list is not empty.
-//! - Overdue timers have a deadline before the wheel's time. This happens only if `refine` was called with a
-//!   later time than the next command has.
+//! - A timer's deadline and the wheel's time determine which list the timer is in: see `list_of`.
+//! - The only exception is the slot `draining`. A large slot is drained over several calls, so it can contain
+//!   timers that already belong to a lower level.
+//! - Each occupied slot covers a later time than all slots of lower levels, and than the preceding slots of
+//!   its own level. Nothing wraps around. The slot `draining` is handled before all others.
+//! - A bit of `occupied` is set if and only if the slot's list is not empty.
+//! - A timer is *overdue* if it was added with a deadline before the wheel's time. In the tree, this happens
+//!   only if `refine` was called with a time that is later than the time of the next command.
 
 #[cfg(test)]
 mod tests;
@@ -37,43 +43,45 @@ const SLOT_BITS: u32 = 8;
 const SLOTS: usize = 1 << SLOT_BITS;
 const LEVELS: usize = u64::BITS.div_ceil(SLOT_BITS) as usize;
 
-/// List of timers whose deadline had passed when they were added.
+/// The number of the extra list for timers whose deadline had already passed when they were added.
 const OVERDUE: usize = LEVELS * SLOTS;
 const LISTS: usize = OVERDUE + 1;
 
-/// Link without a target.
+/// The null link, which ends a list. It is never a valid position, so looking it up with `get` returns
+/// `None`.
 const NONE: u32 = u32::MAX;
 
-/// Value of `prev` in an unused place of the arena.
+/// Stored in `Timer::prev` to mark an element of the arena as free.
 const UNUSED: u32 = NONE - 1;
 
-/// Maximum number of timers for which an empty wheel keeps memory.
+/// When the wheel becomes empty, it frees its memory if it had grown beyond this many timers.
 const IDLE_CAPACITY: usize = 64;
 
-/// Timer wheel. Each timer is a deadline with an item. The caller supplies the time.
+/// A timer wheel. Each timer consists of a deadline and an item of type `T`. The wheel reads no clock: the
+/// caller passes in the time.
 #[derive(Clone, Debug)]
 pub struct Wheel<T> {
     /// Current time of the wheel. Timers with earlier deadlines were removed or are overdue.
     now: u64,
     /// First timer of each list: the slots level by level, then the overdue timers.
     heads: Box<[u32]>,
-    /// Slots with timers, as a bit set for each level.
+    /// One bit set per level, which tells which slots contain timers.
     occupied: [[u64; SLOTS / 64]; LEVELS],
-    /// Slot above level 0 that the time has reached and that still contains timers.
+    /// The slot whose timers are being moved to lower levels, if that work is unfinished.
     draining: Option<usize>,
     /// Lower bound for the deadlines of overdue timers; `u64::MAX` if there are none.
     overdue_from: u64,
-    /// Arena of timers.
+    /// The arena that stores all timers. A timer's id is its position here.
     timers: Vec<Timer>,
-    /// Items of the timers, at the same places as in `timers`. `None` in unused places.
+    /// The item of each timer, at the same position as in `timers`. Free positions contain `None`.
     items: Vec<Option<T>>,
-    /// First unused place of the arena. Its `next` leads to the next one.
+    /// The head of the list of free positions in `timers`, which is linked through `Timer::next`.
     free: u32,
     /// Number of timers.
     len: usize,
 }
 
-/// Links of a timer: 16 bytes.
+/// A timer's deadline and list links. They take 16 bytes, so that four timers fit in a cache line.
 #[derive(Clone, Copy, Debug)]
 struct Timer {
     deadline: u64,
@@ -92,7 +100,7 @@ impl<T> Wheel<T> {
         Self { heads: vec![NONE; LISTS].into(), ..Self::unused(now) }
     }
 
-    /// Creates a wheel that accepts no timer, and needs no memory.
+    /// Creates a placeholder wheel that allocates no memory. Inserting a timer into it panics.
     pub(crate) fn unused(now: Timestamp) -> Self {
         Self {
             now: now.get(),
@@ -123,9 +131,12 @@ impl<T> Wheel<T> {
     ///
     /// If the timer does not exist any more. The same holds for all functions with a [`TimerId`].
     pub fn deadline(&self, id: TimerId) -> Timestamp {
-        let timer = &self.timers[id.0 as usize];
-        assert_ne!(timer.prev, UNUSED, "{id:?} is not running");
-        Timestamp::new(timer.deadline)
+        self.assert_running(id);
+        Timestamp::new(self.timers[id.0 as usize].deadline)
+    }
+
+    fn assert_running(&self, id: TimerId) {
+        assert_ne!(self.timers[id.0 as usize].prev, UNUSED, "{id:?} is not running");
     }
 
     /// Adds a timer. If its deadline has passed, it is due at once.
@@ -134,7 +145,10 @@ impl<T> Wheel<T> {
     ///
     /// If the wheel has more than four billion timers.
     pub fn insert(&mut self, deadline: Timestamp, item: T) -> TimerId {
-        let (deadline, mut id) = (deadline.get(), self.free);
+        let deadline = deadline.get();
+
+        // Reuse a free position in the arena if there is one, and grow the arena otherwise.
+        let mut id = self.free;
         if let Some(timer) = self.timers.get_mut(id as usize) {
             self.free = timer.next;
             timer.deadline = deadline;
@@ -145,6 +159,7 @@ impl<T> Wheel<T> {
             self.timers.push(Timer { deadline, prev: NONE, next: NONE });
             self.items.push(Some(item));
         }
+
         self.len += 1;
         self.link(id, self.list_of(deadline));
         TimerId(id)
@@ -152,7 +167,7 @@ impl<T> Wheel<T> {
 
     /// Removes a timer and returns its item.
     pub fn cancel(&mut self, id: TimerId) -> T {
-        self.deadline(id);
+        self.assert_running(id);
         self.unlink(id.0);
         let (_, item) = self.free_timer(id.0);
         self.shrink_if_empty();
@@ -161,29 +176,34 @@ impl<T> Wheel<T> {
 
     /// Changes the deadline of a timer, which keeps its id.
     pub fn reschedule(&mut self, id: TimerId, deadline: Timestamp) {
-        self.deadline(id);
+        self.assert_running(id);
         self.unlink(id.0);
         self.timers[id.0 as usize].deadline = deadline.get();
         self.link(id.0, self.list_of(deadline.get()));
     }
 
-    /// Removes some of the timers that are due by `now` and adds them to `due`, in any order. Returns false
-    /// when there are no more.
+    /// Removes a batch of the timers that are due by `now`, and appends them to `due` in no particular order.
+    /// Call this repeatedly until it returns false, which means that no due timers are left.
     ///
-    /// Earlier deadlines come first; [`Wheel::next_wake`] is a lower bound for the rest. Each timer that is
-    /// removed or moved to a lower level takes one from `budget`. Without a budget, the call does nothing.
+    /// Earlier batches contain earlier deadlines, and [`Wheel::next_wake`] is a lower bound for the remaining
+    /// ones. Each timer that is removed from a slot or moved to a lower level decrements `budget`, and the
+    /// call stops when that reaches zero. Timers that were already overdue when they were added are removed
+    /// regardless of the budget.
     pub fn take_due(&mut self, now: Timestamp, budget: &mut usize, due: &mut Vec<(Timestamp, T)>) -> bool {
         let now = now.get();
         if self.heads[OVERDUE] != NONE && self.overdue_from <= now {
             self.take_overdue(now, due);
             return true;
         }
+
         let Some((list, begin)) = self.next_slot().filter(|&(_, begin)| begin <= now) else {
-            // The time never goes back, even if `refine` was called with a later one.
+            // Never move the wheel's time backwards. `refine` may already have advanced it beyond `now`.
             self.now = self.now.max(now);
             self.shrink_if_empty();
             return false;
         };
+
+        // The timers in a slot of level 0 are due. In a higher level, they must move down first.
         if list < SLOTS {
             self.now = begin;
             self.drain(list, budget, |wheel, id| due.push(wheel.free_timer(id)));
@@ -193,9 +213,11 @@ impl<T> Wheel<T> {
         true
     }
 
-    /// Moves timers to lower levels until [`Wheel::next_wake`] is exact for the time `now`, in at most
-    /// `budget` steps. Returns whether more steps are needed. When it returns false, `next_wake` is at most
-    /// `now` only if a timer is due. No timer is removed.
+    /// Makes [`Wheel::next_wake`] more precise, by moving the timers of the wide slots that `now` has reached
+    /// into narrower ones. No timer is removed.
+    ///
+    /// Moves at most `budget` timers, and returns true if more remain. Once it has returned false,
+    /// `next_wake` is later than `now` unless a timer is really due.
     pub fn refine(&mut self, now: Timestamp, mut budget: usize) -> bool {
         while self.heads[OVERDUE] == NONE
             && let Some((list, begin)) = self.next_slot()
@@ -210,17 +232,18 @@ impl<T> Wheel<T> {
         false
     }
 
-    /// Time at which to check again, or `None` if the wheel has no timers.
+    /// Returns when the caller should next check for due timers, or `None` if the wheel is empty.
     ///
-    /// It is never later than the earliest deadline. It may be earlier by less than the width of a slot, to
-    /// move timers to a lower level. This happens at most once a level for each timer: `1 +
-    /// log256(milliseconds until the deadline)` times. That is 3 for an hour, 5 for a year, and at most 7.
+    /// The result is usually the start of the next occupied slot. It is never later than the earliest
+    /// deadline. It may be earlier, in which case the check only moves timers to a lower level. A timer
+    /// causes at most one such early wake-up per level, or `1 + log256(milliseconds until the deadline)` in
+    /// total. That is 3 for an hour, 5 for a year, and never more than 7.
     pub fn next_wake(&self) -> Option<Timestamp> {
         let moment = if self.heads[OVERDUE] == NONE { self.next_slot()?.1 } else { self.overdue_from };
         Some(Timestamp::new(moment))
     }
 
-    /// Returns the next slot with timers and its start time.
+    /// Finds the earliest slot that contains timers, and returns its position in `heads` and its start time.
     fn next_slot(&self) -> Option<(usize, u64)> {
         if self.len == 0 {
             return None;
@@ -228,17 +251,22 @@ impl<T> Wheel<T> {
         if let Some(list) = self.draining {
             return Some((list, self.now));
         }
-        self.occupied.iter().enumerate().find_map(|(level, words)| {
-            let word = words.iter().position(|&slots| slots != 0)?;
+
+        for (level, words) in self.occupied.iter().enumerate() {
+            let Some(word) = words.iter().position(|&slots| slots != 0) else { continue };
             let slot = word * 64 + words[word].trailing_zeros() as usize;
+
+            // The slot's start time consists of the current time's bits above this level, then the slot
+            // number, then zeros.
             let shift = SLOT_BITS * level as u32;
-            // The bits above the level are those of the current time.
-            let above = u64::MAX.checked_shl(shift + SLOT_BITS).unwrap_or(0);
-            Some((level * SLOTS + slot, self.now & above | (slot as u64) << shift))
-        })
+            let high_bits_mask = u64::MAX.checked_shl(shift + SLOT_BITS).unwrap_or(0);
+            let begin = (self.now & high_bits_mask) | ((slot as u64) << shift);
+            return Some((level * SLOTS + slot, begin));
+        }
+        None
     }
 
-    /// Returns the list for a timer with this deadline.
+    /// Returns the position in `heads` of the list in which a timer with this deadline belongs.
     fn list_of(&self, deadline: u64) -> usize {
         if deadline < self.now {
             OVERDUE
@@ -248,7 +276,8 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// Removes overdue timers with a deadline up to `now`, which may be before the wheel's time.
+    /// Moves the timers with a deadline up to `now` from the overdue list to `due`. Some may stay in the
+    /// list, because `now` can be earlier than the wheel's own time.
     fn take_overdue(&mut self, now: u64, due: &mut Vec<(Timestamp, T)>) {
         let mut id = std::mem::replace(&mut self.heads[OVERDUE], NONE);
         self.overdue_from = u64::MAX;
@@ -263,16 +292,19 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// Moves the time to the start of a slot above level 0, and the slot's timers to lower levels.
+    /// Advances the wheel's time to `begin`, the start of the slot `list`, and moves up to `budget` of the
+    /// slot's timers to lower levels. The slot must be above level 0.
     fn cascade(&mut self, list: usize, begin: u64, budget: &mut usize) {
-        (self.now, self.draining) = (begin, Some(list));
+        self.now = begin;
+        self.draining = Some(list);
         self.drain(list, budget, |wheel, id| {
             let belongs = wheel.list_of(wheel.timers[id as usize].deadline);
             wheel.link(id, belongs);
         });
     }
 
-    /// Removes timers from a slot until it is empty or the budget is used up.
+    /// Takes timers out of the slot `list` and passes their ids to `each`, until the slot is empty or
+    /// `budget` is used up.
     fn drain(&mut self, list: usize, budget: &mut usize, mut each: impl FnMut(&mut Self, u32)) {
         let mut id = self.heads[list];
         while id != NONE && *budget > 0 {
@@ -281,6 +313,7 @@ impl<T> Wheel<T> {
             each(self, id);
             id = next;
         }
+
         self.heads[list] = id;
         match self.timers.get_mut(id as usize) {
             Some(first) => first.prev = NONE,
@@ -296,7 +329,9 @@ impl<T> Wheel<T> {
         }
         let slot = list % SLOTS;
         self.occupied[list / SLOTS][slot / 64] &= !(1 << (slot % 64));
-        self.draining = self.draining.filter(|&draining| draining != list);
+        if self.draining == Some(list) {
+            self.draining = None;
+        }
     }
 
     /// Inserts a timer at the head of a list.
@@ -306,7 +341,9 @@ impl<T> Wheel<T> {
             second.prev = id;
         }
         let timer = &mut self.timers[id as usize];
-        (timer.prev, timer.next) = (NONE, head);
+        timer.prev = NONE;
+        timer.next = head;
+
         if list == OVERDUE {
             self.overdue_from = self.overdue_from.min(timer.deadline);
         } else {
@@ -325,15 +362,21 @@ impl<T> Wheel<T> {
             before.next = next;
             return;
         }
-        let draining = self.draining.filter(|&list| self.heads[list] == id);
-        let list = draining.unwrap_or_else(|| self.list_of(deadline));
+
+        // The timer was the head of its list. Its deadline identifies that list, unless the timer was still
+        // waiting in a partly drained slot.
+        let list = match self.draining {
+            Some(list) if self.heads[list] == id => list,
+            _ => self.list_of(deadline),
+        };
         self.heads[list] = next;
         if next == NONE {
             self.mark_empty(list);
         }
     }
 
-    /// Returns the place of a timer that is in no list to the arena.
+    /// Frees a timer's position in the arena, and returns its deadline and item. The timer must already be
+    /// out of its list.
     fn free_timer(&mut self, id: u32) -> (Timestamp, T) {
         let timer = &mut self.timers[id as usize];
         timer.prev = UNUSED;
@@ -346,13 +389,15 @@ impl<T> Wheel<T> {
     /// Frees the arena if it was large and no timer is left.
     fn shrink_if_empty(&mut self) {
         if self.len == 0 && self.timers.len() > IDLE_CAPACITY {
-            (self.timers, self.items) = (Vec::new(), Vec::new());
+            self.timers = Vec::new();
+            self.items = Vec::new();
             self.free = NONE;
         }
     }
 }
 
-/// Returns the level of the highest group of bits in which `a` and `b` differ.
+/// Returns the position of the most significant byte in which the times `a` and `b` differ, or 0 if they are
+/// equal. For a deadline and the current time, this is the level in which the timer belongs.
 fn level_of(a: u64, b: u64) -> usize {
     (((a ^ b) | 1).ilog2() / SLOT_BITS) as usize
 }

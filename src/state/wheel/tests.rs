@@ -10,20 +10,23 @@ fn at(milliseconds: u64) -> Timestamp {
     Timestamp::new(milliseconds)
 }
 
-/// Removes the timers that are due by `now`, sorted.
+/// Removes the timers that are due by `now`, and returns them sorted.
 fn advance<T: Ord>(wheel: &mut Wheel<T>, now: u64) -> Vec<(Timestamp, T)> {
     advance_by(usize::MAX, wheel, now)
 }
 
-/// Does the same in steps of `budget`. Checks that no timer is due before `next_wake`.
+/// Removes the timers that are due by `now` in batches of `budget`, and returns them sorted. Checks that no
+/// deadline is earlier than `next_wake` announced.
 fn advance_by<T: Ord>(budget: usize, wheel: &mut Wheel<T>, now: u64) -> Vec<(Timestamp, T)> {
     let mut due = Vec::new();
     loop {
-        let (wake, mut left, before) = (wheel.next_wake(), budget, due.len());
-        let is_any = wheel.take_due(at(now), &mut left, &mut due);
+        let wake = wheel.next_wake();
+        let before = due.len();
+        let mut left = budget;
+        let may_have_more = wheel.take_due(at(now), &mut left, &mut due);
         check(wheel);
         assert!(due[before..].iter().all(|(deadline, _)| wake.is_some_and(|wake| wake <= *deadline)));
-        if !is_any {
+        if !may_have_more {
             assert_eq!((left, due.len()), (budget, before), "no timer was due");
             due.sort();
             return due;
@@ -35,7 +38,8 @@ fn advance_by<T: Ord>(budget: usize, wheel: &mut Wheel<T>, now: u64) -> Vec<(Tim
 fn check<T>(wheel: &Wheel<T>) {
     let mut count = 0;
     for (list, &head) in wheel.heads.iter().enumerate() {
-        let (mut prev, mut id) = (NONE, head);
+        let mut prev = NONE;
+        let mut id = head;
         while id != NONE {
             let timer = &wheel.timers[id as usize];
             assert!(wheel.items[id as usize].is_some());
@@ -43,7 +47,8 @@ fn check<T>(wheel: &Wheel<T>) {
             let belongs = wheel.list_of(timer.deadline);
             assert!(if wheel.draining == Some(list) { belongs < list } else { belongs == list });
             assert!(list != OVERDUE || wheel.overdue_from <= timer.deadline);
-            (prev, id) = (id, timer.next);
+            prev = id;
+            id = timer.next;
             count += 1;
         }
         if list != OVERDUE {
@@ -80,7 +85,8 @@ fn an_overdue_timer_is_removed_by_the_next_advance() {
     wheel.reschedule(past, at(5));
     assert_eq!(wheel.next_wake(), Some(at(5)));
     wheel.insert(at(7), "later");
-    // The time does not go back, but only timers that are due by the given time are removed.
+    // The wheel's time stays at 1,000, but a call with an earlier time removes only the timers that are due
+    // by then.
     assert_eq!(advance(&mut wheel, 4), []);
     assert_eq!(advance(&mut wheel, 6), [(at(5), "past")]);
     assert_eq!(wheel.next_wake(), Some(at(7)));
@@ -89,7 +95,7 @@ fn an_overdue_timer_is_removed_by_the_next_advance() {
     assert_eq!(advance(&mut wheel, 1_001), [(at(7), "later"), (at(1_000), "now"), (at(1_001), "next")]);
 }
 
-/// Refining removes no timer, even with a time after its deadline.
+/// `refine` never removes a timer, even if it is called with a time after the timer's deadline.
 #[test]
 fn refining_removes_no_timer() {
     for deadline in [1, 256, 65_536, 65_537, 1 << 40] {
@@ -107,7 +113,7 @@ fn refining_removes_no_timer() {
     }
 }
 
-/// While a slot is drained in steps, its timers can be changed like others.
+/// While a slot is only partly drained, its timers can still be cancelled and rescheduled.
 #[test]
 fn a_full_slot_is_drained_in_steps() {
     let mut wheel = Wheel::new(at(0));
@@ -115,7 +121,8 @@ fn a_full_slot_is_drained_in_steps() {
     assert!(wheel.refine(at(70_000), 4), "the slot has six more timers");
     check(&wheel);
     assert_eq!(wheel.next_wake(), Some(at(65_536)));
-    // The next timer of the slot, one behind it, and one that was moved.
+    // Change three timers: the head of the partly drained slot, one further down its list, and one that has
+    // already moved to a lower level.
     wheel.cancel(first[5]);
     wheel.reschedule(first[2], at(65_536));
     wheel.reschedule(first[9], at(1 << 20));
@@ -133,7 +140,7 @@ fn a_full_slot_is_drained_in_steps() {
     assert_eq!(advance_by(2, &mut wheel, u64::MAX), expected);
 }
 
-/// The limit is the one in the documentation of `next_wake`.
+/// A timer causes no more wake-ups before its deadline than the documentation of `next_wake` promises.
 #[test]
 fn early_wakes_are_limited() {
     let starts = [0, 1, 254, 255, 65_535, (1 << 40) - 1, (1 << 40) - 1_000_000, 1_700_000_000_000];
@@ -216,7 +223,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Sorted timers, and the id of each timer in the wheel.
+/// The reference model for the wheel: a sorted set of timers, and the id that the wheel gave to each.
 #[derive(Default)]
 struct Model {
     timers: BTreeSet<(Timestamp, u32)>,
@@ -245,7 +252,8 @@ impl Model {
 }
 
 fn run(op: &Op, number: u32, base: u64, wheel: &mut Wheel<u32>, model: &mut Model) {
-    // Half of the runs start at 0, the others at the current time of day or late.
+    // Times are relative to `base`, which is 0 in half of the runs, and a realistic or random time in the
+    // others.
     let moment = |offset: u64| at(base.saturating_add(offset));
     match *op {
         Op::Insert(offset) => {
@@ -270,7 +278,8 @@ fn run(op: &Op, number: u32, base: u64, wheel: &mut Wheel<u32>, model: &mut Mode
         Op::Advance(budget, offset) => {
             assert_eq!(advance_by(budget, wheel, moment(offset).get()), model.advance(moment(offset)));
         }
-        // Stops in the middle, or continues until `next_wake` is exact.
+        // A budget of 0 stands for a refinement that stops after one step. Any other budget runs it to the
+        // end.
         Op::Refine(0, offset) => {
             wheel.refine(moment(offset), 1);
         }
