@@ -1,4 +1,8 @@
-//! Nodes: the immutable, shared elements of the tree.
+//! Nodes: the files and directories of which the tree of keys consists. A *file* stores a value, and a
+//! *directory* contains other nodes.
+//!
+//! Start reading at [`Node`]. `children/` implements the sorted map inside a directory, and `leased.rs`
+//! recognizes the keys that belong to locks and leases.
 //!
 //! ```text
 //!   Node ──► NodeData { key, created, modified, deadline, stamp, content }
@@ -27,7 +31,8 @@ use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
 use crate::base::model::stamp::{LeaseId, Stamp};
 
-/// File or directory at one index. It never changes, and cloning it copies no value.
+/// A file or directory, as it was when it was read. Later writes do not change it, and cloning it is cheap,
+/// because the value is shared.
 ///
 /// The node of a directory includes everything below it, so it is a consistent view of this part of the tree.
 ///
@@ -49,16 +54,18 @@ pub(crate) struct NodeData {
     pub(crate) created: Index,
     pub(crate) modified: Index,
     pub(crate) deadline: Deadline,
-    /// Boxed, so that it takes one word in a store without v3. `tree::v3` says what it means for a directory.
+    /// The node's metadata for etcd's v3 API. It is boxed, so that it takes only one word in a store that
+    /// does not use v3. `state::tree::v3` explains what a stamp means on a directory.
     pub(crate) stamp: Option<Box<Stamp>>,
     pub(crate) content: Content,
 }
 
-// With the counters of its `Arc`, a node still fits an allocation of 96 bytes.
+// Keep nodes small: together with the reference counts of its `Arc`, a node must fit in an allocation of 96
+// bytes.
 const _: () = assert!(size_of::<NodeData>() <= 72);
 
-/// Time at which a node expires. The maximum timestamp stands for "never", which saves eight bytes in each
-/// node.
+/// The time at which a node expires. The maximum timestamp means "never", which makes this type eight bytes
+/// smaller than an `Option<Timestamp>`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Deadline(Timestamp);
 
@@ -83,8 +90,8 @@ pub(crate) enum Content {
     Directory(Children<Node>),
 }
 
-/// Approximate memory of a node besides its key and value: its allocations, and its entries in the parent
-/// directory and the path index.
+/// The approximate memory overhead of a node in bytes, excluding its key and value. It covers the node's
+/// allocations, and its entries in the parent directory and the path index.
 pub(crate) const NODE_BYTES: usize = 192;
 
 impl Node {
@@ -120,18 +127,20 @@ impl Node {
         Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp: None, content })
     }
 
-    /// Returns the node with this stamp.
+    /// Returns the node with its v3 metadata set to `stamp`.
     pub(crate) fn with_stamp(mut self, stamp: Stamp) -> Self {
         self.make_mut().stamp = Some(Box::new(stamp));
         self
     }
 
-    /// Stamp that the node has stored.
+    /// Returns the v3 metadata that is stored in the node, if any. Unlike [`Node::stamp`], this supplies no
+    /// default.
     pub(crate) fn own_stamp(&self) -> Option<&Stamp> {
         self.0.stamp.as_deref()
     }
 
-    /// Stamp of a file, as the v3 API shows it.
+    /// Returns the revisions, version and lease that the v3 API reports for this file. For a file that was
+    /// written before v3 was enabled, this is [`Stamp::INITIAL`].
     pub(crate) fn stamp(&self) -> Stamp {
         *self.own_stamp().unwrap_or(&Stamp::INITIAL)
     }
@@ -141,22 +150,25 @@ impl Node {
         self.own_stamp().map(|stamp| stamp.lease).filter(|&lease| lease != 0)
     }
 
-    /// Returns the directory with the mark that a put of the v3 API has created it.
-    pub(crate) fn marked(self) -> Self {
+    /// Marks this directory as implicit: a v3 put created it as the parent of a key, so it can be removed
+    /// with its last key.
+    pub(crate) fn into_implicit_dir(self) -> Self {
         self.with_stamp(Stamp::MISSING)
     }
 
-    /// Whether this is a directory that a put of the v3 API has created.
-    pub(crate) fn is_marked(&self) -> bool {
+    /// Whether this is a directory that a v3 put created implicitly, as the parent of a key.
+    pub(crate) fn is_implicit_dir(&self) -> bool {
         self.own_stamp() == Some(&Stamp::MISSING)
     }
 
-    /// Returns the node for a change. It is copied first if it is shared; the copy shares its children.
+    /// Returns mutable access to the node's data. If the node is shared, it is copied first. The copy is
+    /// shallow, so the children stay shared.
     pub(crate) fn make_mut(&mut self) -> &mut NodeData {
         Arc::make_mut(&mut self.0)
     }
 
-    /// Loads what dropping the node reads into the processor's cache: its counter, key, stamp and value.
+    /// Loads the node's reference count, key, stamp and value into the CPU cache, so that dropping the node
+    /// soon afterwards is faster.
     #[inline]
     pub(crate) fn prefetch(&self) {
         black_box((
@@ -167,23 +179,22 @@ impl Node {
         ));
     }
 
-    /// Whether both are the same allocation, and so are equal with everything below.
+    /// Whether both handles point to the same allocation. If they do, the nodes and everything below them are
+    /// equal.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Returns the node as events show it: a directory without its children.
+    /// Returns a directory without its children, which is the form that events contain. A file is returned
+    /// unchanged.
     pub(crate) fn without_children(&self) -> Self {
         match &self.0.content {
-            Content::Directory(children) if !children.is_empty() => {
-                let (key, stamp) = (self.0.key.clone(), self.0.stamp.clone());
-                Self::new(NodeData {
-                    key,
-                    stamp,
-                    content: Content::Directory(Children::default()),
-                    ..*self.0
-                })
-            }
+            Content::Directory(children) if !children.is_empty() => Self::new(NodeData {
+                key: self.0.key.clone(),
+                stamp: self.0.stamp.clone(),
+                content: Content::Directory(Children::default()),
+                ..*self.0
+            }),
             _ => self.clone(),
         }
     }
@@ -210,7 +221,7 @@ impl Node {
         self.entries()?.get(name)
     }
 
-    /// Returns the node at the relative path `below` this directory. Its parts are separated by `/`.
+    /// Returns the node at `below`, a slash-separated path relative to this directory.
     pub(crate) fn descendant(&self, below: &str) -> Option<&Self> {
         key::parts(below).try_fold(self, |node, part| node.child(part))
     }
@@ -229,7 +240,7 @@ impl Node {
         self.0.key.name()
     }
 
-    /// Value of a file in bytes. Empty for a directory.
+    /// Returns the value of a file as bytes. It is empty for a directory.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         match &self.0.content {
@@ -288,7 +299,8 @@ impl Node {
         self.0.modified
     }
 
-    /// Time at which the node expires, in log time. `None` if it has no TTL.
+    /// Returns the time at which the node expires, or `None` if it has no TTL. The time is on the store's
+    /// clock: see [`Store::now`](crate::Store::now).
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
         self.0.deadline.get()
@@ -342,16 +354,16 @@ impl Node {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn descendants(&self) -> impl Iterator<Item = &Self> {
-        Descendants { stack: vec![self.boxed_children(false)], hidden: false }
+        Descendants { stack: vec![self.boxed_children(false)], include_hidden: false }
     }
 
     /// Iterates over everything below a directory like [`Node::descendants`], but includes hidden nodes.
     pub fn descendants_with_hidden(&self) -> impl Iterator<Item = &Self> {
-        Descendants { stack: vec![self.boxed_children(true)], hidden: true }
+        Descendants { stack: vec![self.boxed_children(true)], include_hidden: true }
     }
 
-    fn boxed_children(&self, hidden: bool) -> Box<dyn Iterator<Item = &Self> + Send + '_> {
-        if hidden {
+    fn boxed_children(&self, include_hidden: bool) -> Box<dyn Iterator<Item = &Self> + Send + '_> {
+        if include_hidden {
             Box::new(self.entries().into_iter().flat_map(Children::iter))
         } else {
             Box::new(self.children())
@@ -359,11 +371,11 @@ impl Node {
     }
 }
 
-/// Pre-order iterator. Its stack is on the heap, so the depth of the tree is not limited by the thread's
-/// stack.
+/// A pre-order iterator over the nodes below a directory. It keeps its own stack instead of recursing, so
+/// that a deep tree cannot overflow the thread's stack.
 struct Descendants<'a> {
     stack: Vec<Box<dyn Iterator<Item = &'a Node> + Send + 'a>>,
-    hidden: bool,
+    include_hidden: bool,
 }
 
 impl<'a> Iterator for Descendants<'a> {
@@ -374,7 +386,7 @@ impl<'a> Iterator for Descendants<'a> {
             match level.next() {
                 Some(node) => {
                     if node.is_dir() {
-                        self.stack.push(node.boxed_children(self.hidden));
+                        self.stack.push(node.boxed_children(self.include_hidden));
                     }
                     return Some(node);
                 }
@@ -394,8 +406,9 @@ impl Named for Node {
     }
 }
 
-/// Writes a struct with `key`, `created`, `modified`, `deadline` if there is one, and either `value` or
-/// `children`, without hidden ones. A value that is not UTF-8 is written as bytes.
+/// Serializes a node as a struct with the fields `key`, `created`, `modified`, `deadline` if there is one,
+/// and either `value` or `children`. Hidden children are omitted. A value that is not UTF-8 is written as
+/// bytes.
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
@@ -406,20 +419,21 @@ impl Named for Node {
 /// ```
 impl Serialize for Node {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Nested { node: self, depth: 0 }.serialize(serializer)
+        NodeAtDepth { node: self, depth: 0 }.serialize(serializer)
     }
 }
 
-/// Maximum depth of directories that are serialized, so that no content of the store can overflow the stack.
+/// Serializing a node fails if directories are nested deeper than this, so that the recursion cannot overflow
+/// the stack.
 const SERIALIZED_DEPTH_MAX: usize = 100;
 
-/// Node to serialize, with the number of directories above it that are serialized, too.
-struct Nested<'a> {
+/// A node that is being serialized, with its depth below the node at which serialization started.
+struct NodeAtDepth<'a> {
     node: &'a Node,
     depth: usize,
 }
 
-impl Serialize for Nested<'_> {
+impl Serialize for NodeAtDepth<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { node, depth } = *self;
         if depth > SERIALIZED_DEPTH_MAX {
@@ -430,7 +444,7 @@ impl Serialize for Nested<'_> {
         let mut fields = serializer.serialize_struct("Node", 4 + usize::from(deadline.is_some()))?;
         fields.serialize_field("key", node.key())?;
         match node.content() {
-            Content::Directory(_) => fields.serialize_field("children", &Siblings(self))?,
+            Content::Directory(_) => fields.serialize_field("children", &ChildList(self))?,
             Content::File(value) => match node.text() {
                 Some(text) => fields.serialize_field("value", text)?,
                 None => fields.serialize_field("value", value)?,
@@ -445,13 +459,13 @@ impl Serialize for Nested<'_> {
     }
 }
 
-/// Children of a directory.
-struct Siblings<'a>(&'a Nested<'a>);
+/// Serializes the children of a directory as a sequence, omitting hidden ones.
+struct ChildList<'a>(&'a NodeAtDepth<'a>);
 
-impl Serialize for Siblings<'_> {
+impl Serialize for ChildList<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Nested { node, depth } = *self.0;
-        serializer.collect_seq(node.children().map(|node| Nested { node, depth: depth + 1 }))
+        let NodeAtDepth { node, depth } = *self.0;
+        serializer.collect_seq(node.children().map(|node| NodeAtDepth { node, depth: depth + 1 }))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Serialised changes: the history in snapshots, and what mirrors get.
+//! The serialised form of a [`Change`]. Snapshots use it to store the history of changes, and members use it
+//! to send changes to mirrors.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// Encoded change with its nodes.
+/// The serialised form of a [`Change`], including the node before and after the change.
 #[derive(Serialize, Deserialize)]
 struct ChangeImage<'a> {
     action: Action,
@@ -22,7 +23,7 @@ struct ChangeImage<'a> {
     refresh: bool,
 }
 
-/// Node in a change. A directory has no children here.
+/// The serialised form of a node that is part of a change. A directory is stored without its children.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NodeImage<'a> {
     key: Key,
@@ -33,7 +34,7 @@ pub(crate) struct NodeImage<'a> {
     content: ContentImage<'a>,
 }
 
-/// Appends `change` to `bytes`.
+/// Serialises `change` and appends the result to `bytes`.
 pub(crate) fn encode_change(change: &Change, bytes: &mut Vec<u8>) {
     let image = ChangeImage {
         action: change.action,
@@ -45,7 +46,7 @@ pub(crate) fn encode_change(change: &Change, bytes: &mut Vec<u8>) {
     codec::encode_into(&image, bytes);
 }
 
-/// Appends all changes in `bytes` to `changes`.
+/// Decodes a sequence of changes that [`encode_change`] has written, and appends them to `changes`.
 pub(crate) fn decode_changes(mut bytes: &[u8], changes: &mut Vec<Arc<Change>>) -> Result<(), DecodeError> {
     while !bytes.is_empty() {
         let (image, read) = codec::decode_prefix::<ChangeImage<'_>>(bytes)?;

@@ -1,7 +1,7 @@
-//! Commands of the tree. The Raft log replicates them.
+//! The commands that change the tree. They are stored in the Raft log, which replicates them to all members.
 //!
-//! A command contains no point in time: the log entry supplies it. So a TTL is a duration here, and becomes a
-//! deadline when the command is applied.
+//! A command never contains a point in time, because it runs at the time recorded in its log entry. A TTL is
+//! therefore a duration here, and becomes a deadline when the command is applied.
 
 use std::sync::Arc;
 
@@ -13,40 +13,45 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 
-/// Maximum index that [`AdvanceIndex`] sets: the largest one that every JSON parser reads exactly.
+/// The highest index to which [`AdvanceIndex`] raises the tree's index. Some JSON parsers cannot read larger
+/// numbers exactly.
 pub const ADVANCED_INDEX_MAX: Index = Index::new(1 << 53);
 
-/// First version of the protocol between members with [`Command::Signed`].
+/// The first version of the protocol between members that supports [`Command::Signed`].
 pub const VERSION_WITH_SIGNATURES: u16 = 4;
 
-/// First version of the protocol between members with [`Command::V3`].
+/// The first version of the protocol between members that supports [`Command::V3`].
 pub const VERSION_WITH_V3: u16 = 5;
 
-/// First version of the protocol between members with [`Command::BeginLineage`], in which members compare their data.
+/// The first version of the protocol between members that supports [`Command::BeginLineage`]. From this
+/// version on, members check that their data has the same origin.
 pub const VERSION_WITH_LINEAGE: u16 = 6;
 
-/// Change of the tree that is applied completely or not at all.
+/// A request to change the tree. It is applied either completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Writes a node.
     Put(Put),
     /// Deletes a node and everything below it.
     Delete(Delete),
-    /// Creates a node whose name sorts after all nodes that were created in this way before.
+    /// Creates a node with a generated name that sorts after all names generated earlier, as a queue
+    /// requires.
     CreateInOrder(CreateInOrder),
-    /// Runs several operations atomically, under conditions.
+    /// Checks some conditions, and runs several operations atomically if they all hold.
     Transaction(Transaction),
-    /// Does nothing itself. As before every command, all nodes expire whose deadline is reached.
+    /// Triggers the expiry of nodes. The command itself does nothing, but the tree removes all expired nodes
+    /// before it runs any command.
     Expire,
-    /// Runs a transaction, then raises the index. Members with version 1 of the protocol do not know this
-    /// command.
+    /// Runs a transaction, then raises the tree's index (its change counter). Requires version 2 of the
+    /// protocol between members.
     AdvanceIndex(AdvanceIndex),
-    /// Runs a transaction that has an author or a note.
+    /// Runs a transaction, and records its author or a note in the edit log.
     Signed(Box<Signed>),
     /// Runs a request of etcd's v3 API, or enables that API.
     V3(Box<v3::Command>),
-    /// Runs [`Command::begin`], and gives the new store this lineage. It does nothing in a store that has had a change,
-    /// so the lineage of existing data never changes.
+    /// Initialises a new store: runs [`Command::begin`], and sets the lineage, which identifies the origin of
+    /// the store's data. If the store has already been changed, the command does nothing, so that existing
+    /// data keeps its lineage.
     BeginLineage(Lineage),
 }
 
@@ -55,7 +60,7 @@ pub enum Command {
 pub struct Put {
     /// Key of the node.
     pub key: Key,
-    /// Condition on the current node.
+    /// The condition that the current node at `key` must meet.
     pub mode: PutMode,
     /// New value of a file. Ignored for a directory.
     pub value: Value,
@@ -67,7 +72,7 @@ pub struct Put {
     pub refresh: bool,
 }
 
-/// Condition of a [`Put`] on the current node.
+/// The condition that a [`Put`] places on the node that is currently at its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PutMode {
     /// The node must not be a directory; it may be missing.
@@ -85,11 +90,12 @@ pub enum PutMode {
 pub struct Delete {
     /// Key of the node.
     pub key: Key,
-    /// Whether to delete an empty directory.
+    /// Whether the node may be an empty directory.
     pub dir: bool,
-    /// Whether to delete a directory with its content.
+    /// Whether the node may be any directory. Its content is deleted with it.
     pub recursive: bool,
-    /// Condition on a file. If it is set, `dir` and `recursive` are ignored.
+    /// If this is set, the node must be a file that meets the condition, and `dir` and `recursive` are
+    /// ignored.
     pub condition: Option<Condition>,
 }
 
@@ -106,43 +112,47 @@ pub struct CreateInOrder {
     pub dir: bool,
 }
 
-/// Condition on a file. A field that is `None` matches any file.
+/// The condition of a compare-and-swap or compare-and-delete. A field that is `None` matches any file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// Required value, compared byte by byte.
     pub value: Option<Value>,
-    /// Required `modified` index.
+    /// The index at which the file must have been modified last.
     pub index: Option<Index>,
 }
 
 /// Operations that are applied together, at consecutive indexes, or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Conditions on the tree before the first operation.
+    /// Conditions that must all hold before the first operation runs.
     pub checks: Vec<Check>,
     /// Operations in the order in which they run. Each sees the effect of the previous ones.
     pub operations: Vec<Operation>,
 }
 
-/// Transaction with data of another store, so that clients of that store can continue with their indexes.
+/// A transaction that imports data from another store, and then raises the index to match that store's.
+/// Clients that move over can then keep using the indexes that they have seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceIndex {
-    /// Changes. They take the next indexes, as in any transaction.
+    /// The writes to run first. They are numbered with the next indexes, as in any transaction.
     pub transaction: Transaction,
-    /// Minimum index after the changes: the index of the other store.
+    /// The index of the other store. If the tree's index is lower after the transaction, it is raised to this
+    /// one.
     pub to: Index,
 }
 
-/// Transaction with all options. Each command converts to it, and back to the oldest command with the same effect.
+/// The most general form of a transaction, which can also raise the index and carry an author and a note.
 ///
-/// The exceptions are [`Command::V3`] and [`Command::BeginLineage`], which become empty transactions.
+/// Any [`Command`] can be converted to this form. Converting back chooses the kind of transaction that has
+/// the same effect and requires the oldest protocol version. [`Command::V3`] and [`Command::BeginLineage`]
+/// cannot be expressed in this form, and become empty transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     /// Conditions and operations.
     pub transaction: Transaction,
-    /// See [`AdvanceIndex::to`].
+    /// If set, the tree's index is raised to at least this value after the transaction. See [`AdvanceIndex`].
     pub advance_to: Option<Index>,
-    /// Author and note, for the edit log.
+    /// The author and the note to record in the edit log.
     pub signature: Signature,
 }
 
@@ -164,15 +174,17 @@ impl From<Command> for Signed {
 
 impl From<Signed> for Command {
     fn from(signed: Signed) -> Self {
+        if signed.signature != Signature::default() {
+            return Self::Signed(Box::new(signed));
+        }
         match signed.advance_to {
-            _ if signed.signature != Signature::default() => Self::Signed(Box::new(signed)),
             Some(to) => Self::AdvanceIndex(AdvanceIndex { transaction: signed.transaction, to }),
             None => Self::Transaction(signed.transaction),
         }
     }
 }
 
-/// Condition on one key.
+/// A condition on one key that must hold for a transaction to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// Key of the node.
@@ -190,17 +202,18 @@ pub enum Expect {
     Absent,
     /// A file with this value exists.
     Value(Value),
-    /// The node's `modified` index is this one. It is 0 for a missing node and for the root.
+    /// The node was last modified at this index. A missing node and the root both count as index 0.
     Index(Index),
-    /// Nothing at or below the key has changed since the index `since`. Only members with version 3 of the
-    /// protocol know this condition.
+    /// Nothing at or below the key has changed since the index `since`. Requires version 3 of the protocol
+    /// between members.
     ///
-    /// It holds if no node there has a greater `modified` index, and there are as many nodes as then: so a
-    /// deletion is noticed, too. A new TTL of a directory does not count.
+    /// The condition holds if no node in the subtree was modified after `since`, and the subtree still
+    /// contains `nodes` nodes. Comparing the count detects deletions. Changing only a directory's TTL is not
+    /// detected.
     Unchanged {
-        /// Index of the view that the caller has seen.
+        /// The index at which the caller read the subtree.
         since: Index,
-        /// Number of nodes at and below the key in that view, including hidden ones.
+        /// The number of nodes at and below the key at the index `since`, including hidden ones.
         nodes: u64,
     },
 }
@@ -216,7 +229,7 @@ pub enum Operation {
     CreateInOrder(CreateInOrder),
 }
 
-/// Operation of any command, borrowed.
+/// A borrowed operation. It lets callers treat a single write and the writes of a transaction alike.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OperationRef<'a> {
     Put(&'a Put),
@@ -233,7 +246,8 @@ impl<'a> OperationRef<'a> {
         }
     }
 
-    /// Key of the node, or of the directory in which it is created.
+    /// Returns the key that the operation writes or deletes. For [`CreateInOrder`], returns the parent
+    /// directory's key.
     pub(crate) fn key(self) -> &'a Key {
         match self {
             Self::Put(Put { key, .. }) | Self::Delete(Delete { key, .. }) => key,
@@ -259,7 +273,8 @@ impl<'a> OperationRef<'a> {
         let Self::Put(Put { mode, ttl_ms: Some(_), dir, refresh: true, .. }) = self else { return false };
         match mode {
             PutMode::Update | PutMode::Swap(_) => true,
-            // With `dir`, a directory replaces the file.
+
+            // With `dir`, the put replaces the file by a directory, which is more than a change of the TTL.
             PutMode::Set => !dir,
             PutMode::Create => false,
         }
@@ -294,24 +309,30 @@ impl std::fmt::Debug for Value {
 impl Command {
     /// Returns the first command of a new store. It uses the indexes up to 3 and leaves no node.
     ///
-    /// For etcd's clients, index 0 means "from now on". A client that reads a missing key at index 0, and
-    /// then waits for changes after that index, would miss the first write. A new etcd starts with writes of
-    /// its own, too.
+    /// The purpose is to move the store past index 0, which etcd's clients take to mean "from now on". A
+    /// client that read a missing key at index 0, and then waited for changes after that index, could miss
+    /// the first write. A new etcd also starts with writes of its own.
     #[must_use]
     pub fn begin() -> Self {
         // This key is reserved for Spinney. If the directory exists, the store is not new, and the command
         // fails.
         let key = Key::parse("/_spinney").expect("a valid key");
         let put = |mode| {
-            let (key, value) = (key.clone(), Value::default());
-            Operation::Put(Put { key, mode, value, ttl_ms: None, dir: true, refresh: false })
+            Operation::Put(Put {
+                key: key.clone(),
+                mode,
+                value: Value::default(),
+                ttl_ms: None,
+                dir: true,
+                refresh: false,
+            })
         };
         let delete = Delete { key: key.clone(), dir: true, recursive: false, condition: None };
         let operations = vec![put(PutMode::Create), put(PutMode::Update), Operation::Delete(delete)];
         Self::Transaction(Transaction { checks: Vec::new(), operations })
     }
 
-    /// Transaction in the command, if it has one.
+    /// Returns the [`Transaction`] that the command contains, or `None` for other kinds of commands.
     #[must_use]
     pub fn transaction(&self) -> Option<&Transaction> {
         match self {
@@ -328,30 +349,31 @@ impl Command {
         }
     }
 
-    /// Request of etcd's v3 API in the command, if it is one.
+    /// Returns the request if this is a command of etcd's v3 API, and `None` otherwise.
     #[must_use]
     pub fn v3_action(&self) -> Option<&v3::Action> {
         if let Self::V3(command) = self { Some(&command.action) } else { None }
     }
 
-    /// Whether the command raises the index, and so ends the history of watchers.
+    /// Whether the command can make the index jump ahead. After such a jump, the history of changes that is
+    /// kept for watchers starts anew.
     #[must_use]
     pub fn advances_index(&self) -> bool {
         matches!(self, Self::AdvanceIndex(_))
             || matches!(self, Self::Signed(signed) if signed.advance_to.is_some())
     }
 
-    /// Takes the signature for the edit log. It has the author of `member`, unless the command names one.
+    /// Moves the author and the note out of the command, so that they can be recorded in the edit log. If the
+    /// command names no author, the author is taken from `member`, the signature of the member that proposed
+    /// it.
     ///
-    /// Returns `None` for the command with which a lock deletes its empty directory, which is no edit.
+    /// Returns `None` if the command only deletes the empty directory of a lock, because the edit log does
+    /// not record such housekeeping.
     pub fn take_signature(&mut self, member: Arc<Signature>) -> Option<Arc<Signature>> {
-        if let Some(Transaction { checks, operations }) = self.transaction()
-            && let [Operation::Delete(Delete { key, dir: true, recursive: false, .. })] = &operations[..]
-            && checks.iter().any(|check| check.key == *key && matches!(check.expect, Expect::Index(_)))
-            && !matches!(self, Self::Signed(signed) if signed.signature.note.is_some())
-        {
+        if self.is_lock_cleanup() {
             return None;
         }
+
         let Signature { author, note } = match self {
             Self::Signed(signed) => std::mem::take(&mut signed.signature),
             Self::V3(command) if command.author.is_some() => {
@@ -362,7 +384,21 @@ impl Command {
         Some(Arc::new(Signature { author: author.or_else(|| member.author.clone()), note }))
     }
 
-    /// Iterates over the operations: the only one, or those of the transaction. [`Command::V3`] has none.
+    /// Whether this looks like the command with which a lock deletes its empty directory: a transaction
+    /// without a note that checks the directory's index, and then deletes it non-recursively.
+    fn is_lock_cleanup(&self) -> bool {
+        let Some(Transaction { checks, operations }) = self.transaction() else { return false };
+        let [Operation::Delete(Delete { key, dir: true, recursive: false, .. })] = &operations[..] else {
+            return false;
+        };
+        let checks_index =
+            checks.iter().any(|check| check.key == *key && matches!(check.expect, Expect::Index(_)));
+        let has_note = matches!(self, Self::Signed(signed) if signed.signature.note.is_some());
+        checks_index && !has_note
+    }
+
+    /// Iterates over the command's operations, whether it is a single write or a transaction. Yields nothing
+    /// for other commands, including [`Command::V3`].
     pub(crate) fn operations(&self) -> impl Iterator<Item = OperationRef<'_>> + Clone {
         let only = match self {
             Self::Put(put) => Some(OperationRef::Put(put)),
@@ -379,21 +415,21 @@ impl Command {
         only.into_iter().chain(several.iter().map(OperationRef::of))
     }
 
-    /// Oldest version of the protocol between members that knows the command.
+    /// Returns the protocol version that a member must support in order to understand this command.
     #[must_use]
     pub fn protocol_version(&self) -> u16 {
-        let is_new = |check: &Check| matches!(check.expect, Expect::Unchanged { .. });
+        let checks = self.transaction().map_or(&[][..], |transaction| &transaction.checks);
         match self {
             Self::BeginLineage(_) => VERSION_WITH_LINEAGE,
             Self::V3(_) => VERSION_WITH_V3,
             Self::Signed(_) => VERSION_WITH_SIGNATURES,
-            _ if self.transaction().is_some_and(|transaction| transaction.checks.iter().any(is_new)) => 3,
+            _ if checks.iter().any(|check| matches!(check.expect, Expect::Unchanged { .. })) => 3,
             Self::AdvanceIndex(_) => 2,
             _ => 1,
         }
     }
 
-    /// Whether the command can only free space. A full disk still accepts such commands.
+    /// Whether the command only deletes data. The store accepts such commands even when its disk is full.
     #[must_use]
     pub fn is_freeing(&self) -> bool {
         match self {

@@ -5,10 +5,11 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// Reason why the tree refused a command. It is part of the replicated result, so it contains only data that
-/// all members compute alike.
+/// The reason why the tree refused a command. Every member must compute the same result for a command, so the
+/// error contains nothing that is specific to one member.
 ///
-/// `key` is the node that caused the error. `index` is the tree's index after nodes have expired.
+/// In each variant, `key` names the node that caused the error. `index` is the tree's index when it refused
+/// the command, which includes the expiries that ran just before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are described above")]
 pub enum TreeError {
@@ -26,13 +27,14 @@ pub enum TreeError {
     RootReadOnly { index: Index },
     /// The directory at `key` has children.
     DirectoryNotEmpty { key: Key, index: Index },
-    /// The directory at `key` has the maximum depth, so it cannot have children.
+    /// The directory at `key` is at the maximum depth, so no child can be created in it.
     TooDeep { key: Key, index: Index },
 }
 
 impl TreeError {
-    /// Replaces the index. A transaction that fails restores the index from before it.
-    pub(super) fn with_index(mut self, now: Index) -> Self {
+    /// Replaces the index in the error. A failed transaction uses this to report the index to which it rolled
+    /// back.
+    pub(super) fn with_index(mut self, new_index: Index) -> Self {
         match &mut self {
             Self::KeyNotFound { index, .. }
             | Self::CompareFailed { index, .. }
@@ -41,21 +43,20 @@ impl TreeError {
             | Self::KeyExists { index, .. }
             | Self::RootReadOnly { index }
             | Self::DirectoryNotEmpty { index, .. }
-            | Self::TooDeep { index, .. } => *index = now,
+            | Self::TooDeep { index, .. } => *index = new_index,
         }
         self
     }
 }
 
-/// Difference between a node and a condition, in etcd's form: `[expected != actual]`, the value before the
-/// index.
+/// How a node differs from what a condition expected. [`Mismatch::cause`] formats it as etcd does.
 ///
 /// Values are bytes: they need not be UTF-8.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mismatch {
-    /// Expected and actual value.
+    /// The expected and the actual value, if the comparison of values failed.
     pub value: Option<(Value, Value)>,
-    /// Expected and actual index.
+    /// The expected and the actual index, if the comparison of indexes failed.
     pub index: Option<(Index, Index)>,
 }
 

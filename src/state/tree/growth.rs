@@ -1,13 +1,16 @@
-//! Growth: the memory that operations need, computed before they run.
+//! Estimates how much memory a command will need, so that the store can refuse it before it runs.
 //!
-//! The size of a command says little about it. A key of 4 KiB can create a thousand directories, and each counts
-//! with its whole key.
+//! The size of the command itself is a poor estimate. For example, a key of 4 KiB can create a thousand
+//! directories, and the size of each directory includes its whole key.
 //!
-//! Growth is the size of all nodes that the operations create. A node that replaces a file of the tree counts as far
-//! as it is larger. Nothing else is subtracted: the events of a transaction keep each node that it deletes or
-//! writes twice. So growth limits the memory while the command runs, and the size of the tree afterwards.
+//! The *growth* of a command is the total size of the nodes that it creates. If a new node replaces a file
+//! that existed before the command, only the increase in size counts. Nothing else is subtracted, because a
+//! node that a transaction deletes or writes twice stays in memory as part of the transaction's events. The
+//! growth is therefore a bound both for the memory used while the command runs, and for how much larger the
+//! tree is afterwards.
 //!
-//! Conditions are ignored, because they may hold by the time the command runs. So both branches of a v3 transaction count.
+//! The command's conditions are ignored, because they may hold by the time it runs. For the same reason, both
+//! branches of a v3 transaction are counted.
 
 #[cfg(test)]
 mod tests;
@@ -21,61 +24,64 @@ use super::{CreateInOrder, OperationRef, Put, PutMode};
 use crate::base::model::key::{self, Key};
 use crate::base::node::{NODE_BYTES, Node};
 
-/// Length that a node's key has beyond that of its directory, if it is created in order.
+/// The bytes that [`CreateInOrder`] appends to the directory's key: a slash and 20 digits.
 const IN_ORDER_NAME_BYTES: usize = 21;
 
-/// Upper bound of the growth by a v3 lease: its file, and the two directories above it.
+/// The most memory that granting a v3 lease can add: the lease's file, and the two directories above it.
 const LEASE_BYTES: usize = 3 * (NODE_BYTES + 64);
 
-/// Length that the path of a v3 file gains if it is a directory's own value.
+/// The length of `/_%value`, which is appended to the path of a v3 key if a directory occupies that path.
 const OWN_VALUE_BYTES: usize = 1 + v3::OWN_VALUE.len();
 
-/// Returns an upper bound of [`growth`] in any tree. It reads no key, and allocates nothing.
+/// Returns a cheap upper bound for the memory that `operations` can add to any tree. Unlike [`growth`], it
+/// only looks at the lengths of keys and values, and allocates nothing.
 pub(crate) fn growth_bound<'a>(operations: impl Iterator<Item = OperationRef<'a>>) -> usize {
-    let path = |key: &str, more_parts: usize, more_bytes: usize| {
-        // Each part has a slash and at least one more byte.
-        (key.len() / 2 + more_parts).saturating_mul(NODE_BYTES + key.len() + more_bytes)
+    let path_bound = |key: &str, more_parts: usize, more_bytes: usize| {
+        // Each part of the key may create a node, and a part takes at least two bytes, including its slash.
+        let nodes = key.len() / 2 + more_parts;
+        nodes.saturating_mul(NODE_BYTES + key.len() + more_bytes)
     };
     let bound = |operation| match operation {
         OperationRef::Delete(_) => 0,
-        // It copies a value that only the tree knows.
+        // A refresh copies the existing value, whose size is unknown without looking at the tree.
         OperationRef::Put(put) if put.refresh => usize::MAX,
-        OperationRef::Put(put) => path(&put.key, 0, 0).saturating_add(put.value.0.len()),
+        OperationRef::Put(put) => path_bound(&put.key, 0, 0).saturating_add(put.value.0.len()),
         OperationRef::CreateInOrder(create) => {
-            path(&create.directory, 1, IN_ORDER_NAME_BYTES).saturating_add(create.value.0.len())
+            path_bound(&create.directory, 1, IN_ORDER_NAME_BYTES).saturating_add(create.value.0.len())
         }
     };
     operations.map(bound).fold(0, usize::saturating_add)
 }
 
-/// Returns the growth of the tree below `root` by `operations`, in bytes as [`Node::bytes`] counts them.
+/// Returns how much memory `operations` would add to the tree below `root`, in bytes as [`Node::bytes`]
+/// counts them.
 ///
-/// Stops after the first operation that takes the sum beyond `limit`, so that its own memory is limited, too.
+/// Returns early as soon as the sum exceeds `limit`, so that the estimate itself needs only limited memory.
 pub(crate) fn growth<'a>(
     root: &'a Node,
     operations: impl Iterator<Item = OperationRef<'a>>,
     limit: usize,
 ) -> usize {
-    let mut outline = Outline::new(root);
+    let mut dry_run = DryRun::new(root);
     for operation in operations {
         match operation {
-            OperationRef::Put(put) => outline.put(put),
-            OperationRef::Delete(delete) => outline.delete(&delete.key),
-            OperationRef::CreateInOrder(create) => outline.create_in_order(create),
+            OperationRef::Put(put) => dry_run.put(put),
+            OperationRef::Delete(delete) => dry_run.delete(&delete.key),
+            OperationRef::CreateInOrder(create) => dry_run.create_in_order(create),
         }
-        if outline.bytes > limit {
+        if dry_run.bytes > limit {
             break;
         }
     }
-    outline.bytes
+    dry_run.bytes
 }
 
-/// Returns an upper bound of [`v3_growth`] in any tree.
+/// Returns a cheap upper bound for the memory that `action` can add to any tree. [`v3_growth`] is more exact.
 pub(crate) fn v3_growth_bound(action: &Action) -> usize {
     let bound = |put: &v3::Put| {
-        // It copies a value that only the tree knows.
+        // A put without a value copies the existing one, whose size is unknown without looking at the tree.
         let Some(value) = &put.value else { return usize::MAX };
-        // No byte of a key takes more than four in its path.
+        // Escaping turns each byte of a v3 key into at most four bytes of its path.
         let node = NODE_BYTES + 4 * put.key.len() + 2 * OWN_VALUE_BYTES;
         let parts = 2 + put.key.iter().filter(|&&byte| byte == b'/').count();
         parts.saturating_mul(node).saturating_add(value.0.len())
@@ -84,31 +90,35 @@ pub(crate) fn v3_growth_bound(action: &Action) -> usize {
     v3_puts(action).map(bound).fold(lease, usize::saturating_add)
 }
 
-/// Does the same as [`growth`], for a write of etcd's v3 API.
+/// Returns how much memory a request of etcd's v3 API would add to the tree below `root`. Like [`growth`], it
+/// returns early as soon as the sum exceeds `limit`.
 pub(crate) fn v3_growth(root: &Node, action: &Action, limit: usize) -> usize {
     if matches!(action, Action::Grant { .. }) {
         return LEASE_BYTES;
     }
+
     let puts: Vec<(&v3::Put, Key)> =
         v3_puts(action).filter_map(|put| Some((put, v3::path_of(&put.key).ok()?))).collect();
-    let mut outline = Outline::new(root);
+    let mut dry_run = DryRun::new(root);
     for (put, path) in &puts {
         let replaced = v3::get(root, &put.key);
         let value =
             put.value.as_ref().map(|value| &*value.0).or(replaced.map(Node::value)).unwrap_or_default();
-        outline.create_directories(key::parent(path).unwrap_or_default());
-        outline.add(match replaced {
+        dry_run.create_directories(key::parent(path).unwrap_or_default());
+        dry_run.add(match replaced {
             Some(file) => value.len().saturating_sub(file.value().len()),
-            // This file becomes an own value, or one that is in the way does.
+            // The put may lengthen one path by `/_%value`: either its own, or the path of a file that has to
+            // make way for a directory.
             None => NODE_BYTES + path.len() + OWN_VALUE_BYTES + value.len(),
         });
-        if outline.bytes > limit {
+        if dry_run.bytes > limit {
             break;
         }
     }
-    outline.bytes
+    dry_run.bytes
 }
 
+/// Iterates over the puts in all branches of `action`. Yields nothing if it is not a transaction.
 fn v3_puts(action: &Action) -> impl Iterator<Item = &v3::Put> {
     let writes = if let Action::Txn(txn) = action { Some(txn.writes()) } else { None };
     writes
@@ -117,20 +127,22 @@ fn v3_puts(action: &Action) -> impl Iterator<Item = &v3::Put> {
         .filter_map(|write| if let Write::Put(put) = write { Some(put) } else { None })
 }
 
-/// The part of the tree that the operations so far have visited, without keys and values.
-struct Outline<'a> {
-    /// The root comes first.
-    slots: Vec<Slot<'a>>,
-    /// Position of a slot by that of its directory, and by its name. Never iterated.
+/// A dry run of operations on a tree. It tracks what kind of node would be at each visited key, and adds up
+/// the sizes, without copying any key or value.
+struct DryRun<'a> {
+    /// The state of each visited key. The root is at position 0.
+    slots: Vec<KeyState<'a>>,
+    /// Maps a directory's position in `slots` and a child's name to the child's position. The map is never
+    /// iterated, so its random order cannot affect the result.
     children: HashMap<(usize, &'a str), usize, RandomState>,
-    /// Growth so far.
+    /// The memory that the operations so far would add.
     bytes: usize,
 }
 
-/// State of one key.
+/// What would be at a key after the operations that were simulated so far.
 #[derive(Clone, Copy)]
-enum Slot<'a> {
-    /// The node of the tree. Its children may have changed.
+enum KeyState<'a> {
+    /// The key still holds this node of the real tree, although the node's children may have changed.
     Unchanged(&'a Node),
     NewDirectory,
     NewFile {
@@ -139,35 +151,40 @@ enum Slot<'a> {
     Missing,
 }
 
-impl Slot<'_> {
+impl KeyState<'_> {
     fn is_dir(self) -> bool {
         matches!(self, Self::NewDirectory) || matches!(self, Self::Unchanged(node) if node.is_dir())
     }
 }
 
-impl<'a> Outline<'a> {
+impl<'a> DryRun<'a> {
     fn new(root: &'a Node) -> Self {
-        Self { slots: vec![Slot::Unchanged(root)], children: HashMap::default(), bytes: 0 }
+        Self { slots: vec![KeyState::Unchanged(root)], children: HashMap::default(), bytes: 0 }
     }
 
     fn put(&mut self, Put { key, mode, value, dir, refresh, .. }: &'a Put) {
-        let may_create = *mode == PutMode::Create || *mode == PutMode::Set && !refresh;
-        let (Some(above), name) = (key::parent(key), key.name()) else { return };
+        let may_create = *mode == PutMode::Create || (*mode == PutMode::Set && !refresh);
+        let Some(above) = key::parent(key) else { return };
+        let name = key.name();
         let directory = if may_create { Some(self.create_directories(above)) } else { self.find(above) };
-        let previous = directory.map_or(Slot::Missing, |directory| self.child(directory, name));
+        let previous = directory.map_or(KeyState::Missing, |directory| self.child(directory, name));
+
+        // `kept_bytes` is the size of the value that a refresh would copy. `replaced_bytes` is the size of
+        // the overwritten file, which is subtracted only if that file existed before the command.
         let (kept_bytes, replaced_bytes) = match previous {
-            // The operation sets the TTL of the directory, or fails.
+            // A put on a directory either sets its TTL or fails, so it adds nothing.
             _ if previous.is_dir() => return,
-            Slot::Missing if *refresh && !may_create => return,
-            Slot::Unchanged(file) => (file.value().len(), file.bytes()),
-            Slot::NewFile { value_bytes } => (value_bytes, 0),
-            Slot::NewDirectory | Slot::Missing => (0, 0),
+            KeyState::Missing if *refresh && !may_create => return,
+            KeyState::Unchanged(file) => (file.value().len(), file.bytes()),
+            KeyState::NewFile { value_bytes } => (value_bytes, 0),
+            KeyState::NewDirectory | KeyState::Missing => (0, 0),
         };
+
         let (slot, value_bytes) = if *dir && matches!(mode, PutMode::Set | PutMode::Create) {
-            (Slot::NewDirectory, 0)
+            (KeyState::NewDirectory, 0)
         } else {
             let value_bytes = if *refresh { kept_bytes } else { value.0.len() };
-            (Slot::NewFile { value_bytes }, value_bytes)
+            (KeyState::NewFile { value_bytes }, value_bytes)
         };
         self.add((NODE_BYTES + key.len() + value_bytes).saturating_sub(replaced_bytes));
         if let Some(directory) = directory {
@@ -177,51 +194,62 @@ impl<'a> Outline<'a> {
 
     fn delete(&mut self, path: &'a str) {
         if let Some(directory) = key::parent(path).and_then(|above| self.find(above)) {
-            self.set_child(directory, key::name(path), Slot::Missing);
+            self.set_child(directory, key::name(path), KeyState::Missing);
         }
     }
 
     fn create_in_order(&mut self, CreateInOrder { directory, value, dir, .. }: &'a CreateInOrder) {
         self.create_directories(directory);
         let above_bytes = if directory.is_root() { 0 } else { directory.len() };
-        self.add(NODE_BYTES + above_bytes + IN_ORDER_NAME_BYTES + if *dir { 0 } else { value.0.len() });
+        let value_bytes = if *dir { 0 } else { value.0.len() };
+        self.add(NODE_BYTES + above_bytes + IN_ORDER_NAME_BYTES + value_bytes);
     }
 
-    /// Returns the position of the directory at `path`, if there is one.
+    /// Returns the position in `slots` of the directory at `path`, or `None` if no directory is there.
     fn find(&mut self, path: &'a str) -> Option<usize> {
         key::parts(path).try_fold(0, |directory, name| self.enter(directory, name))
     }
 
-    /// Returns the position of the directory at `path`, after counting the missing directories on the way. A file
-    /// counts as missing, because another write may delete it first.
+    /// Simulates creating the directory at `path` and its missing ancestors, and returns its position in
+    /// `slots`. A file on the path is treated as a missing directory, because another write may delete it
+    /// before the command runs.
     fn create_directories(&mut self, path: &'a str) -> usize {
-        key::prefixes(path).fold(0, |directory, (path, name)| {
-            self.enter(directory, name).unwrap_or_else(|| {
-                self.add(NODE_BYTES + path.len());
-                self.set_child(directory, name, Slot::NewDirectory)
-            })
-        })
+        let mut directory = 0;
+        for (prefix, name) in key::prefixes(path) {
+            directory = match self.enter(directory, name) {
+                Some(existing) => existing,
+                None => {
+                    self.add(NODE_BYTES + prefix.len());
+                    self.set_child(directory, name, KeyState::NewDirectory)
+                }
+            };
+        }
+        directory
     }
 
-    /// Returns the position of a child that is a directory.
+    /// Returns the position in `slots` of the subdirectory `name`, or `None` if that child is missing or a
+    /// file.
     fn enter(&mut self, directory: usize, name: &'a str) -> Option<usize> {
         if let Some(&position) = self.children.get(&(directory, name)) {
             return self.slots[position].is_dir().then_some(position);
         }
         let child = self.child(directory, name);
-        child.is_dir().then(|| self.set_child(directory, name, child))
+        if child.is_dir() { Some(self.set_child(directory, name, child)) } else { None }
     }
 
-    fn child(&self, directory: usize, name: &'a str) -> Slot<'a> {
+    fn child(&self, directory: usize, name: &'a str) -> KeyState<'a> {
         match (self.children.get(&(directory, name)), self.slots[directory]) {
             (Some(&position), _) => self.slots[position],
-            (None, Slot::Unchanged(node)) => node.child(name).map_or(Slot::Missing, Slot::Unchanged),
-            (None, _) => Slot::Missing,
+            (None, KeyState::Unchanged(node)) => {
+                node.child(name).map_or(KeyState::Missing, KeyState::Unchanged)
+            }
+            (None, _) => KeyState::Missing,
         }
     }
 
-    /// Gives a child a new slot, so that it has none of the children of its former one.
-    fn set_child(&mut self, directory: usize, name: &'a str, slot: Slot<'a>) -> usize {
+    /// Records the state of the child `name`, and returns its position in `slots`. The position is always
+    /// new, so that a directory that is deleted and created again does not inherit its former children.
+    fn set_child(&mut self, directory: usize, name: &'a str, slot: KeyState<'a>) -> usize {
         let position = self.slots.len();
         self.slots.push(slot);
         self.children.insert((directory, name), position);

@@ -1,13 +1,15 @@
-//! Serialised tree: the content of snapshots and backups.
+//! The serialised form of a tree, called its *image*. Snapshots and backups store the tree in this form.
 //!
-//! Nodes are in pre-order: each directory comes before its children, and children are sorted by name. A node
-//! contains its depth, not its key. Its key is the key of the last directory one level above, plus its name.
+//! Nodes are written in pre-order: each directory comes before its children, and children are sorted by name.
+//! A node stores its depth and its name rather than its full key. The loader rebuilds the key by appending
+//! the name to the key of the most recent directory one level up.
 //!
 //! ```text
 //!   chunk  │ node │ node │ …            a little over 64 KiB; the log frames and checks it
 //!   node   │ depth │ name │ created │ modified │ deadline? │ content
 //! ```
-//! Fields are encoded by `codec`. The root, at depth 0 and without a name, is written only if it has a stamp.
+//! Fields are encoded by `codec`. The root is written, with depth 0 and an empty name, only if the v3 API is
+//! enabled, because its [`Stamp`] then stores the current revision.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,10 +22,11 @@ use crate::base::model::key::{Key, SHARED_BYTES_MIN};
 use crate::base::model::stamp::Stamp;
 use crate::base::node::{Children, Content, Node};
 
-/// Minimum size of a chunk, except for the last one. The node that reaches it ends the chunk.
+/// A chunk of the serialised tree ends with the first node that brings it to this size. The last chunk may be
+/// smaller.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Serialised node. Its position follows from the nodes before it.
+/// A serialised node. Its parent is the closest preceding directory whose `depth` is one less.
 #[derive(Serialize, Deserialize)]
 struct NodeImage<'a> {
     depth: u16,
@@ -35,7 +38,8 @@ struct NodeImage<'a> {
     content: ContentImage<'a>,
 }
 
-/// Serialised content and stamp of a node. Only a store with v3 has the last two variants.
+/// The serialised content of a node, with its v3 metadata ([`Stamp`]) if it carries any. The stamped variants
+/// occur only in stores that have enabled the v3 API.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum ContentImage<'a> {
     Directory,
@@ -74,19 +78,19 @@ impl<'a> ContentImage<'a> {
     }
 }
 
-/// Reason why bytes are not a serialised tree.
+/// The reason why a serialised tree cannot be loaded.
 #[derive(Debug)]
 pub enum ImageError {
     /// A node cannot be decoded.
     Decode(DecodeError),
-    /// The name is invalid, or the node cannot be at this position.
+    /// A node's name is invalid, or its depth or name does not fit after the preceding nodes.
     Misplaced {
         /// Name of the node.
         name: String,
     },
-    /// The first byte of a chunk has no known meaning.
+    /// The first byte of a chunk, which identifies the kind of chunk, is not a known value.
     Unknown,
-    /// The indexes of the history do not rise up to that of the tree.
+    /// The indexes of the stored changes are not in ascending order, or do not fit the tree's index.
     Indexes,
 }
 
@@ -106,15 +110,15 @@ impl std::error::Error for ImageError {}
 /// Iterator over the chunks of a serialised tree.
 pub struct NodeImages<'a> {
     nodes: Box<dyn Iterator<Item = &'a Node> + Send + 'a>,
-    first: u8,
+    tag: u8,
 }
 
 impl<'a> NodeImages<'a> {
-    /// Serialises the nodes below `root`. Each chunk starts with the byte `first`, which distinguishes it
-    /// from other kinds of chunks.
-    pub fn new(root: &'a Node, first: u8) -> Self {
-        let stamped_root = root.own_stamp().map(|_| root);
-        Self { nodes: Box::new(stamped_root.into_iter().chain(root.descendants_with_hidden())), first }
+    /// Serialises the nodes below `root`. Each chunk starts with the byte `tag`, so that a reader can
+    /// distinguish it from other kinds of chunks.
+    pub fn new(root: &'a Node, tag: u8) -> Self {
+        let stamped_root = if root.own_stamp().is_some() { Some(root) } else { None };
+        Self { nodes: Box::new(stamped_root.into_iter().chain(root.descendants_with_hidden())), tag }
     }
 }
 
@@ -122,7 +126,7 @@ impl Iterator for NodeImages<'_> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let mut chunk = vec![self.first];
+        let mut chunk = vec![self.tag];
         for node in self.nodes.by_ref() {
             let image = NodeImage {
                 depth: u16::try_from(node.key().parts().count()).expect("a key has at most 1,000 parts"),
@@ -137,18 +141,23 @@ impl Iterator for NodeImages<'_> {
                 break;
             }
         }
+
+        // If the chunk contains only its tag, no nodes were left.
         (chunk.len() > 1).then_some(chunk)
     }
 }
 
-/// Builds a tree from its chunks.
+/// Rebuilds a tree from the chunks that [`NodeImages`] has produced.
 pub struct Loader {
-    /// Path of directories from the root to the last one, each complete up to the last node.
+    /// The directories that are still being loaded, from the root down to the current one. A directory is
+    /// added to its parent only after all its children have been read.
     path: Vec<Node>,
     files: usize,
-    /// Time of the image, and the new time to which its deadlines are moved.
-    moved: Option<(Timestamp, Timestamp)>,
-    /// Whether the nodes are only checked and counted. Each directory then keeps only its last child.
+    /// If this is `Some((from, to))`, all deadlines are shifted: a node's remaining TTL at the time `to` is
+    /// what it was at the time `from`.
+    time_shift: Option<(Timestamp, Timestamp)>,
+    /// If true, the loader only validates and counts the nodes. Each directory then keeps only its last
+    /// child, which is enough to check the order of the names.
     only_counts: bool,
 }
 
@@ -162,13 +171,13 @@ impl Loader {
     /// Creates a loader.
     pub fn new() -> Self {
         let root = Node::directory(Key::root(), Index::default(), Index::default(), None);
-        Self { path: vec![root], files: 0, moved: None, only_counts: false }
+        Self { path: vec![root], files: 0, time_shift: None, only_counts: false }
     }
 
     /// Creates a loader that moves all deadlines by the difference between `from` and `to`, so that the
     /// remaining TTLs stay the same.
     pub fn moving(from: Timestamp, to: Timestamp) -> Self {
-        Self { moved: Some((from, to)), ..Self::new() }
+        Self { time_shift: Some((from, to)), ..Self::new() }
     }
 
     /// Creates a loader that only checks the nodes and counts the files.
@@ -176,12 +185,12 @@ impl Loader {
         Self { only_counts: true, ..Self::new() }
     }
 
-    /// Number of files in the chunks so far.
+    /// Returns the number of files that have been loaded so far.
     pub fn files(&self) -> usize {
         self.files
     }
 
-    /// Adds the nodes of the next chunk.
+    /// Loads the nodes of the next chunk. `bytes` must not include the chunk's leading tag byte.
     ///
     /// # Errors
     ///
@@ -189,33 +198,39 @@ impl Loader {
     pub fn chunk(&mut self, mut bytes: &[u8]) -> Result<(), ImageError> {
         while !bytes.is_empty() {
             let (image, read) = codec::decode_prefix::<NodeImage<'_>>(bytes).map_err(ImageError::Decode)?;
-            self.node(&image)?;
+            self.add_node(&image)?;
             bytes = &bytes[read..];
         }
         Ok(())
     }
 
-    fn node(&mut self, image: &NodeImage<'_>) -> Result<(), ImageError> {
+    fn add_node(&mut self, image: &NodeImage<'_>) -> Result<(), ImageError> {
         let misplaced = || ImageError::Misplaced { name: image.name.to_owned() };
         let depth = usize::from(image.depth);
+
+        // The root already exists. Its record only supplies the stamp that stores the v3 revision.
         if let (0, "", ContentImage::StampedDirectory(stamp)) = (depth, image.name, image.content)
             && (1..=REVISION_MAX).contains(&stamp.mod_revision)
         {
             self.path[0].make_mut().stamp = Some(Box::new(stamp));
             return Ok(());
         }
+
+        // Find the node's parent. All deeper directories are now complete.
         if depth == 0 || depth > self.path.len() {
             return Err(misplaced());
         }
         self.shorten_path_to(depth);
         let directory = self.path.last().expect("the path contains the root");
         let key = directory.key().join(image.name).map_err(|_| misplaced())?;
+
         // The name must be a single part, and sort after the names before it.
         let last = directory.entries().and_then(|children| children.last());
         if key.name() != image.name || last.is_some_and(|last| last.name() >= image.name) {
             return Err(misplaced());
         }
-        let deadline = image.deadline.map(|deadline| match self.moved {
+
+        let deadline = image.deadline.map(|deadline| match self.time_shift {
             Some((from, to)) => to.after(deadline.since(from)),
             None => deadline,
         });
@@ -235,11 +250,12 @@ impl Loader {
         Ok(())
     }
 
-    /// Adds complete directories to their parents until the path has `depth` directories.
+    /// Finishes the deepest directories that are being loaded, by adding each to its parent, until only
+    /// `depth` remain.
     fn shorten_path_to(&mut self, depth: usize) {
         while self.path.len() > depth {
             let mut complete = self.path.pop().expect("the path has more than one directory");
-            // The same key, in the memory of a child's key.
+            // To save memory, replace a long key by an equal one that shares the allocation of a child's key.
             if complete.key().len() >= SHARED_BYTES_MIN
                 && let Some(key) =
                     complete.entries().and_then(Children::last).and_then(|last| last.key().parent())
@@ -263,13 +279,14 @@ impl Loader {
         }
     }
 
-    /// Returns the root of the nodes.
+    /// Finishes loading, and returns the root directory.
     pub fn into_root(mut self) -> Node {
         self.shorten_path_to(1);
         self.path.pop().expect("the path contains the root")
     }
 
-    /// Returns the tree. `index` is the index of its last change, and `time` is the time of its last entry.
+    /// Finishes loading, and returns the tree. `index` is the index of its last change, and `time` is the
+    /// time of the last log entry that was applied to it.
     pub fn finish(self, index: Index, time: Timestamp) -> Tree {
         let files = self.files;
         Tree::from_root(self.into_root(), files, index, time)
@@ -277,7 +294,8 @@ impl Loader {
 }
 
 impl Tree {
-    /// Creates the tree of the nodes below `root`. It reserves memory for `files` files at once.
+    /// Creates a tree from existing nodes, and builds its path index and timers. `files` is the expected
+    /// number of files, which is used to allocate the path index up front.
     pub(crate) fn from_root(root: Node, files: usize, index: Index, time: Timestamp) -> Self {
         let mut tree = Self::new();
         tree.path_index.reserve(files);

@@ -1,4 +1,13 @@
-//! The tree of keys: a deterministic state machine with one entry point, `apply`.
+//! The tree of keys: the deterministic state machine that Raft replicates.
+//!
+//! Keys are organised like a file system. A *node* is either a *file*, which stores a value, or a
+//! *directory*. Nodes are copy-on-write, so a clone of the root is a *view*: a consistent state that later
+//! writes do not affect. A [`Command`] asks for a write, and each change that it causes is reported as an
+//! [`Effect`].
+//!
+//! Start reading at [`Tree::apply`]. The commands are defined in `command.rs`, and implemented in `put.rs`,
+//! `delete.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log/` and `undo.rs`
+//! reconstruct earlier states.
 //!
 //! ```text
 //!   apply(time, command) ──► expire nodes ──► run the command ──► changes, in order of their indexes
@@ -12,12 +21,12 @@
 //! that apply the same commands at the same times are equal, and so are their results and events.
 //!
 //! Invariants:
-//! - `index` counts changes. Each change, each operation of a transaction and each expiry takes the next
-//!   index. Only [`AdvanceIndex`] skips indexes.
-//! - A refused command changes nothing and takes no index. Nodes that expired before it stay expired.
-//! - `time` never goes back. An entry with an earlier time is applied at the latest time so far.
-//! - `path_index` contains exactly the files below `nodes`, and `timers` exactly the nodes with a deadline. Until the
-//!   last edit of `nodes` is processed, this does not hold, and reads search the nodes.
+//! - The *index* counts changes. Each write, each operation of a transaction and each expiry increments it by
+//!   one. Only [`AdvanceIndex`] skips indexes.
+//! - A refused command changes nothing, not even the index. Nodes that expired before it stay expired.
+//! - `time` never goes back. A log entry with an earlier time is applied at the latest time seen so far.
+//! - Once [`Tree::process_edits`] has caught up, `path_index` contains exactly the tree's files, and `timers`
+//!   exactly the nodes with a deadline. Until then both are stale, and reads walk down from the root instead.
 //!
 //! The semantics are etcd v2's, including every peculiarity that clients can see. [`v3`] shows the same nodes to
 //! clients of etcd's v3 API.
@@ -46,8 +55,17 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hint::black_box;
 
-pub(crate) use change_image::NodeImage;
-pub(crate) use change_image::{decode_changes, encode_change};
+use crate::base::model::ids::{ClusterId, Index, Timestamp};
+use crate::base::model::key::Key;
+use crate::base::model::lineage::Lineage;
+use crate::base::node::Node;
+use nodes::{LookupError, NodeEdit, Nodes};
+use path_index::PathIndex;
+use timers::Timers;
+
+pub use crate::base::model::edit::Signature;
+pub use crate::base::model::event::Effect;
+pub(crate) use change_image::{NodeImage, decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
@@ -59,36 +77,28 @@ pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;
-
-pub use crate::base::model::edit::Signature;
-pub use crate::base::model::event::Effect;
-use crate::base::model::ids::{ClusterId, Index, Timestamp};
-use crate::base::model::key::Key;
-use crate::base::model::lineage::Lineage;
-use crate::base::node::Node;
-use nodes::{Edit, LookupError, Nodes};
-use path_index::PathIndex;
 pub(crate) use preview::preview;
-use timers::Timers;
 pub use transaction::newest_and_count;
 pub(crate) use undo::undo;
 pub use undo::undo_edits;
 
-/// Capacity of the heap of due nodes that is kept after an expiry.
+/// After many nodes have expired at once, the heap that sorted them is shrunk back to this capacity.
 const DUE_CAPACITY: usize = 64;
 
-/// Tree of keys of one member, with its change counter and timers.
+/// One member's tree of keys, with its change counter and its expiry timers.
 pub struct Tree {
-    // Declared first, so that it is dropped before the nodes. They are then freed directory by directory, not
-    // in hash order, which takes a third of the time for a million keys.
+    // The path index is declared first, so that it is dropped before `nodes`. The files are then freed
+    // directory by directory rather than in hash order, which is three times as fast for a million keys.
     path_index: PathIndex,
     nodes: Nodes,
     timers: Timers,
     attachments: v3::Attachments,
-    /// Root before the running transaction, if that has several operations.
-    before: Option<Node>,
-    /// Nodes that were removed from the timers and have not expired yet. Empty between commands.
-    due: BinaryHeap<Reverse<Due>>,
+    /// While a transaction with several operations runs, the root from before it began. It is used to roll
+    /// back, and to work out which v3 keys the transaction has changed.
+    root_before: Option<Node>,
+    /// Nodes whose timers have fired, but which have not been removed yet. They are all removed before the
+    /// next command runs.
+    due: BinaryHeap<Reverse<DueNode>>,
     index: Index,
     time: Timestamp,
     /// Approximate size of all nodes in bytes.
@@ -96,9 +106,9 @@ pub struct Tree {
     lineage: Lineage,
 }
 
-/// Node whose deadline is reached. The least one expires first.
+/// A node that has reached its deadline. Such nodes expire in ascending order of these fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
+struct DueNode {
     deadline: Timestamp,
     created: Index,
     key: Key,
@@ -117,14 +127,15 @@ impl Tree {
         Self { timers: Timers::new(), ..Self::scratch(root, Index::default(), Timestamp::default()) }
     }
 
-    /// Creates a tree for a preview. Nothing is derived from its nodes, so the caller must not process its edits.
+    /// Creates a temporary tree on which to try out a command. Its path index and timers are not built, so
+    /// the caller must not call [`Tree::process_edits`] on it.
     fn scratch(root: Node, index: Index, time: Timestamp) -> Self {
         Self {
             nodes: Nodes::new(root),
             path_index: PathIndex::default(),
             timers: Timers::unused(),
             attachments: v3::Attachments::default(),
-            before: None,
+            root_before: None,
             due: BinaryHeap::new(),
             index,
             time,
@@ -136,9 +147,9 @@ impl Tree {
     /// Applies a committed command at the `time` of its log entry. Nodes whose deadline is reached expire
     /// first.
     ///
-    /// Adds all changes to `effects`, in order of their indexes. Returns the position of the command's first
-    /// change, after those of expired nodes. The result depends only on the tree, the time and the command,
-    /// so all members get the same.
+    /// Appends all changes to `effects` in index order: first the expiries, then the command's own changes.
+    /// Returns the position in `effects` at which the command's own changes begin. The result depends only on
+    /// the tree, the time and the command, so it is the same on all members.
     ///
     /// # Errors
     ///
@@ -154,14 +165,16 @@ impl Tree {
         outcome
     }
 
-    /// Does the same as [`Tree::apply`], but leaves the path index, the timers and the size to
-    /// [`Tree::process_edits`]. The next command updates them first.
+    /// Applies a command like [`Tree::apply`], but does not yet update the path index, the timers and the
+    /// size. The caller can do that in small steps with [`Tree::process_edits`]. Otherwise the next command
+    /// does it first.
     ///
-    /// Both drop the reply to a command of the v3 API, even an error: [`Tree::apply_v3`] returns it.
+    /// For a command of the v3 API, this function and [`Tree::apply`] discard the reply, even if it is an
+    /// error. Use [`Tree::apply_v3`] to get the reply.
     ///
     /// # Errors
     ///
-    /// Those of [`Tree::apply`].
+    /// The same as for [`Tree::apply`].
     pub fn apply_to_nodes(
         &mut self,
         time: Timestamp,
@@ -172,9 +185,10 @@ impl Tree {
         self.run(command, effects)
     }
 
-    /// Does the rest of [`Tree::apply_to_nodes`], for a caller whose [`Tree::expire_due`] has just returned false.
+    /// Runs `command` without expiring nodes first. The caller must already have called [`Tree::expire_due`]
+    /// until it returned false. Returns the position in `effects` at which the command's changes begin.
     pub(crate) fn run(&mut self, command: Command, effects: &mut Vec<Effect>) -> Result<usize, TreeError> {
-        let own = effects.len();
+        let command_start = effects.len();
         let outcome = match command {
             Command::Put(put) => self.put(put).map(|effect| effects.push(effect)),
             Command::Delete(delete) => self.delete(delete).map(|effect| effects.push(effect)),
@@ -182,33 +196,41 @@ impl Tree {
             Command::Expire => Ok(()),
             Command::BeginLineage(lineage) => {
                 if self.index != Index::default() {
-                    return Ok(own);
+                    return Ok(command_start);
                 }
                 self.lineage = lineage;
                 return self.run(Command::begin(), effects);
             }
             Command::V3(command) => {
                 let _reply = self.run_v3(*command, effects);
-                return Ok(own);
+                return Ok(command_start);
             }
             Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Signed(_) => {
                 let Signed { transaction, advance_to, .. } = command.into();
                 let to = advance_to.unwrap_or_default().min(ADVANCED_INDEX_MAX);
-                self.run_transaction(transaction, effects).map(|()| self.index = self.index.max(to))
+                let outcome = self.run_transaction(transaction, effects);
+                if outcome.is_ok() {
+                    self.index = self.index.max(to);
+                }
+                outcome
             }
         };
-        let before = self.before.take();
+
+        // If the v3 API is enabled, its clients must see this write as a new revision.
+        let root_before = self.root_before.take();
         if self.revision() != 0 {
-            self.revise(before.as_ref(), effects, own);
+            self.assign_revision(root_before.as_ref(), effects, command_start);
         }
-        outcome.map(|()| own)
+        outcome.map(|()| command_start)
     }
 
-    /// Removes nodes whose deadline is reached by `time`, ordered by deadline, then by age, then by key.
-    /// Stops after `budget` small steps. Returns false when no more nodes are due.
+    /// Removes the nodes whose deadline is at or before `time`, ordered by deadline, then by age, then by
+    /// key. Stops after `budget` steps, each of which handles about one node or timer. Returns true if the
+    /// caller must call again, and false once no more nodes are due.
     ///
-    /// With a small budget, other threads can read the tree in between; they see that some nodes have
-    /// expired, in order. The next command removes the rest first, even if its time is earlier.
+    /// A small budget lets the caller release the tree's lock between calls. Readers then see that only the
+    /// first nodes have expired. The next command removes the remaining ones before it runs, even if its own
+    /// time is earlier.
     pub fn expire_due(&mut self, time: Timestamp, mut budget: usize, effects: &mut Vec<Effect>) -> bool {
         self.time = self.time.max(time);
         let mut taken = Vec::new();
@@ -217,20 +239,24 @@ impl Tree {
             if budget == 0 {
                 return true;
             }
+
             if let Some(due) = self.next_due() {
-                // The node is gone if a directory above it expired first: that is one change.
+                // The node is already gone if a directory above it expired first. It then gets no event of
+                // its own.
                 if self.get(&due.key).is_ok() {
                     effects.push(self.expire(&due.key));
                     if self.revision() != 0 {
-                        self.revise(None, effects, effects.len() - 1);
+                        self.assign_revision(None, effects, effects.len() - 1);
                     }
                 } else {
                     budget -= 1;
                 }
             } else if self.timers.take_due(self.time, &mut budget, &mut taken) {
+                // The wheel returns timers in no particular order. The heap sorts them, so that nodes expire
+                // in the same order on all members.
                 for (deadline, key) in taken.drain(..) {
                     if let Ok(node) = self.get(&key) {
-                        self.due.push(Reverse(Due { deadline, created: node.created(), key }));
+                        self.due.push(Reverse(DueNode { deadline, created: node.created(), key }));
                     }
                 }
             } else {
@@ -241,12 +267,14 @@ impl Tree {
         }
     }
 
-    /// Returns the next node to expire. Returns `None` while the timers may contain an earlier one with the
-    /// same deadline.
-    fn next_due(&mut self) -> Option<Due> {
+    /// Takes the next node to expire from the heap. Returns `None` if the heap is empty, or if the timer
+    /// wheel may still contain a node that must expire first, such as an older one with the same deadline.
+    fn next_due(&mut self) -> Option<DueNode> {
         let Reverse(first) = self.due.peek()?;
-        let is_known = self.timers.next_wake().is_none_or(|wake| wake > first.deadline);
-        is_known.then(|| self.due.pop()).flatten().map(|Reverse(due)| due)
+        if self.timers.next_wake().is_some_and(|wake| wake <= first.deadline) {
+            return None;
+        }
+        self.due.pop().map(|Reverse(due)| due)
     }
 
     /// Index of the newest change.
@@ -254,24 +282,26 @@ impl Tree {
         self.index
     }
 
-    /// Returns the lineage of the data. It is unknown until the first change, and stays the same from then on.
+    /// Returns the lineage, which identifies the origin of the tree's data. It is the default, unknown
+    /// lineage until the first change, and stays the same from then on.
     pub fn lineage(&self) -> Lineage {
         if self.index == Index::default() { Lineage::default() } else { self.lineage.clone() }
     }
 
-    /// Sets the lineage that a snapshot has recorded.
+    /// Restores the lineage (the origin of the data) when the tree is loaded from a snapshot.
     pub(crate) fn set_lineage(&mut self, lineage: Lineage) {
         self.lineage = lineage;
     }
 
-    /// Lets the id of the cluster identify the data, unless it has a lineage of its own.
+    /// If the origin of the data is not known yet, sets it to a lineage that is derived from the cluster's
+    /// id.
     pub(crate) fn set_default_lineage(&mut self, cluster: ClusterId) {
         if !self.lineage.is_known() {
             self.lineage = Lineage::of_cluster(cluster);
         }
     }
 
-    /// Time of the newest entry that was applied.
+    /// Returns the latest time of any log entry that has been applied.
     pub fn time(&self) -> Timestamp {
         self.time
     }
@@ -298,21 +328,22 @@ impl Tree {
 
     /// Time at which [`Command::Expire`] should run next, or `None` if no node has a deadline.
     ///
-    /// It is never later than the first deadline. For a distant deadline it is earlier;
-    /// [`Tree::refine_timers`], called at that time, makes it exact.
+    /// The result is never later than the first deadline, but it may be earlier if that deadline is far away.
+    /// Call [`Tree::refine_timers`] at the returned time to get a more precise one.
     pub fn next_wake(&self) -> Option<Timestamp> {
         if self.due.is_empty() { self.timers.next_wake() } else { Some(self.time) }
     }
 
-    /// Makes [`Tree::next_wake`] more exact for the current time `now`, in at most `budget` small steps.
-    /// Returns whether more steps are needed. No node expires here: only [`Tree::apply`] and
-    /// [`Tree::expire_due`] do that.
+    /// Makes [`Tree::next_wake`] more precise by advancing the timer wheel towards `now`. Moves at most
+    /// `budget` timers, and returns true if more remain to be moved. No node expires here: only
+    /// [`Tree::apply`] and [`Tree::expire_due`] remove nodes.
     pub fn refine_timers(&mut self, now: Timestamp, budget: usize) -> bool {
         self.timers.refine(now, budget)
     }
 
-    /// Returns the file at the canonical `path` from the path index. Returns `None` if there is none, or if the
-    /// path index is not up to date: during a transaction, and after the removal of a large directory.
+    /// Looks up the file at the canonical `path` in the hash index of paths. Returns `None` if there is no
+    /// such file, but also while the hash index is stale, as it is during a transaction or just after a large
+    /// directory was removed. [`Tree::get`] works in either case.
     pub fn file(&self, path: &str) -> Option<&Node> {
         if self.nodes.has_no_edits() { self.path_index.get(path) } else { None }
     }
@@ -321,15 +352,15 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// [`TreeError::KeyNotFound`] or [`TreeError::NotADirectory`], with the key at which the path ends.
+    /// [`TreeError::KeyNotFound`] or [`TreeError::NotADirectory`], with the key at which the lookup failed.
     pub fn get(&self, path: &str) -> Result<&Node, TreeError> {
         self.file(path).map_or_else(|| self.find(path), Ok)
     }
 
-    /// Loads the files into the processor's cache that `commands` will replace or delete.
+    /// Loads the files that `commands` will replace or delete into the CPU cache.
     ///
-    /// The processor waits for all of them together, because no read depends on another. When the commands
-    /// run, it would wait for one after the other.
+    /// These reads are independent of each other, so their cache misses overlap. Without prefetching, each
+    /// command would wait for its own cache miss in turn.
     pub fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
         for command in commands {
             if let Command::Put(Put { key, .. }) | Command::Delete(Delete { key, .. }) = command {
@@ -342,37 +373,23 @@ impl Tree {
         find(self.root(), path, self.index)
     }
 
-    /// Updates the path index, the timers and the size after changes to the nodes, in at most `budget` small
-    /// steps. Returns the rest of the budget. If that is zero, more steps may be needed.
+    /// Brings the path index, the timers and the size up to date after nodes have changed. Takes at most
+    /// `budget` steps, of about one node each, and returns the unused budget. If the result is zero, work may
+    /// remain.
     ///
-    /// With a small budget, other threads can read the tree in between. They see each change completely; only the
-    /// numbers of files, timers and bytes are still between the old and the new ones.
+    /// A small budget lets the caller release the tree's lock between calls. Readers still see each change
+    /// completely. Only the counts of files, timers and bytes lag behind.
     pub fn process_edits(&mut self, mut budget: usize) -> usize {
         while budget > 0
             && let Some(edit) = self.nodes.next_edit()
         {
             let mut steps = 1;
             match edit {
-                Edit::Removed(node, done) => {
-                    if done == 0 {
-                        self.untrack(&node);
-                    }
-                    if let Some(children) = node.entries().filter(|children| !children.is_empty()) {
-                        steps = budget.min(children.len() - done);
-                        if done + steps < children.len() {
-                            self.nodes.return_edit(Edit::Removed(node.clone(), done + steps));
-                        }
-                        for child in children.iter_from(done).take(steps) {
-                            if child.is_dir() {
-                                self.nodes.return_edit(Edit::Removed(child.clone(), 0));
-                            } else {
-                                self.untrack(child);
-                            }
-                        }
-                    }
+                NodeEdit::Removed { node, children_done } => {
+                    steps = self.process_removal(&node, children_done, budget)
                 }
-                Edit::Inserted(node) => self.track(&node),
-                Edit::Replaced(old, new) => {
+                NodeEdit::Inserted(node) => self.track(&node),
+                NodeEdit::Replaced { old, new } => {
                     if new.deadline() != old.deadline() {
                         self.timers.set(new.key(), new.deadline());
                     }
@@ -381,13 +398,42 @@ impl Tree {
                     self.attachments.insert(&new);
                     self.path_index.insert(new);
                 }
-                Edit::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
+                NodeEdit::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
             }
             budget -= steps;
         }
         budget
     }
 
+    /// Takes a removed node and up to `budget` of its children out of the path index, the timers and the
+    /// size, and queues the remaining work. Earlier calls have handled the first `children_done` children.
+    /// Returns how much of the budget was used.
+    fn process_removal(&mut self, node: &Node, children_done: usize, budget: usize) -> usize {
+        if children_done == 0 {
+            self.untrack(node);
+        }
+        let Some(children) = node.entries().filter(|children| !children.is_empty()) else { return 1 };
+
+        // The remaining work goes to the front of the queue, because a later edit may create the same keys
+        // again.
+        let steps = budget.min(children.len() - children_done);
+        if children_done + steps < children.len() {
+            self.nodes.push_front_edit(NodeEdit::Removed {
+                node: node.clone(),
+                children_done: children_done + steps,
+            });
+        }
+        for child in children.iter_from(children_done).take(steps) {
+            if child.is_dir() {
+                self.nodes.push_front_edit(NodeEdit::Removed { node: child.clone(), children_done: 0 });
+            } else {
+                self.untrack(child);
+            }
+        }
+        steps
+    }
+
+    /// Adds `node`, but not its children, to the size, the timers, the lease attachments and the path index.
     fn track(&mut self, node: &Node) {
         self.bytes += node.bytes();
         if let Some(deadline) = node.deadline() {
@@ -399,6 +445,8 @@ impl Tree {
         }
     }
 
+    /// Removes `node`, but not its children, from the size, the timers, the lease attachments and the path
+    /// index.
     fn untrack(&mut self, node: &Node) {
         self.bytes -= node.bytes();
         if node.deadline().is_some() {
@@ -411,11 +459,12 @@ impl Tree {
     }
 }
 
-/// Returns the node at the canonical `path` below `root`. `index` is the tree's index, for errors.
+/// Returns the node at the canonical `path` below `root`. `index` is the tree's index, and is only used in
+/// errors.
 ///
 /// # Errors
 ///
-/// [`TreeError::KeyNotFound`] or [`TreeError::NotADirectory`], with the key at which the path ends.
+/// [`TreeError::KeyNotFound`] or [`TreeError::NotADirectory`], with the key at which the lookup failed.
 pub fn find<'a>(root: &'a Node, path: &str, index: Index) -> Result<&'a Node, TreeError> {
     nodes::find(root, path).map_err(|end| match end {
         LookupError::Missing(key) => TreeError::KeyNotFound { key, index },

@@ -1,4 +1,5 @@
-//! The nodes of the tree: lookup, and changes that copy the path to the root.
+//! Low-level lookup, insertion and removal of nodes. A write copies those directories on its path that
+//! readers still share, so that the readers do not see it.
 
 use std::collections::VecDeque;
 
@@ -7,34 +8,36 @@ use crate::base::model::key::{self, Key};
 use crate::base::model::stamp::Stamp;
 use crate::base::node::{Children, Content, Node};
 
-/// Root of the tree, and the edits that the tree has not processed yet, oldest first.
+/// The root of the tree, with a queue of the edits that are not yet reflected in the path index and the
+/// timers.
 ///
 /// The tree updates its path index and timers from the edits after a command has succeeded. A transaction
 /// that fails restores the old root and discards its edits.
 pub(super) struct Nodes {
     root: Node,
-    edits: VecDeque<Edit>,
+    edits: VecDeque<NodeEdit>,
 }
 
-/// Change of a node.
-pub(super) enum Edit {
-    /// The node was inserted. A directory is empty.
+/// A change that has been made to the nodes, and must still be applied to the tree's path index and timers.
+pub(super) enum NodeEdit {
+    /// The node was inserted. If it is a directory, it was empty at that time.
     Inserted(Node),
-    /// The node was removed with everything below it. This number of its children are processed already. The node
-    /// itself is processed with the first of them.
-    Removed(Node, usize),
-    /// The first node, a file, was replaced by the second, also a file.
-    Replaced(Node, Node),
+    /// `node` was removed with everything below it. A large directory is processed in batches, and
+    /// `children_done` counts the children that earlier batches have handled. The first batch also handles
+    /// `node` itself.
+    Removed { node: Node, children_done: usize },
+    /// The file `old` was replaced by the file `new`.
+    Replaced { old: Node, new: Node },
     /// The deadline of a directory changed. Its children are unchanged.
     DeadlineChanged(Key, Option<Timestamp>),
 }
 
-/// Reason why a path has no node.
+/// The reason why no node was found at a path.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LookupError {
     /// The first node on the path that does not exist.
     Missing(Key),
-    /// The path leads through this file.
+    /// The node at this key is a file, but the path continues below it.
     File(Key),
 }
 
@@ -53,38 +56,40 @@ impl Nodes {
         self.discard_edits();
     }
 
-    /// Whether all edits were processed.
+    /// Whether the queue of edits is empty, which means that the tree's path index and timers are up to date.
     pub(super) fn has_no_edits(&self) -> bool {
         self.edits.is_empty()
     }
 
     /// Removes and returns the oldest edit.
-    pub(super) fn next_edit(&mut self) -> Option<Edit> {
+    pub(super) fn next_edit(&mut self) -> Option<NodeEdit> {
         self.edits.pop_front()
     }
 
-    /// Adds the rest of the oldest edit, before all others.
-    pub(super) fn return_edit(&mut self, rest: Edit) {
+    /// Puts the unfinished part of an edit at the front of the queue, so that it is processed next.
+    pub(super) fn push_front_edit(&mut self, rest: NodeEdit) {
         self.edits.push_front(rest);
     }
 
-    /// Forgets all edits.
+    /// Empties the queue of edits. The nodes themselves stay as they are.
     pub(super) fn discard_edits(&mut self) {
         self.edits.clear();
     }
 
-    /// Inserts `node`, and missing directories above it with the index `index`. No node may exist at its key,
-    /// and the path must not lead through a file.
+    /// Inserts `node`, and creates any missing parent directories with `index` as their creation index. The
+    /// node's key must be unused, and none of its ancestors may be a file.
     pub(super) fn insert(&mut self, node: Node, index: Index) {
         self.insert_with(node, |key| Node::directory(key, index, index, None));
     }
 
-    /// Does the same as [`Nodes::insert`], with a function that makes the missing directories.
+    /// Inserts `node` like [`Nodes::insert`], but calls `make_directory` to create each missing parent
+    /// directory.
     pub(super) fn insert_with(&mut self, node: Node, make_directory: impl Fn(Key) -> Node) {
         let above = key::parent(node.key()).expect("the root is always there");
         let mut directory = &mut self.root;
-        // Keys of the missing directories, the deepest first. Each is derived from the one below it, so that long
-        // ones share their memory.
+
+        // The keys of the missing directories, deepest first. Each is derived from its child's key, so that
+        // long keys share one allocation.
         let mut missing = Vec::new();
         for (path, name) in key::prefixes(above) {
             let children = children_of(directory);
@@ -95,22 +100,24 @@ impl Nodes {
                 }
                 let key = missing.pop().expect("all directories below a missing one are missing");
                 let made = make_directory(key);
-                self.edits.push_back(Edit::Inserted(made.clone()));
+                self.edits.push_back(NodeEdit::Inserted(made.clone()));
                 children.insert(made);
             }
             directory = children.get_mut(name).expect("the directory exists or was just created");
         }
+
         children_of(directory).insert(node.clone());
-        self.edits.push_back(Edit::Inserted(node));
+        self.edits.push_back(NodeEdit::Inserted(node));
     }
 
     /// Replaces the file at the key of `node`. The file must exist.
     pub(super) fn replace(&mut self, node: Node) {
         let replaced = std::mem::replace(self.existing_mut(node.key()), node.clone());
         if node.is_dir() {
-            self.edits.extend([Edit::Removed(replaced, 0), Edit::Inserted(node)]);
+            self.edits
+                .extend([NodeEdit::Removed { node: replaced, children_done: 0 }, NodeEdit::Inserted(node)]);
         } else {
-            self.edits.push_back(Edit::Replaced(replaced, node));
+            self.edits.push_back(NodeEdit::Replaced { old: replaced, new: node });
         }
     }
 
@@ -120,28 +127,33 @@ impl Nodes {
         let node = children_of(self.existing_mut(above))
             .remove(key::name(path))
             .expect("the caller has checked that the node exists");
-        self.edits.push_back(Edit::Removed(node, 0));
+        self.edits.push_back(NodeEdit::Removed { node, children_done: 0 });
     }
 
     /// Sets the deadline of the directory at `path`. The directory must exist.
     pub(super) fn set_deadline(&mut self, path: &str, deadline: Option<Timestamp>) {
         let directory = self.existing_mut(path).make_mut();
         directory.deadline = deadline.into();
-        // Read the deadline back: the end of time means no deadline.
-        let (key, deadline) = (directory.key.clone(), directory.deadline.get());
-        self.edits.push_back(Edit::DeadlineChanged(key, deadline));
+        // Read the deadline back, because a node stores the maximum timestamp as "no deadline".
+        let deadline = directory.deadline.get();
+        let key = directory.key.clone();
+        self.edits.push_back(NodeEdit::DeadlineChanged(key, deadline));
     }
 
-    /// Returns the stamp of the root for a change. A root without one gets [`Stamp::INITIAL`].
-    pub(super) fn root_stamp(&mut self) -> &mut Stamp {
+    /// Returns mutable access to the root's stamp, which stores the v3 revision. A missing stamp is first set
+    /// to [`Stamp::INITIAL`].
+    pub(super) fn root_stamp_mut(&mut self) -> &mut Stamp {
         self.root.make_mut().stamp.get_or_insert_with(|| Box::new(Stamp::INITIAL))
     }
 
-    /// Returns the node at `path` for a change. The node must exist.
+    /// Returns mutable access to the node at `path`, which must exist. Shared directories above it are copied
+    /// first.
     fn existing_mut(&mut self, path: &str) -> &mut Node {
-        key::parts(path).fold(&mut self.root, |directory, name| {
-            children_of(directory).get_mut(name).expect("the caller has checked the path")
-        })
+        let mut node = &mut self.root;
+        for name in key::parts(path) {
+            node = children_of(node).get_mut(name).expect("the caller has checked the path");
+        }
+        node
     }
 }
 

@@ -1,5 +1,5 @@
-//! Hash index of all files by full path. The time of a read does not depend on the depth or width of the
-//! tree.
+//! A hash index of all files by their full path, so that reading a file takes the same time however deep or
+//! wide the tree is.
 
 use std::borrow::Borrow;
 use std::collections::HashSet;
@@ -9,7 +9,8 @@ use foldhash::fast::RandomState;
 
 use crate::base::node::Node;
 
-/// Hash set of the nodes that directories hold: one pointer for each file.
+/// A hash set of all files, looked up by path. It shares the nodes with the tree, so it costs one pointer per
+/// file.
 ///
 /// It is never iterated, because its order differs between processes.
 #[derive(Default)]
@@ -30,7 +31,8 @@ impl PathIndex {
 
     pub(super) fn remove(&mut self, path: &str) {
         self.0.remove(path);
-        // Free memory when few files are left. Readers wait while these are moved, so they have to be very few.
+        // Shrink the table once it is nearly empty. Readers are blocked while the remaining files are
+        // rehashed, so wait until very few are left.
         if self.0.capacity() > 1024 && self.0.len() < self.0.capacity() / 32 {
             self.0.shrink_to(self.0.len() * 2);
         }

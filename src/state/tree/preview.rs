@@ -1,12 +1,14 @@
-//! Previews: the content that a transaction would leave, computed on a view.
+//! Computes what a transaction would do, without changing the store.
 
 use super::{Effect, Transaction, Tree, TreeError};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 
-/// Returns the root that `transaction` would leave in the view of `root` at `index` and `time`.
+/// Runs `transaction` on a copy of the tree with the given `root`, `index` and `time`, and returns the
+/// resulting root. Calls `on_effect` for each change.
 ///
-/// It takes the memory that [`growth`](super::growth()) returns, and a copy of the nodes that it changes.
+/// This needs as much memory as [`growth`](super::growth()) estimates, plus a copy of each node that is
+/// changed.
 ///
 /// # Errors
 ///
@@ -19,9 +21,13 @@ pub(crate) fn preview(
     mut on_effect: impl FnMut(Effect),
 ) -> Result<Node, TreeError> {
     let mut scratch = Tree::scratch(root, index, time);
-    transaction.checks.iter().try_for_each(|check| scratch.check(check))?;
+    for check in &transaction.checks {
+        scratch.check(check)?;
+    }
+
     for operation in transaction.operations {
-        on_effect(scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?);
+        let effect = scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?;
+        on_effect(effect);
         scratch.nodes.discard_edits();
     }
     Ok(scratch.root().clone())

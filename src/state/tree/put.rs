@@ -30,7 +30,7 @@ impl Tree {
         }
     }
 
-    /// Replaces any file by a new node with a new `created` index.
+    /// Writes a new node, with a new `created` index. It replaces an existing file, but fails on a directory.
     fn set(&mut self, put: Put) -> Result<Effect, TreeError> {
         let mut value = put.value;
         if put.refresh {
@@ -41,12 +41,13 @@ impl Tree {
         if let Some(directory) = previous.as_ref().filter(|node| node.is_dir()) {
             return Err(TreeError::NotAFile { key: directory.key().clone(), index: self.index });
         }
+
         let new = NewNode { key: put.key, value, deadline, dir: put.dir };
         Ok(self.write_new(new, Action::Set, previous, put.refresh))
     }
 
     fn create(&mut self, put: Put) -> Result<Effect, TreeError> {
-        // As in v2, "create" with "refresh" writes an empty value.
+        // As in etcd v2, a create with the `refresh` flag writes an empty value.
         let value = if put.refresh { Value::default() } else { put.value };
         let deadline = self.deadline(put.ttl_ms);
         self.create_new(NewNode { key: put.key, value, deadline, dir: put.dir })
@@ -67,7 +68,8 @@ impl Tree {
         }
     }
 
-    /// Updates a file, which keeps its `created` index. A directory gets a new deadline and no other change.
+    /// Updates an existing node. A file keeps its `created` index. For a directory, only the deadline
+    /// changes.
     fn update(&mut self, put: Put) -> Result<Effect, TreeError> {
         let index = self.index;
         if put.key.is_root() {
@@ -77,13 +79,16 @@ impl Tree {
         if !existing.is_dir() {
             return Ok(self.update_file(put, &existing, Action::Update));
         }
+
+        // The node is a directory, which cannot store a value.
         if !put.value.0.is_empty() {
             return Err(TreeError::NotAFile { key: put.key, index });
         }
         let deadline = self.deadline(put.ttl_ms);
         let index = self.take_index();
         self.nodes.set_deadline(&put.key, deadline);
-        // As in v2, the result has the index of this change, but the directory keeps its `modified` index.
+        // As in etcd v2, the reported node carries the index of this change, although the stored directory
+        // keeps its old `modified` index.
         let node = Node::directory(put.key, existing.created(), index, deadline);
         Ok(self.effect(Action::Update, node, Some(existing.without_children()), put.refresh))
     }
@@ -119,8 +124,8 @@ impl Tree {
         self.effect(action, node, Some(existing.clone()), put.refresh)
     }
 
-    /// Returns the existing node at `key`, if there is one. Returns an error if no node can be written there:
-    /// for the root, and below a file.
+    /// Returns the node at `key`, or `None` if the key is free. Fails if nothing can be written there,
+    /// because the key is the root or lies below a file.
     fn present_node(&self, key: &Key) -> Result<Option<Node>, TreeError> {
         if key.is_root() {
             return Err(TreeError::RootReadOnly { index: self.index });
@@ -132,6 +137,7 @@ impl Tree {
         }
     }
 
+    /// Stores `new` in the tree at the next index. `previous` is the file that it replaces, if any.
     fn write_new(&mut self, new: NewNode, action: Action, previous: Option<Node>, refresh: bool) -> Effect {
         let index = self.take_index();
         let node = if new.dir {
@@ -144,7 +150,8 @@ impl Tree {
             Some(_) => self.nodes.replace(node.clone()),
             None => self.nodes.insert(node.clone(), index),
         }
-        // The change shows the directory as it was created, without later children.
+        // If `node` is a directory, copy-on-write keeps it empty in the event, even when children are added
+        // later.
         self.effect(action, node, previous, refresh)
     }
 
@@ -154,21 +161,26 @@ impl Tree {
         Effect::new(Arc::new(change), None)
     }
 
+    /// Increments the tree's index, and returns it as the index of a new change.
     pub(super) fn take_index(&mut self) -> Index {
         self.index = self.index.next();
         self.index
     }
 
+    /// Converts a TTL to a deadline, counting from the time of the current command.
     pub(super) fn deadline(&self, ttl_ms: Option<u64>) -> Option<Timestamp> {
         ttl_ms.map(|ttl| self.time.after(Duration::from_millis(ttl)))
     }
 }
 
-/// Returns the difference between `existing` and `condition`, if there is one.
+/// Returns how `existing` differs from what `condition` expects, or `None` if it meets the condition.
 fn mismatch(existing: &Node, condition: &Condition) -> Option<Mismatch> {
     let index = condition.index.filter(|&index| index != existing.modified());
     let value = condition.value.as_ref().filter(|value| *value.0 != *existing.value());
-    (index.is_some() || value.is_some()).then(|| Mismatch {
+    if index.is_none() && value.is_none() {
+        return None;
+    }
+    Some(Mismatch {
         value: value.map(|value| (value.clone(), Value::new(existing.value()))),
         index: index.map(|index| (index, existing.modified())),
     })

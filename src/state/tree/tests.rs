@@ -1,4 +1,5 @@
-//! Regression tests of the tree. `tests/api` has a model, scripts and recorded cases of etcd v2.
+//! Regression tests of the tree. More tests are in `tests/api`: a model, scripts, and cases recorded from
+//! etcd v2.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -54,13 +55,15 @@ fn in_order_creation_respects_the_maximum_depth() {
 /// Returns the size of all allocations that hold the keys of `tree`.
 fn memory_of_keys(tree: &Tree) -> usize {
     let keys = tree.root().descendants().map(|node| (node.key().as_ptr(), node.key().len()));
-    // A longer key comes later, and replaces those that share its memory.
+    // Keys that share an allocation have the same address. The longest comes last, so the map keeps its
+    // length.
     keys.collect::<std::collections::BTreeMap<_, _>>().values().sum()
 }
 
 #[test]
 fn the_directories_of_a_deep_key_share_its_memory() {
-    let (mut tree, path) = (Tree::new(), "/abc".repeat(KEY_PARTS_MAX));
+    let mut tree = Tree::new();
+    let path = "/abc".repeat(KEY_PARTS_MAX);
     apply(&mut tree, 1, Command::Put(put(&path, None, false))).unwrap();
     let mut loader = Loader::new();
     NodeImages::new(tree.root(), 0).for_each(|chunk| loader.chunk(&chunk[1..]).unwrap());
@@ -76,7 +79,8 @@ fn the_directories_of_a_deep_key_share_its_memory() {
 type CommandResult = (Result<usize, TreeError>, Vec<Change>);
 
 fn run(tree: &mut Tree, time: u64, command: Command, budget: Option<usize>) -> CommandResult {
-    let (time, mut effects) = (Timestamp::new(time), Vec::new());
+    let time = Timestamp::new(time);
+    let mut effects = Vec::new();
     if let Some(budget) = budget {
         let mut count = 0;
         while tree.expire_due(time, budget, &mut effects) {
@@ -97,7 +101,8 @@ proptest! {
         budget in 1_usize..5,
         ahead in 0_u64..500,
     ) {
-        let (mut whole, mut parts) = (Tree::new(), Tree::new());
+        let mut whole = Tree::new();
+        let mut parts = Tree::new();
         let mut time = 0;
         for (n, dir, ttl, step) in commands {
             time += step;
@@ -108,14 +113,15 @@ proptest! {
             let expected = run(&mut whole, time, command.clone(), None);
             prop_assert_eq!(run(&mut parts, time, command, Some(budget)), expected);
         }
-        let (end, rest) = (time + 2_000, || Command::Expire);
-        prop_assert_eq!(run(&mut parts, end, rest(), Some(budget)), run(&mut whole, end, rest(), None));
+        let end = time + 2_000;
+        let expected = run(&mut whole, end, Command::Expire, None);
+        prop_assert_eq!(run(&mut parts, end, Command::Expire, Some(budget)), expected);
         prop_assert_eq!((parts.timer_count(), parts.file_count(), parts.due.len()), (0, whole.file_count(), 0));
     }
 }
 
-/// A reader can see that some due nodes have expired. The next command removes the rest first, even if its
-/// time is earlier.
+/// If expiry is interrupted, only some of the due nodes are gone. The next command removes the others before
+/// it runs, even if its own time is before their deadline.
 #[test]
 fn due_nodes_expire_before_the_next_command() {
     let mut tree = Tree::new();
@@ -134,11 +140,13 @@ fn due_nodes_expire_before_the_next_command() {
     assert_eq!(effects[own].change.prev_node, None);
 }
 
-/// Readers never see a part of a deleted directory, although its nodes leave the path index in steps. A node that
-/// the same transaction creates at an old key keeps its entry and its timer.
+/// Readers never see part of a deleted directory, although its nodes are removed from the path index in
+/// steps. If the same transaction creates one of the keys again, the new node stays in the path index and
+/// keeps its timer.
 #[test]
 fn a_large_directory_disappears_at_once() {
-    let (key, time) = (|path| Key::parse(path).unwrap(), Timestamp::new(1));
+    let key = |path| Key::parse(path).unwrap();
+    let time = Timestamp::new(1);
     let again = || put("/d/1/1", Some(7), false);
     let mut expected = Tree::new();
     apply(&mut expected, 1, Command::Put(again())).unwrap();

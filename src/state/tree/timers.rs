@@ -1,4 +1,4 @@
-//! Deadlines of nodes: the timer wheel, with an index by key.
+//! Tracks the deadlines of nodes in a timer wheel, and finds a node's timer by its key.
 
 use std::collections::HashMap;
 
@@ -8,10 +8,11 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::state::wheel::{TimerId, Wheel};
 
-/// One timer for each node with a deadline. Derived from the nodes, not stored.
+/// One timer for each node with a deadline. The timers are not saved, but rebuilt from the nodes when a tree
+/// is loaded.
 pub(super) struct Timers {
     wheel: Wheel<Key>,
-    /// Timer of each key. Never iterated.
+    /// The timer of each key. The map is never iterated, because its order differs between members.
     ids: HashMap<Key, TimerId, RandomState>,
 }
 
@@ -20,7 +21,7 @@ impl Timers {
         Self { wheel: Wheel::new(Timestamp::default()), ids: HashMap::default() }
     }
 
-    /// Timers of a tree whose nodes never expire.
+    /// Creates a placeholder that allocates nothing, for a temporary tree. No timer may be set on it.
     pub(super) fn unused() -> Self {
         Self { wheel: Wheel::unused(Timestamp::default()), ids: HashMap::default() }
     }
@@ -45,7 +46,8 @@ impl Timers {
         }
     }
 
-    /// See [`Wheel::take_due`].
+    /// Removes some of the timers that are due by `now`, and appends them to `due`. Returns false once none
+    /// are left. See [`Wheel::take_due`].
     pub(super) fn take_due(
         &mut self,
         now: Timestamp,
@@ -53,19 +55,21 @@ impl Timers {
         due: &mut Vec<(Timestamp, Key)>,
     ) -> bool {
         let before = due.len();
-        let any = self.wheel.take_due(now, budget, due);
+        let may_have_more = self.wheel.take_due(now, budget, due);
         for (_, key) in &due[before..] {
             self.ids.remove(key);
         }
-        any
+        may_have_more
     }
 
-    /// See [`Wheel::refine`].
+    /// Makes [`Timers::next_wake`] more precise. Returns true if `budget` ran out first. See
+    /// [`Wheel::refine`].
     pub(super) fn refine(&mut self, now: Timestamp, budget: usize) -> bool {
         self.wheel.refine(now, budget)
     }
 
-    /// Time at which to check again: never later than the first deadline. `None` if there is no timer.
+    /// Returns when to check for expired nodes next, or `None` if there is no timer. The time is never later
+    /// than the first deadline.
     pub(super) fn next_wake(&self) -> Option<Timestamp> {
         self.wheel.next_wake()
     }

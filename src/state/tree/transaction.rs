@@ -5,8 +5,9 @@ use crate::base::model::ids::Index;
 use crate::base::node::Node;
 
 impl Tree {
-    /// Runs the operations in order if all checks hold. Each takes the next index. If one fails, the old root
-    /// is restored. Otherwise the caller takes it from `before`.
+    /// Runs the operations in order if all checks hold. Each operation gets its own index. If one fails, the
+    /// tree is rolled back. On success, the caller must clear `self.root_before`, which may still hold the
+    /// old root.
     pub(super) fn run_transaction(
         &mut self,
         transaction: Transaction,
@@ -15,15 +16,23 @@ impl Tree {
         for check in &transaction.checks {
             self.check(check)?;
         }
-        // A refused operation changes nothing. So a single one needs no old root, with which it would copy its path.
-        self.before = (transaction.operations.len() > 1).then(|| self.nodes.root().clone());
-        let (index, before) = (self.index, effects.len());
+
+        // Keep the old root for a rollback. A single operation does not need it, because a failed operation
+        // changes nothing. That saves time: while the old root is held, a write must copy the directories on
+        // its path.
+        self.root_before =
+            if transaction.operations.len() > 1 { Some(self.nodes.root().clone()) } else { None };
+        let index = self.index;
+        let effects_before = effects.len();
+
         for operation in transaction.operations {
             match self.run_operation(operation) {
                 Ok(effect) => effects.push(effect),
                 Err(refused) => {
-                    effects.truncate(before);
-                    self.before.take().into_iter().for_each(|root| self.nodes.roll_back(root));
+                    effects.truncate(effects_before);
+                    if let Some(root) = self.root_before.take() {
+                        self.nodes.roll_back(root);
+                    }
                     self.index = index;
                     return Err(refused.with_index(index));
                 }
@@ -40,6 +49,7 @@ impl Tree {
         }
     }
 
+    /// Returns [`TreeError::CompareFailed`] unless the condition `check` holds.
     pub(super) fn check(&self, check: &Check) -> Result<(), TreeError> {
         let current = self.get(&check.key).ok();
         let mismatch = match &check.expect {
@@ -56,30 +66,43 @@ impl Tree {
                 found if found == *index => None,
                 found => Some(Mismatch { value: None, index: Some((*index, found)) }),
             },
-            // Each change raises the index, so nothing has changed. This saves a walk through the directory.
+            // Every change raises the index. If it is still the same, there is no need to walk through the
+            // subtree.
             Expect::Unchanged { since, .. } if *since == self.index => None,
             Expect::Unchanged { since, nodes } => {
                 let (newest, count) = current.map_or((Index::default(), 0), newest_and_count);
-                let mismatch = Mismatch { value: None, index: (newest > *since).then_some((*since, newest)) };
-                (newest > *since || count != *nodes).then_some(mismatch)
+                if newest > *since {
+                    Some(Mismatch { value: None, index: Some((*since, newest)) })
+                } else if count != *nodes {
+                    Some(Mismatch::default())
+                } else {
+                    None
+                }
             }
         };
+
         match mismatch {
             None => Ok(()),
-            Some(mismatch) => {
-                let (key, current) = (check.key.clone(), current.cloned());
-                Err(TreeError::CompareFailed { key, mismatch, current, index: self.index })
-            }
+            Some(mismatch) => Err(TreeError::CompareFailed {
+                key: check.key.clone(),
+                mismatch,
+                current: current.cloned(),
+                index: self.index,
+            }),
         }
     }
 }
 
 /// Returns the greatest `modified` index at and below `node`, and the number of nodes there.
 pub fn newest_and_count(node: &Node) -> (Index, u64) {
-    let (mut newest, mut count) = (node.modified(), 1);
-    // Directories whose children are not counted yet.
-    let (mut directories, mut next) = (Vec::new(), node.entries());
+    let mut newest = node.modified();
+    let mut count = 1;
+
+    // The directories whose children have not been counted yet.
+    let mut directories = Vec::new();
+    let mut next = node.entries();
     while let Some(children) = next {
+        // On this iterator, `for_each` is faster than a `for` loop.
         children.iter().for_each(|child| {
             newest = newest.max(child.modified());
             count += 1;

@@ -1,4 +1,4 @@
-//! Earlier states of the tree, from its changes.
+//! Reconstructs earlier states of the tree by undoing recorded changes.
 
 use super::edit_log::is_permanent;
 use super::nodes::{LookupError, Nodes, find};
@@ -7,33 +7,43 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::{Children, Node};
 
-/// Undoes `changes` in the tree below `root`. They come newest first, and `root` contains them all.
+/// Undoes `changes` in the tree below `root`, and returns the earlier root. The changes must be ordered
+/// newest first, and must all have been applied to `root`.
 ///
-/// Renewals of TTLs are not in the history, so they are not undone. etcd's "create" with "refresh" counts as one,
-/// although it can create a node. Therefore a node may exist here that no recorded change has created.
+/// TTL renewals are not recorded in the history, so they are not undone. etcd's create with the `refresh`
+/// flag counts as a renewal, although it can create a node. The tree may therefore contain nodes that no
+/// recorded change has created.
 ///
 /// # Errors
 ///
-/// Index of a change whose deleted directory is no longer recorded.
+/// Returns the index of a change that cannot be undone, because the content of the directory that it deleted
+/// is no longer recorded.
 pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) -> Result<Node, Index> {
     let mut nodes = Nodes::new(root);
     for Effect { change, removed, .. } in changes {
-        let (key, index) = (change.key(), change.index());
+        let key = change.key();
+        let index = change.index();
         let current = find(nodes.root(), key).cloned();
         let is_removal = change.action.is_removal();
         match &change.prev_node {
             Some(previous) => {
                 let mut node = previous.clone();
-                match &current {
-                    _ if !previous.is_dir() => {}
-                    _ if is_removal => node = removed.clone().ok_or(index)?,
-                    // The TTL has changed, and not the content. `current` is younger if the directory has expired since.
-                    Ok(current) if current.is_dir() => node.make_mut().content = current.content().clone(),
-                    _ => {}
+                // A change records a directory without its children, so they have to be filled in.
+                if previous.is_dir() {
+                    if is_removal {
+                        node = removed.clone().ok_or(index)?;
+                    } else if let Ok(current) = &current
+                        && current.is_dir()
+                    {
+                        // Only the TTL was changed, so keep the current children. Take nothing else from
+                        // `current`, because it is a newer directory if the original one has expired since.
+                        node.make_mut().content = current.content().clone();
+                    }
                 }
+
                 match current {
                     Ok(_) => nodes.remove(key),
-                    // A change that is not recorded has put a file in the way.
+                    // An unrecorded change has put a file where the restored node needs a parent directory.
                     Err(LookupError::File(file)) => nodes.remove(&file),
                     Err(LookupError::Missing(_)) => {}
                 }
@@ -47,20 +57,27 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
     Ok(nodes.root().clone())
 }
 
-/// Returns the node that was at `key` after the change `index`, by undoing the result of
-/// [`EditLog::between`](super::EditLog::between). Edits do not tell which files had a TTL or a lease then, so
-/// it has none.
+/// Returns the node that was at `key` just after the change `index`, or `None` if there was none. It is
+/// reconstructed by undoing `edits`, the result of [`EditLog::between`](super::EditLog::between).
+///
+/// Files with a TTL or a lease are left out, because the edit log does not record which of them existed at
+/// that time.
 ///
 /// # Errors
 ///
-/// Index of a change whose deleted directory was too large to keep.
+/// Returns the index of a change that cannot be undone, because the directory that it deleted was too large
+/// to record.
 pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Result<Option<Node>, Index> {
     let undone = undo(root, edits.iter())?;
     let top = undone.descendant(key).into_iter();
     let all = top.flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
-    // A directory that is younger than `index` was created for keys with a TTL, unless it holds restored nodes.
+
+    // Find the nodes that may not have existed at `index`. A directory that is newer than `index` was created
+    // either for keys with a TTL, or just now as the parent of restored nodes.
     let is_doubtful = |node: &&Node| if node.is_dir() { node.created() > index } else { !is_permanent(node) };
     let doubtful: Vec<&Node> = all.filter(is_doubtful).collect();
+
+    // Remove these nodes, children first. A directory stays if it still contains something.
     let mut nodes = Nodes::new(undone.clone());
     for node in doubtful.into_iter().rev() {
         if find(nodes.root(), node.key()).is_ok_and(|node| node.entries().is_none_or(Children::is_empty)) {
@@ -70,11 +87,12 @@ pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Resu
     Ok(nodes.root().descendant(key).cloned())
 }
 
-/// Removes the node at `key`, and the directories above it that were created with it.
+/// Undoes the creation of the node at `key` by the change `index`. Also removes the parent directories that
+/// the same change created.
 fn remove_created(nodes: &mut Nodes, key: &Key, index: Index) {
     let is_created =
         |path: &&str| path.len() > 1 && find(nodes.root(), path).is_ok_and(|node| node.created() == index);
     let above = std::iter::successors(key::parent(key), |path| key::parent(path));
-    let first = above.take_while(is_created).last().map(str::to_owned);
-    nodes.remove(first.as_deref().unwrap_or(key));
+    let topmost_created = above.take_while(is_created).last().map(str::to_owned);
+    nodes.remove(topmost_created.as_deref().unwrap_or(key));
 }

@@ -1,12 +1,17 @@
-//! The edit log: the last writes to keys without a TTL, with what is needed to undo them.
+//! The edit log: the most recent writes to permanent keys, with the data that is needed to undo them.
 //!
-//! The history of watchers has all changes, so a few hundred lock cycles replace it. This log leaves out all that
-//! programs write to stay alive: see [`is_edit`]. It shares its changes with that history, and with the tree's nodes.
+//! The history that is kept for watchers contains every change, so taking and releasing a lock a few hundred
+//! times pushes everything else out of it. This log reaches further back, because it leaves out keys with a
+//! TTL or a lease. An *edit* consists of the changes that one command made to permanent keys. The log shares
+//! its memory with the watchers' history and with the tree's nodes.
+//!
+//! Start reading at [`EditLog::record`] and [`is_edit`]. `image.rs` serialises the log.
 //!
 //! Invariants:
-//! - The indexes of the changes rise, and no edit after `oldest` is missing.
-//! - A command is kept as a whole, or not at all.
-//! - The content depends only on the log entries and the limits. With smaller limits, a member has fewer of the same edits.
+//! - The changes are in ascending index order, and no edit after the index `oldest` is missing.
+//! - An edit is kept either as a whole or not at all.
+//! - The content depends only on the Raft log and the limits. A member with smaller limits records the same
+//!   edits, but keeps fewer of them.
 
 mod image;
 
@@ -25,7 +30,8 @@ use crate::base::node::Node;
 pub struct EditLimits {
     /// Maximum number of edits. Default: 10,000.
     pub edits: usize,
-    /// Maximum memory of their nodes and notes in bytes. Default: 32 MiB, half of what the history of watchers has.
+    /// Maximum memory in bytes for the nodes and notes of all edits. Default: 32 MiB, which is half the limit
+    /// of the history that is kept for watchers.
     pub bytes: usize,
 }
 
@@ -40,31 +46,34 @@ impl Default for EditLimits {
     }
 }
 
-/// The last edits, oldest first.
+/// The most recent edits, oldest first. An edit is what one command changed in keys without a TTL or a lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EditLog {
     limits: EditLimits,
-    records: VecDeque<Record>,
+    records: VecDeque<EditRecord>,
     /// Sum of the sizes of the records.
     bytes: usize,
-    /// Index of the oldest state that undoing the records leads to.
+    /// The earliest index whose state can be reconstructed, by undoing all records.
     oldest: Index,
-    /// Whether an edit has ever come from a [`Signed`](super::Signed) command. All members knew that command then.
+    /// Whether any edit has ever come from a [`Signed`](super::Signed) command. If so, all members supported
+    /// that command at the time.
     pub(crate) was_signed: bool,
 }
 
-/// One edit. Most have a single change, and so need no allocation.
+/// The changes of one command in the edit log. The first change is stored inline, so that the usual edit with
+/// a single change needs no allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Record {
+struct EditRecord {
     first: Effect,
     rest: Box<[Effect]>,
     signature: Arc<Signature>,
-    /// Index of the last change. With it and `bytes`, dropping the record need not read its nodes.
+    /// The index of the edit's last change. It is cached here, like `bytes`, so that trimming the log does
+    /// not have to look it up in the nodes.
     index: Index,
     bytes: usize,
 }
 
-impl Record {
+impl EditRecord {
     fn effects(&self) -> impl DoubleEndedIterator<Item = &Effect> {
         once(&self.first).chain(&self.rest)
     }
@@ -77,7 +86,7 @@ impl EditLog {
         Self { limits, oldest: index, ..Self::default() }
     }
 
-    /// Drops the oldest edits that exceed `limits`, and keeps to them from now on.
+    /// Sets the limits of the log, and drops the oldest edits until it fits them.
     #[must_use]
     pub fn with_limits(mut self, limits: EditLimits) -> Self {
         self.limits = limits;
@@ -85,17 +94,22 @@ impl EditLog {
         self
     }
 
-    /// Records the `effects` of one command. Those before the position `own` are of nodes that expired before it. Without
-    /// a `signature`, only those count: see [`Command::take_signature`](super::Command::take_signature).
-    pub fn record(&mut self, effects: &[Effect], own: usize, signature: Option<Arc<Signature>>) {
-        // After the expiry of a v3 key, a permanent file can move back to the place of its directory.
-        for expiry in effects[..own].chunk_by(|_, next| next.change.action != Action::Expire) {
+    /// Records those `effects` of one command that concern permanent keys.
+    ///
+    /// The effects before the position `command_start` come from nodes that expired just before the command.
+    /// If `signature` is `None`, only these expiries are recorded: see
+    /// [`Command::take_signature`](super::Command::take_signature).
+    pub fn record(&mut self, effects: &[Effect], command_start: usize, signature: Option<Arc<Signature>>) {
+        // Group each expiry with the changes that follow from it. For example, when the v3 key `/a/b`
+        // expires, the permanent file `/a/_%value` can move back to `/a`.
+        for expiry in effects[..command_start].chunk_by(|_, next| next.change.action != Action::Expire) {
             if expiry.iter().any(is_edit) {
                 self.push(expiry.iter().filter(|effect| is_edit(effect)).cloned(), Arc::default());
             }
         }
+
         if let Some(signature) = signature {
-            self.push(effects[own..].iter().filter(|effect| is_edit(effect)).cloned(), signature);
+            self.push(effects[command_start..].iter().filter(|effect| is_edit(effect)).cloned(), signature);
         }
         self.trim();
     }
@@ -106,71 +120,84 @@ impl EditLog {
         let mut rest: Box<[Effect]> = effects.collect();
         let Signature { author, note } = &*signature;
         self.was_signed |= note.is_some() || matches!(author, Some(Author::User(_) | Author::Mirror(_)));
+
         let mut bytes = note.as_ref().map_or(0, String::len);
         for Effect { change, removed, .. } in once(&mut first).chain(&mut rest) {
             bytes += change.bytes();
             let Some(directory) = removed else { continue };
-            let add = |sum: usize, node: &Node| {
-                Some(sum + node.bytes()).filter(|sum| *sum <= self.limits.bytes / 2)
-            };
-            let with_content = directory.descendants_with_hidden().try_fold(bytes, add);
-            match with_content {
+            match add_content_bytes(bytes, directory, self.limits.bytes / 2) {
                 Some(sum) => bytes = sum,
-                // The directory would push out most edits. Without its content, only its own past is lost.
+                // Keeping such a large deleted directory would push most other edits out of the log. Drop its
+                // content instead, so that only this one deletion cannot be undone.
                 None => *removed = None,
             }
         }
+
         let index = rest.last().unwrap_or(&first).change.index();
         self.bytes += bytes;
-        self.records.push_back(Record { first, rest, signature, index, bytes });
+        self.records.push_back(EditRecord { first, rest, signature, index, bytes });
     }
 
+    /// Drops the oldest edits until the log fits its limits.
     fn trim(&mut self) {
         while (self.records.len() > self.limits.edits || self.bytes > self.limits.bytes)
             && let Some(dropped) = self.records.pop_front()
         {
             self.bytes -= dropped.bytes;
             self.oldest = dropped.index;
+
+            // Now and then, load the records that will be dropped next into the CPU cache, so that their
+            // cache misses overlap.
             if dropped.index.get().is_multiple_of(PREFETCHED as u64) {
-                self.records.iter().take(PREFETCHED).for_each(|record| record.first.change.prefetch());
+                for record in self.records.iter().take(PREFETCHED) {
+                    record.first.change.prefetch();
+                }
             }
         }
     }
 
-    /// Index of the oldest state that the edits reach.
+    /// Returns the earliest index whose state can be reconstructed by undoing the edits in this log.
     #[must_use]
     pub fn oldest(&self) -> Index {
         self.oldest
     }
 
-    /// Iterates over the edits up to the index `until`, newest first, each with its changes that are `wanted`.
+    /// Iterates over the edits up to and including the index `until`, newest first. Each edit lists only the
+    /// changes that `wanted` accepts, and an edit without such changes is skipped.
     pub fn edits(&self, until: Index, wanted: impl Fn(&Change) -> bool) -> impl Iterator<Item = Edit> {
         let end = self.records.partition_point(|record| record.index <= until);
         self.records.range(..end).rev().filter_map(move |record| {
             let changes = record.effects().map(|effect| &effect.change);
             let changes: Vec<_> = changes.filter(|change| wanted(change)).cloned().collect();
-            let (time, previous) = (changes.first()?.time, Index::new(record.first.change.index().get() - 1));
+            let time = changes.first()?.time;
+            let previous = Index::new(record.first.change.index().get() - 1);
             let Signature { author, note } = (*record.signature).clone();
             Some(Edit { index: record.index, previous, time, author, note, changes })
         })
     }
 
-    /// Returns the changes at, above and below `key` that lead from the state `from` to the state `to`, newest first.
+    /// Returns the changes to `key`, its ancestors and its descendants, newest first. Only changes after the
+    /// index `from`, up to and including `to`, are returned.
     ///
     /// # Errors
     ///
-    /// [`EditLog::oldest`], if `from` is before it.
+    /// If the log does not reach back to `from`, returns [`EditLog::oldest`].
     pub fn between(&self, key: &Key, from: Index, to: Index) -> Result<Vec<Effect>, Index> {
+        if from < self.oldest {
+            return Err(self.oldest);
+        }
+
         let is_wanted = |change: &Change| {
             let is_near = change.key() == key || change.key().is_below(key) || key.is_below(change.key());
             is_near && from < change.index() && change.index() <= to
         };
         let records = self.records.iter().rev().take_while(|record| record.index > from);
         let effects = records.flat_map(|record| record.effects().rev()).filter(|one| is_wanted(&one.change));
-        if from < self.oldest { Err(self.oldest) } else { Ok(effects.cloned().collect()) }
+        Ok(effects.cloned().collect())
     }
 
-    /// Returns the refreshes among the changes of [`EditLog::between`], as far back as this log reaches.
+    /// Like [`EditLog::between`], but returns only refreshes, which change a TTL and keep the value. If the
+    /// log does not reach back to `from`, the result starts where the log does.
     pub(crate) fn refreshes(&self, key: &Key, from: Index, to: Index) -> Vec<Effect> {
         let mut effects = self.between(key, from.max(self.oldest), to).unwrap_or_default();
         effects.retain(|effect| effect.change.refresh);
@@ -178,18 +205,32 @@ impl EditLog {
     }
 }
 
-/// Whether `effect` writes, replaces or deletes a permanent node. The store's own data does not count.
+/// Returns `bytes` plus the size of everything below `directory`, or `None` as soon as a node takes the sum
+/// beyond `limit`.
+fn add_content_bytes(mut bytes: usize, directory: &Node, limit: usize) -> Option<usize> {
+    for node in directory.descendants_with_hidden() {
+        bytes += node.bytes();
+        if bytes > limit {
+            return None;
+        }
+    }
+    Some(bytes)
+}
+
+/// Whether the effect belongs in the edit log, because it writes, replaces or deletes a node without a TTL or
+/// a lease. Changes to the store's internal data in `/_spinney` are excluded.
 pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
     let touches_permanent = (!change.action.is_removal() && is_permanent(&change.node))
         || change.prev_node.as_ref().is_some_and(is_permanent)
         || removed.as_ref().is_some_and(|directory| directory.descendants_with_hidden().any(is_permanent));
-    let is_own = || {
+    let is_internal = || {
         change.key().strip_prefix("/_spinney").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    touches_permanent && !is_own()
+    touches_permanent && !is_internal()
 }
 
-/// Whether `node` has neither a TTL nor a lease. A directory that a v3 put has created lasts only as long as its keys.
+/// Whether `node` stays until someone deletes it, because it has neither a TTL nor a lease. A directory that
+/// a v3 put has created is not permanent, because it disappears with its last key.
 pub(super) fn is_permanent(node: &Node) -> bool {
-    node.deadline().is_none() && node.lease().is_none() && !node.is_marked()
+    node.deadline().is_none() && node.lease().is_none() && !node.is_implicit_dir()
 }

@@ -1,4 +1,4 @@
-//! The growth of random transactions, compared with the nodes that the tree creates for them.
+//! Compares the memory estimates for random transactions with the nodes that the tree really creates.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use proptest::sample::select;
 use super::*;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::{KEY_PARTS_MAX, Key};
-use crate::state::tree::nodes::Edit;
+use crate::state::tree::nodes::NodeEdit;
 use crate::state::tree::{Command, Condition, Delete, Operation, Transaction, Tree, Value};
 
 fn key() -> impl Strategy<Value = Key> {
@@ -35,7 +35,8 @@ fn transaction(operations: Vec<Operation>) -> Transaction {
     Transaction { checks: Vec::new(), operations }
 }
 
-/// Returns the operations that succeed in `tree`, one after the other.
+/// Builds a transaction that succeeds on `tree`, by trying `operations` in order and dropping those that
+/// fail.
 fn successful(tree: &Tree, operations: Vec<Operation>) -> Transaction {
     let mut kept = transaction(Vec::new());
     for operation in operations {
@@ -57,7 +58,7 @@ fn tree_after(operations: Vec<Operation>) -> Tree {
     tree
 }
 
-/// Runs `transaction`, and returns the growth by the nodes that the tree has created.
+/// Runs `transaction`, and returns how many bytes the nodes that it created have added.
 fn measured_growth(mut tree: Tree, transaction: Transaction) -> usize {
     let index = tree.index();
     let command = Command::Transaction(transaction);
@@ -65,9 +66,9 @@ fn measured_growth(mut tree: Tree, transaction: Transaction) -> usize {
     let replaced_bytes = |old: &Node| if old.modified() <= index { old.bytes() } else { 0 };
     let edits = std::iter::from_fn(|| tree.nodes.next_edit());
     let bytes_of = |edit| match edit {
-        Edit::Inserted(new) => new.bytes(),
-        Edit::Replaced(old, new) => new.bytes().saturating_sub(replaced_bytes(&old)),
-        Edit::Removed(..) | Edit::DeadlineChanged(..) => 0,
+        NodeEdit::Inserted(new) => new.bytes(),
+        NodeEdit::Replaced { old, new } => new.bytes().saturating_sub(replaced_bytes(&old)),
+        NodeEdit::Removed { .. } | NodeEdit::DeadlineChanged(..) => 0,
     };
     edits.map(bytes_of).sum()
 }
@@ -75,7 +76,8 @@ fn measured_growth(mut tree: Tree, transaction: Transaction) -> usize {
 proptest! {
     #[test]
     fn growth_is_what_the_tree_creates(before in vec(operation(), 0..20), operations in vec(operation(), 0..20)) {
-        // The edits do not tell whether a directory has replaced a file, or followed its deletion.
+        // Leave out puts that may replace a file by a directory, because `measured_growth` cannot tell them
+        // from a deletion that is followed by a creation.
         let may_replace_file =
             |operation: &Operation| matches!(operation, Operation::Put(Put { mode: PutMode::Set, dir: true, .. }));
         let tree = tree_after(before);
@@ -99,7 +101,8 @@ proptest! {
         operations in vec(operation(), 0..6),
         limit in 0_usize..3_000,
     ) {
-        let (tree, transaction) = (tree_after(before), transaction(operations));
+        let tree = tree_after(before);
+        let transaction = transaction(operations);
         let whole = growth(tree.root(), transaction.iter(), usize::MAX);
         prop_assert!(whole <= growth_bound(transaction.iter()));
         let limited = growth(tree.root(), transaction.iter(), limit);
@@ -111,14 +114,20 @@ proptest! {
 fn the_count_stops_at_the_limit() {
     let deep = |n| {
         let key = Key::parse(&format!("/{n}{}", "/abc".repeat(KEY_PARTS_MAX - 1))).unwrap();
-        let (mode, value) = (PutMode::Set, Value::default());
-        Operation::Put(Put { key, mode, value, ttl_ms: None, dir: false, refresh: false })
+        Operation::Put(Put {
+            key,
+            mode: PutMode::Set,
+            value: Value::default(),
+            ttl_ms: None,
+            dir: false,
+            refresh: false,
+        })
     };
     let one = tree_after(vec![deep(0)]).bytes();
     assert_eq!(growth(Tree::new().root(), transaction((0..10).map(deep).collect()).iter(), one), 2 * one);
 }
 
-/// Returns a v3 put of a key with few parts, some of them odd.
+/// Generates v3 puts of short keys, some of which need escaping.
 fn v3_put() -> impl Strategy<Value = v3::Op> {
     let key = vec(select(vec![&b"/a"[..], b"/bb", b"/", b"/\xff", b"~"]), 1..5);
     let value = select(&[None, Some(0), Some(50), Some(1_000)][..]);
@@ -135,7 +144,8 @@ proptest! {
         let transactions = transactions.into_iter().map(|success| Action::Txn(v3::Txn { success, ..v3::Txn::default() }));
         let lease = Action::Grant { id: i64::MIN, ttl_s: u64::MAX };
         for action in [Action::Enable, lease].into_iter().chain(transactions) {
-            let (before, growth) = (tree.bytes(), v3_growth(tree.root(), &action, usize::MAX));
+            let before = tree.bytes();
+            let growth = v3_growth(tree.root(), &action, usize::MAX);
             prop_assert!(growth <= v3_growth_bound(&action));
             let is_valid = !matches!(&action, Action::Txn(txn) if txn.validate().is_err());
             if is_valid {

@@ -1,4 +1,4 @@
-//! The command of the v3 API. The Raft log replicates it.
+//! The writes of the v3 API, in the form in which the Raft log stores and replicates them.
 
 use std::cell::Cell;
 
@@ -10,16 +10,19 @@ use crate::base::model::edit::Author;
 use crate::base::model::key::Key;
 use crate::state::tree::{Check, Value};
 
-/// Request of the v3 API, with what a member adds to it.
+/// A client's v3 request, together with the author and the conditions that the receiving member attaches to
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// The request.
     pub action: Action,
-    /// Author, for the edit log.
+    /// Who made the request. It is recorded in the edit log.
     pub author: Option<Author>,
-    /// Conditions of guards on the nodes.
+    /// Conditions that ensure that the nodes have not changed since the guards (the validators of writes)
+    /// approved the request. If one fails, the command is refused as stale.
     pub checks: Vec<Check>,
-    /// The [`branches`](super::branches) that guards have checked. The transaction must take the same.
+    /// The [`branches`](super::branches) that the transaction took when the guards (the validators of writes)
+    /// approved it. If it would now take others, the command is refused as stale.
     pub branches: Option<Vec<bool>>,
 }
 
@@ -32,18 +35,21 @@ impl From<Action> for Command {
 /// Request that changes the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Starts the revision at 1, unless it is started. Takes no index.
+    /// Enables the v3 API, starting at revision 1. Does nothing if it is already enabled. The tree's index
+    /// stays the same.
     Enable,
     /// Runs a transaction. A put or a deletion is a transaction with one operation.
     Txn(Txn),
     /// Creates a lease.
     Grant {
-        /// Id of the lease, not 0. If the client has left it open, the member has chosen it.
+        /// The id of the lease, which must not be 0. If the client did not choose an id, the receiving member
+        /// has chosen one.
         id: LeaseId,
         /// Time to live in seconds.
         ttl_s: u64,
     },
-    /// Gives a lease its full TTL again. An unknown lease is no error.
+    /// Restarts the TTL of a lease. If the lease does not exist, the reply reports a TTL of 0 rather than an
+    /// error.
     Renew {
         /// Id of the lease.
         id: LeaseId,
@@ -52,18 +58,20 @@ pub enum Action {
     Revoke {
         /// Id of the lease.
         id: LeaseId,
-        /// Keys that the user may write; `None` for all. Only the tree knows the keys of the lease without a race.
+        /// The keys that the user may write, or `None` for all keys. The request fails if any other key is
+        /// attached to the lease. This is checked when the command is applied, because keys can be attached
+        /// until then.
         writable: Option<Vec<KeyRange>>,
     },
-    /// Gives up the revisions before this one. Takes no index.
+    /// Makes the revisions before `revision` unavailable. The tree's index stays the same.
     Compact {
-        /// Oldest revision that stays.
+        /// The oldest revision that remains available.
         revision: Revision,
     },
 }
 
 impl Action {
-    /// Whether the action can only free space.
+    /// Whether the action only deletes data, so that it can be accepted even when the disk is full.
     #[must_use]
     pub fn is_freeing(&self) -> bool {
         match self {
@@ -77,7 +85,8 @@ impl Action {
 /// etcd's transaction: comparisons that choose one of two branches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {
-    /// Comparisons with the state before the outermost transaction.
+    /// The comparisons that choose the branch. Even in a nested transaction, they see the state from before
+    /// the outermost transaction began.
     pub compares: Vec<Compare>,
     /// Operations that run if all comparisons hold.
     pub success: Vec<Op>,
@@ -88,11 +97,12 @@ pub struct Txn {
 /// Comparison that must hold for each key in a range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
-    /// Keys to compare. If there are none, the numbers compare as zero, and each comparison of values fails.
+    /// The keys to compare. If no key exists in the range, the version, the revisions and the lease count as
+    /// zero, and any comparison of the value fails.
     pub range: KeyRange,
-    /// Required relation of the key's field to the target.
+    /// The operator, with the key's field on its left and the operand of `target` on its right.
     pub relation: Relation,
-    /// Field, and what it is compared with.
+    /// Which field of the key to compare, and the operand to compare it with.
     pub target: Target,
 }
 
@@ -106,25 +116,26 @@ pub enum Relation {
     NotEqual,
 }
 
-/// Field of a key, with the operand of a comparison.
+/// Selects the field of a key that a comparison looks at, and contains the operand to compare it with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// The version.
+    /// Compares the key's version, which counts the puts since it was created.
     Version(i64),
-    /// The create revision.
+    /// Compares the revision that created the key.
     Create(Revision),
-    /// The mod revision.
+    /// Compares the revision that last modified the key.
     Mod(Revision),
-    /// The value, in byte order.
+    /// Compares the key's value, in byte order.
     Value(Value),
-    /// The id of the lease.
+    /// Compares the id of the lease that the key is attached to.
     Lease(LeaseId),
 }
 
-/// Operation of a transaction. It sees the writes before it.
+/// An operation of a transaction. It sees the writes of the operations before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// Takes a view. The caller reads its range from that, outside the lock of the tree.
+    /// Captures the tree's root at this point of the transaction. The caller reads the keys from that root
+    /// later, without holding the tree's lock.
     Read {
         /// Revision that the caller wants; 0 or less for the current state.
         revision: Revision,
@@ -143,13 +154,14 @@ pub struct Put {
     /// The key.
     #[serde(with = "codec::bytes")]
     pub key: Vec<u8>,
-    /// New value. `None` keeps that of the key, which must exist.
+    /// The new value. If this is `None`, the key must exist, and keeps its current value.
     pub value: Option<Value>,
-    /// New lease, or 0 for none. It removes a TTL. `None` keeps lease and TTL of the key, which must exist.
+    /// The lease to attach the key to, or 0 for no lease. Either one removes a TTL that the key had. If this
+    /// is `None`, the key must exist, and keeps its current lease and TTL.
     pub lease: Option<LeaseId>,
 }
 
-/// Operation that writes, borrowed.
+/// A borrowed put or delete of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Write<'a> {
     /// See [`Op::Put`].
@@ -161,7 +173,8 @@ pub enum Write<'a> {
 impl Txn {
     /// Iterates over the puts and deletions of both branches, nested ones included, in no particular order.
     pub fn writes(&self) -> impl Iterator<Item = Write<'_>> + Clone {
-        let (mut ops, mut nested) = (self.success.iter().chain(&self.failure), Vec::<&Self>::new());
+        let mut ops = self.success.iter().chain(&self.failure);
+        let mut nested: Vec<&Self> = Vec::new();
         std::iter::from_fn(move || {
             loop {
                 match ops.next() {
@@ -169,13 +182,17 @@ impl Txn {
                     Some(Op::Delete(range)) => return Some(Write::Delete(range)),
                     Some(Op::Txn(txn)) => nested.push(txn),
                     Some(Op::Read { .. }) => {}
-                    None => ops = nested.pop().map(|txn| txn.success.iter().chain(&txn.failure))?,
+                    None => {
+                        let txn = nested.pop()?;
+                        ops = txn.success.iter().chain(&txn.failure);
+                    }
                 }
             }
         })
     }
 
-    /// Whether any branch can change the node at `path` or what is below it, also by moving a file.
+    /// Whether any branch of the transaction can change the node at `path` or anything below it. This
+    /// includes moving a file, as a put of `/a/b` does with an existing file `/a`.
     #[must_use]
     pub fn may_change(&self, path: &Key) -> bool {
         let ranges = mapping::keys_near(path);

@@ -10,7 +10,8 @@ pub struct KeyRange {
     /// First key of the range.
     #[serde(with = "codec::bytes")]
     pub key: Vec<u8>,
-    /// First key after the range. If it is empty, the range has only `key`. If it is one zero byte, the range has no end.
+    /// The exclusive end of the range. If it is empty, the range contains only `key`. If it is a single zero
+    /// byte, the range contains all keys from `key` on.
     #[serde(with = "codec::bytes")]
     pub end: Vec<u8>,
 }
@@ -29,18 +30,21 @@ impl KeyRange {
     /// Creates the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: impl Into<Vec<u8>>) -> Self {
         let key = prefix.into();
+
+        // Incrementing the last byte that is below 0xff gives the end. Without such a byte, the range is
+        // unbounded.
         let Some(last) = key.iter().rposition(|&byte| byte < u8::MAX) else { return Self::new(key, [0]) };
         let end = [&key[..last], &[key[last] + 1]].concat();
         Self { key, end }
     }
 
-    /// Whether the range has only `key`.
+    /// Whether the range consists of the single key `self.key`.
     #[must_use]
     pub fn is_single(&self) -> bool {
         self.end.is_empty()
     }
 
-    /// Whether the range has all keys from `key` on.
+    /// Whether the range is unbounded, so that it contains all keys from `self.key` on.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.end == [0]
@@ -56,14 +60,14 @@ impl KeyRange {
         }
     }
 
-    /// Whether `other` begins in this range, and does not end after it.
+    /// Whether `other` lies completely within this range.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let ends_within = || !self.is_single() && !other.is_open() && other.end <= self.end;
         self.contains(&other.key) && (other.is_single() || self.is_open() || ends_within())
     }
 
-    /// Whether a key is in both ranges.
+    /// Whether the two ranges have at least one key in common.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let first = (&self.key).max(&other.key);

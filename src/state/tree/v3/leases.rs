@@ -1,4 +1,5 @@
-//! Leases. Each is a file with a TTL, so timers, snapshots and backups cover it.
+//! The leases of the v3 API. Each lease is stored as an ordinary file with a TTL, so that expiry, snapshots
+//! and backups work for leases, too.
 //!
 //! The name of the file is the id in 16 hexadecimal digits, and its value is the granted TTL in seconds. The lease ends
 //! when the file is removed, by any means.
@@ -12,17 +13,17 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::state::tree::{Effect, Put, PutMode, Tree, TreeError, Value};
 
-/// Directory of the leases.
+/// The directory that contains one file for each lease.
 pub const LEASES: &str = "/_spinney/leases";
 
-/// Lease in a view.
+/// A lease of the v3 API, as read from the file that stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// Id of the lease.
     pub id: LeaseId,
     /// Granted time to live in seconds.
     pub ttl_s: u64,
-    /// Log time at which the lease ends, unless it is renewed.
+    /// The time at which the lease expires unless it is renewed, on the clock of the Raft log's entries.
     pub deadline: Timestamp,
 }
 
@@ -48,13 +49,18 @@ fn path_of(id: LeaseId) -> Key {
     Key::from_canonical(&format!("{LEASES}/{id:016x}"))
 }
 
+/// Parses the name of a lease's file. Returns `None` unless it consists of 16 lower-case hexadecimal digits.
 fn id_of(name: &str) -> Option<LeaseId> {
     let is_canonical =
         name.len() == 16 && name.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-    u64::from_str_radix(name, 16).ok().filter(|_| is_canonical).map(u64::cast_signed)
+    if !is_canonical {
+        return None;
+    }
+    u64::from_str_radix(name, 16).ok().map(u64::cast_signed)
 }
 
-/// Paths of the files of each lease. Derived from the stamps, not stored.
+/// An index from each lease to the paths of the files that are attached to it. It is not saved, but rebuilt
+/// from the files when a tree is loaded.
 #[derive(Default)]
 pub(in crate::state::tree) struct Attachments(BTreeSet<(LeaseId, Key)>);
 
@@ -74,21 +80,23 @@ impl Attachments {
     }
 
     fn paths(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
-        self.0.range((id, Key::root())..).map_while(move |(lease, path)| (*lease == id).then_some(path))
+        let from_first = self.0.range((id, Key::root())..);
+        from_first.take_while(move |(lease, _)| *lease == id).map(|(_, path)| path)
     }
 }
 
 impl Tree {
     /// Returns the keys that are attached to a lease, in byte order.
     pub fn lease_keys(&self, id: LeaseId) -> Vec<Vec<u8>> {
-        self.files_of([id]).iter().filter_map(|file| Some(key_of(file.key())?.into_owned())).collect()
+        self.attached_files([id]).iter().filter_map(|file| Some(key_of(file.key())?.into_owned())).collect()
     }
 
-    /// Returns the files of these leases, in the order of their keys.
-    fn files_of(&self, ids: impl IntoIterator<Item = LeaseId>) -> Vec<Node> {
+    /// Returns the files that are attached to the leases `ids`, sorted by their v3 keys.
+    fn attached_files(&self, ids: impl IntoIterator<Item = LeaseId>) -> Vec<Node> {
         let mut files = Vec::new();
         for id in ids {
-            // The attachments lag behind the nodes until the edits are processed.
+            // The index of attachments is stale until `process_edits` has run, so check that each file still
+            // exists and still belongs to the lease.
             let current = self.attachments.paths(id).filter_map(|path| self.get(path).ok());
             files.extend(current.filter(|file| file.lease() == Some(id)));
         }
@@ -100,14 +108,16 @@ impl Tree {
         if id == 0 {
             return Err(Error::LeaseExists);
         }
-        effects.push(self.put_lease(id, ttl_s, PutMode::Create).map_err(|refused| match refused {
+        let effect = self.put_lease(id, ttl_s, PutMode::Create).map_err(|refused| match refused {
             TreeError::NotADirectory { key, .. } => Error::Obstructed { key },
             _ => Error::LeaseExists,
-        })?);
+        })?;
+        effects.push(effect);
         Ok(())
     }
 
-    /// Renews a lease, and returns its TTL in seconds.
+    /// Restarts the TTL of a lease, and returns that TTL in seconds. Returns `None` if the lease does not
+    /// exist.
     pub(super) fn renew(&mut self, id: LeaseId, effects: &mut Vec<Effect>) -> Option<u64> {
         let Lease { ttl_s, .. } = lease(self.root(), id)?;
         effects.push(self.put_lease(id, ttl_s, PutMode::Update).ok()?);
@@ -115,11 +125,14 @@ impl Tree {
     }
 
     fn put_lease(&mut self, id: LeaseId, ttl_s: u64, mode: PutMode) -> Result<Effect, TreeError> {
-        let (value, ttl_ms) = (Value::new(ttl_s.to_string().into_bytes()), Some(ttl_s.saturating_mul(1000)));
+        let value = Value::new(ttl_s.to_string().into_bytes());
+        let ttl_ms = Some(ttl_s.saturating_mul(1000));
         let refresh = mode == PutMode::Update;
         self.put(Put { key: path_of(id), mode, value, ttl_ms, dir: false, refresh })
     }
 
+    /// Deletes a lease and all keys that are attached to it. If `writable` is set, fails unless all these
+    /// keys are within its ranges.
     pub(super) fn revoke(
         &mut self,
         id: LeaseId,
@@ -127,34 +140,47 @@ impl Tree {
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
         let lease = self.get(&path_of(id)).ok().filter(|file| Lease::of(file).is_some());
-        let (lease, files) = (lease.ok_or(Error::LeaseNotFound)?.clone(), self.files_of([id]));
+        let lease = lease.ok_or(Error::LeaseNotFound)?.clone();
+        let files = self.attached_files([id]);
+
         let is_writable =
             |key: &[u8]| writable.is_none_or(|ranges| ranges.iter().any(|range| range.contains(key)));
         if !files.iter().filter_map(|file| key_of(file.key())).all(|key| is_writable(&key)) {
             return Err(Error::NotWritable);
         }
+
         effects.push(self.remove(&lease, Action::Delete));
         self.delete_keys(&files, Action::Delete, self.revision() + 1, effects);
         Ok(())
     }
 
-    /// Deletes the keys of the leases that the effects from `own` on have ended, in one revision. Usually the only effect
-    /// is the expiry of a lease, but the library can remove or replace its file, too.
-    pub(super) fn end_leases(&mut self, effects: &mut Vec<Effect>, own: usize) {
+    /// Finds the leases that the changes in `effects[command_start..]` have ended, and deletes their keys in
+    /// one revision. A lease usually ends because its file expires, but a write through the Rust API can also
+    /// remove or replace the file.
+    pub(super) fn end_leases(&mut self, effects: &mut Vec<Effect>, command_start: usize) {
         let mut ended = BTreeSet::new();
-        for Effect { change, removed, .. } in
-            effects[own..].iter().filter(|one| one.change.key().starts_with("/_spinney"))
-        {
-            let nodes = removed.iter().flat_map(Node::descendants_with_hidden).chain(&change.prev_node);
-            let files = nodes.filter(|node| node.key().starts_with(LEASES));
-            ended.extend(
-                files.filter_map(|file| id_of(file.name())).filter(|&id| lease(self.root(), id).is_none()),
-            );
+        for Effect { change, removed, .. } in &effects[command_start..] {
+            if !change.key().starts_with("/_spinney") {
+                continue;
+            }
+            let old_nodes = removed.iter().flat_map(Node::descendants_with_hidden).chain(&change.prev_node);
+            for node in old_nodes {
+                if node.key().starts_with(LEASES)
+                    && let Some(id) = id_of(node.name())
+                    && lease(self.root(), id).is_none()
+                {
+                    ended.insert(id);
+                }
+            }
         }
+
         if !ended.is_empty() {
-            let action =
-                if effects[own].change.action == Action::Expire { Action::Expire } else { Action::Delete };
-            self.delete_keys(&self.files_of(ended), action, self.revision() + 1, effects);
+            let action = if effects[command_start].change.action == Action::Expire {
+                Action::Expire
+            } else {
+                Action::Delete
+            };
+            self.delete_keys(&self.attached_files(ended), action, self.revision() + 1, effects);
         }
     }
 }

@@ -1,23 +1,38 @@
-//! etcd's v3 API on the nodes of the tree: flat keys in byte order, revisions, transactions and leases.
+//! Implements etcd's v3 data model on top of the tree: flat keys in byte order, revisions, transactions and
+//! leases.
+//!
+//! Each v3 key and each lease is stored as a file:
 //!
 //! ```text
-//!   v3 key     file                        stamp of a node
-//!   /app/port  /app/port                   a file            revisions, version and lease of its key
-//!   app/port   /~/app/port                 a directory       the mark that a v3 put has created it
-//!   /a//b      /a/_%/b                     the root          the revision, and that of the last compaction
-//!   /app       /app/_%value
-//!   lease 26   /_spinney/leases/000000000000001a
+//!   /app/port   /app/port
+//!   app/port    /~/app/port                          the key does not begin with a slash
+//!   /a//b       /a/_%/b                              a part that is not a valid name is escaped
+//!   /app        /app/_%value                         a directory occupies the key's path
+//!   lease 26    /_spinney/leases/000000000000001a
 //! ```
-//! All state is in the nodes. So a root is a view for v3, too, and snapshots, backups and previews need nothing else.
-//! The functions that read take a root, and need no lock.
+//! The *revision* counts the commands that have changed v3 keys. A node stores its v3 metadata in a
+//! [`Stamp`]:
+//!
+//! - The stamp of a file contains the revisions, the version and the lease of its key.
+//! - A stamp on a directory marks it as *implicit*: a v3 put created it as a parent, and it is removed when
+//!   v3 deletes its last key.
+//! - The stamp of the root contains the current revision and the revision of the last compaction.
+//!
+//! Because all state is in the nodes, a clone of the root is a consistent view for v3, too. Snapshots,
+//! backups and previews need nothing else, and the functions that read take a root and need no lock.
+//!
+//! Start with `mapping.rs`, which converts between keys and paths. Then read `apply.rs` for writes, and
+//! `range.rs` for reads.
 //!
 //! Invariants:
-//! - No two files have the same key. A file at any other path is invisible to v3, and so is each directory.
+//! - No two files map to the same key. Directories, and files at paths that no key maps to, are invisible to
+//!   v3.
 //! - The revision rises by one for each command or expiry that changes a key, through any API.
-//! - Each change of a node is an ordinary [`Effect`](super::Effect) with its own index. Those that put or delete keys
-//!   have the revision; the move of a file and the removal of an empty directory do not.
-//! - The lease in the stamp of a file exists.
-//! - A command that fails changes nothing: all that can fail is checked before the first write.
+//! - Each change of a node is an ordinary [`Effect`](super::Effect) with its own index. An effect carries the
+//!   revision if it puts or deletes keys, but not if it only moves a file or removes an empty directory.
+//! - If a file is attached to a lease, that lease exists.
+//! - A command that fails changes nothing, because everything that can fail is checked before the first
+//!   write.
 
 mod apply;
 mod command;
@@ -49,7 +64,7 @@ pub use validate::OPS_MAX;
 pub use crate::base::model::stamp::{LeaseId, Revision, Stamp};
 use crate::base::node::Node;
 
-/// Returns the stamp of a file.
+/// Returns the v3 metadata of a file: its revisions, its version and its lease.
 #[must_use]
 pub fn stamp(file: &Node) -> Stamp {
     file.stamp()

@@ -1,11 +1,20 @@
-//! Ranges: the files of keys in byte order, which is not the order of the tree.
+//! Iterates over a range of v3 keys in byte order.
+//!
+//! A plain depth-first walk gives the wrong order, because some bytes sort before the slash:
 //!
 //! ```text
 //!   children by name    a           a-b    a0           a is a directory
-//!   keys in order       a    a-b    a/x    a0           its content waits, because `-` < `/` < `0`
+//!   keys in order       a    a-b    a/x    a0           a/x comes after a-b, because `-` < `/` < `0`
 //! ```
-//! In each directory, the file of a part sorts by the part, and the content of a child by the part and a slash. Plain
-//! and escaped names are two sorted runs, which are merged. The root is the empty part among the children of `/~`.
+//! A *part* is the piece of a key between two slashes. Within a directory, a child's own key sorts by its
+//! part, whereas the keys below the child sort by its part followed by a slash. The walk therefore postpones
+//! each subdirectory until it has returned the siblings that sort before the subdirectory's content.
+//!
+//! Escaped names (see `mapping.rs`) are stored together under the prefix `_%`, rather than where their parts
+//! belong. The plain and the escaped children thus form two sorted *runs*, which the walk merges.
+//!
+//! The walk starts in `/~`, which stores the keys without a leading slash. A key with a leading slash has an
+//! empty first part, so the root is treated as a child of `/~` whose part is empty.
 
 use std::borrow::Cow;
 
@@ -13,42 +22,52 @@ use super::KeyRange;
 use super::mapping::{self, ESCAPE, Level, RELATIVE};
 use crate::base::node::{ChildIter, Node};
 
-/// Least name after all escaped ones.
+/// The smallest name that sorts after all escaped names, which begin with `_%`.
 const AFTER_ESCAPED: &[u8] = b"_&";
 
-/// Iterates over the files of the keys in `range`, in the order of the keys.
+/// Iterates over the files that store the v3 keys in `range`, in the byte order of the keys.
 ///
-/// Finding the first file takes a few searches for each level. No key is built, and `count` needs no order.
+/// Finding the first file takes a few searches per directory level. The iterator never builds the keys
+/// themselves. Its `count` method is faster than iterating, because it can visit the files in any order.
 pub fn range<'a, 'r>(root: &'a Node, range: &'r KeyRange) -> impl Iterator<Item = &'a Node> + use<'a, 'r> {
     if range.is_single() {
-        return Files { single: mapping::get(root, &range.key), path: Vec::new(), skipped: None };
+        return RangeFiles { single: mapping::get(root, &range.key), path: Vec::new(), skipped: None };
     }
-    let bounds = Bounds { low: &range.key, high: (!range.is_open()).then_some(&range.end) };
-    let mut top = Directory::open(root.child(RELATIVE), Level::Relative, bounds);
-    top.waiting.insert(0, Child { part: Cow::default(), node: root });
-    Files { single: None, path: vec![top], skipped: None }
+
+    let high = if range.is_open() { None } else { Some(range.end.as_slice()) };
+    let bounds = RelativeBounds { low: &range.key, high };
+    let mut top = DirectoryCursor::open(root.child(RELATIVE), Level::Relative, bounds);
+
+    // The first part of a key with a leading slash is empty, so the root acts as the child of `/~` with the
+    // empty part.
+    top.waiting.insert(0, VisibleChild { part: Cow::default(), node: root });
+    RangeFiles { single: None, path: vec![top], skipped: None }
 }
 
-/// Iterator over files. Its stack is on the heap, so the depth of the tree is not limited by the thread's stack.
-struct Files<'a, 'r> {
+/// An iterator over the files of a key range. It keeps its own stack instead of recursing, so that a deep
+/// tree cannot overflow the thread's stack.
+struct RangeFiles<'a, 'r> {
+    /// If the range is a single key, the file to return.
     single: Option<&'a Node>,
-    path: Vec<Directory<'a, 'r>>,
-    /// While the iterator only counts: the number of keys in the directories that are wholly in the range.
+    /// The directories that are being walked, outermost first.
+    path: Vec<DirectoryCursor<'a, 'r>>,
+    /// `Some` only while `count` runs. Directories that lie completely within the range are then not walked
+    /// in order, and the number of their keys is added here instead.
     skipped: Option<usize>,
 }
 
-impl<'a> Iterator for Files<'a, '_> {
+impl<'a> Iterator for RangeFiles<'a, '_> {
     type Item = &'a Node;
 
     fn next(&mut self) -> Option<&'a Node> {
         while let Some(directory) = self.path.last_mut() {
-            if let Some(Child { part, node }) = directory.take_waiting() {
+            if let Some(VisibleChild { part, node }) = directory.take_waiting() {
                 let level = if node.key().is_root() { Level::Root } else { Level::Below };
                 match (directory.bounds.below(&part), &mut self.skipped) {
-                    (Some(Bounds { low: [], high: None }), Some(skipped)) => {
+                    (Some(RelativeBounds { low: [], high: None }), Some(skipped)) => {
                         *skipped += count_below(node, level)
                     }
-                    (Some(bounds), _) => self.path.push(Directory::open(Some(node), level, bounds)),
+                    (Some(bounds), _) => self.path.push(DirectoryCursor::open(Some(node), level, bounds)),
                     (None, _) => {}
                 }
             } else if let Some(child) = directory.take_child() {
@@ -72,115 +91,155 @@ impl<'a> Iterator for Files<'a, '_> {
     }
 }
 
-/// Returns the number of keys below `directory`. Without an order, the processor loads many nodes at once.
+/// Returns the number of v3 keys below `directory`. This is faster than a walk in key order, because the CPU
+/// can load many nodes in parallel.
 fn count_below(directory: &Node, mut level: Level) -> usize {
-    let (mut count, mut directories) = (0, vec![directory]);
+    let mut count = 0;
+    let mut directories = vec![directory];
     while let Some(children) = directories.pop().and_then(Node::entries) {
         children.iter().filter(|child| level.part_of(child.name()).is_some()).for_each(|child| {
             count += usize::from(mapping::file_of(child).is_some());
-            directories.extend(child.is_dir().then_some(child));
+            if child.is_dir() {
+                directories.push(child);
+            }
         });
         level = Level::Below;
     }
     count
 }
 
-/// Bounds of a range, without the start that all keys in a directory share.
+/// The bounds of a key range relative to one directory: the prefix that all keys in the directory share is
+/// stripped.
 #[derive(Clone, Copy)]
-struct Bounds<'r> {
+struct RelativeBounds<'r> {
+    /// The inclusive lower bound. It is empty if the range begins before the directory.
     low: &'r [u8],
-    /// Exclusive. `None` if the range ends after the directory.
+    /// The exclusive upper bound, or `None` if the range extends beyond the directory.
     high: Option<&'r [u8]>,
 }
 
-impl<'r> Bounds<'r> {
-    /// Returns the bounds for the content of the child `part`. `None` if all of it is outside.
+impl<'r> RelativeBounds<'r> {
+    /// Returns the bounds relative to the subdirectory `part`, or `None` if all keys below it are outside the
+    /// range.
     fn below(self, part: &[u8]) -> Option<Self> {
         let within = |bound: &'r [u8]| bound.strip_prefix(part)?.strip_prefix(b"/");
-        let low = within(self.low).or_else(|| is_before_content(self.low, part).then_some(&[][..]))?;
-        let high = self.high.and_then(within);
-        let is_beyond = self.high.is_some_and(|bound| is_before_content(bound, part));
-        (!is_beyond).then_some(Self { low, high })
+        let low = match within(self.low) {
+            Some(low) => low,
+            None if is_before_content(self.low, part) => &[],
+            // The range begins after the subdirectory.
+            None => return None,
+        };
+
+        let ends_before = self.high.is_some_and(|bound| is_before_content(bound, part));
+        if ends_before {
+            return None;
+        }
+        Some(Self { low, high: self.high.and_then(within) })
     }
 }
 
-/// Whether `text` is less than `part` followed by a slash.
+/// Whether `text` sorts before `part` followed by a slash, and thus before all keys in the subdirectory
+/// `part`.
 fn is_before_content(text: &[u8], part: &[u8]) -> bool {
-    text.strip_prefix(part).map_or_else(|| text < part, |rest| rest.first().is_none_or(|&next| next < b'/'))
+    match text.strip_prefix(part) {
+        Some(rest) => rest.first().is_none_or(|&next| next < b'/'),
+        None => text < part,
+    }
 }
 
-/// Child that v3 sees.
-struct Child<'a> {
+/// A child node that is visible to v3, with the part of the key that its name stands for.
+struct VisibleChild<'a> {
     part: Cow<'a, [u8]>,
     node: &'a Node,
 }
 
-/// Position in a directory.
-struct Directory<'a, 'r> {
-    bounds: Bounds<'r>,
-    plain: Run<'a>,
-    escaped: Run<'a>,
-    /// Child directories whose content is still to come. Each part begins with the one before, and its content comes first.
-    waiting: Vec<Child<'a>>,
+/// The progress of a range iterator within one directory.
+struct DirectoryCursor<'a, 'r> {
+    bounds: RelativeBounds<'r>,
+    plain: ChildRun<'a>,
+    escaped: ChildRun<'a>,
+    /// A stack of the subdirectories that have been passed, but not yet entered. Each one's part extends the
+    /// part beneath it, as `a-b` extends `a`. The keys of the topmost one come first, as `a-b/x` sorts before
+    /// `a/x`.
+    waiting: Vec<VisibleChild<'a>>,
 }
 
-impl<'a, 'r> Directory<'a, 'r> {
-    fn open(node: Option<&'a Node>, level: Level, bounds: Bounds<'r>) -> Self {
-        // No part has a slash, so what follows the first one decides nothing here.
+impl<'a, 'r> DirectoryCursor<'a, 'r> {
+    fn open(node: Option<&'a Node>, level: Level, bounds: RelativeBounds<'r>) -> Self {
+        // Cut the lower bound after its first slash. No child's part contains a slash, so the rest cannot
+        // affect where to start in this directory.
         let low = bounds.low.split_inclusive(|&byte| byte == b'/').next().unwrap_or_default();
         let low_escaped = if low.is_empty() { Cow::Borrowed(ESCAPE) } else { mapping::escape(low).into() };
         let waiting = node.map_or_else(Vec::new, |node| straddling(node, level, low));
-        let plain = Run::open(node, level, false, low, bounds.high);
-        let escaped = Run::open(node, level, true, low_escaped.as_bytes(), bounds.high);
+        let plain = ChildRun::open(node, level, false, low, bounds.high);
+        let escaped = ChildRun::open(node, level, true, low_escaped.as_bytes(), bounds.high);
         Self { bounds, plain, escaped, waiting }
     }
 
-    /// Takes the next directory whose content comes before all remaining children.
-    fn take_waiting(&mut self) -> Option<Child<'a>> {
-        let is_later = |run: &Run<'_>, part: &[u8]| {
+    /// Takes the next postponed subdirectory if it is time to enter it, because its keys sort before all
+    /// remaining children.
+    fn take_waiting(&mut self) -> Option<VisibleChild<'a>> {
+        let is_later = |run: &ChildRun<'_>, part: &[u8]| {
             run.next.as_ref().is_none_or(|next| !is_before_content(&next.part, part))
         };
         self.waiting.pop_if(|last| is_later(&self.plain, &last.part) && is_later(&self.escaped, &last.part))
     }
 
-    /// Takes the child with the least part.
-    fn take_child(&mut self) -> Option<Child<'a>> {
-        let is_escaped =
-            |escaped: &Child<'_>| self.plain.next.as_ref().is_none_or(|plain| escaped.part < plain.part);
-        let run = if self.escaped.next.as_ref().is_some_and(is_escaped) {
-            &mut self.escaped
-        } else {
-            &mut self.plain
+    /// Takes the next child in key order, from either the plain or the escaped names.
+    fn take_child(&mut self) -> Option<VisibleChild<'a>> {
+        let escaped_is_first = match (&self.escaped.next, &self.plain.next) {
+            (Some(escaped), Some(plain)) => escaped.part < plain.part,
+            (Some(_), None) => true,
+            (None, _) => false,
         };
+        let run = if escaped_is_first { &mut self.escaped } else { &mut self.plain };
         let child = run.next.take()?;
         run.advance(self.bounds.high);
         Some(child)
     }
 }
 
-/// Returns the child directories whose part is before `low`, but whose content may not be. The shortest comes first.
-fn straddling<'a>(directory: &'a Node, level: Level, low: &[u8]) -> Vec<Child<'a>> {
+/// Returns the subdirectories that sort before the lower bound `low`, but may contain keys that do not. For
+/// example, `a` sorts before the bound `a-b`, but `a/x` sorts after it. The shortest part comes first.
+fn straddling<'a>(directory: &'a Node, level: Level, low: &[u8]) -> Vec<VisibleChild<'a>> {
     let begins_name = |start: &[u8]| {
         seek(Some(directory), start).next().is_some_and(|child| child.name().as_bytes().starts_with(start))
     };
-    // The search ends with the longest name, so a huge bound does not take the square of its length.
-    let is_possible = |part: &&[u8]| begins_name(part) || begins_name(mapping::escape(part).as_bytes());
-    let parts = (0..low.len()).filter(|&end| low[end] <= b'/').map(|end| &low[..end]).take_while(is_possible);
-    let directories =
-        parts.filter_map(|part| directory.child(&level.name_of(part)).filter(|node| node.is_dir()));
-    directories.filter_map(|node| Some(Child { part: level.part_of(node.name())?, node })).collect()
+
+    // The candidates are the prefixes of `low` that are followed by a slash or a smaller byte.
+    let mut found = Vec::new();
+    for (end, &byte) in low.iter().enumerate() {
+        if byte > b'/' {
+            continue;
+        }
+        let prefix = &low[..end];
+
+        // If no name begins with this prefix, no longer prefix can match either. Stopping here keeps a huge
+        // bound from taking quadratic time.
+        if !begins_name(prefix) && !begins_name(mapping::escape(prefix).as_bytes()) {
+            break;
+        }
+        if let Some(node) = directory.child(&level.name_of(prefix))
+            && node.is_dir()
+            && let Some(part) = level.part_of(node.name())
+        {
+            found.push(VisibleChild { part, node });
+        }
+    }
+    found
 }
 
-/// The children with plain names, or those with escaped names, in the order of their parts.
-struct Run<'a> {
+/// A cursor that visits, in key order, either a directory's children with plain names or its children with
+/// escaped names.
+struct ChildRun<'a> {
     directory: Option<&'a Node>,
     level: Level,
     is_escaped: bool,
-    next: Option<Child<'a>>,
+    next: Option<VisibleChild<'a>>,
     rest: ChildIter<'a, Node>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> ChildRun<'a> {
     fn open(
         directory: Option<&'a Node>,
         level: Level,
@@ -193,23 +252,28 @@ impl<'a> Run<'a> {
         run
     }
 
-    /// Finds the next child, if there is one with a part before `high`.
+    /// Loads the next child into `self.next`, unless the run is finished or has reached the exclusive upper
+    /// bound `high`.
     fn advance(&mut self, high: Option<&[u8]>) {
         while let Some(node) = self.rest.next() {
             let name = node.name();
             if name.starts_with(ESCAPE) != self.is_escaped {
+                // All escaped names are adjacent. The escaped run ends after them, and the plain run jumps
+                // over them.
                 if self.is_escaped {
                     return;
                 }
                 self.rest = seek(self.directory, AFTER_ESCAPED);
             } else if let Some(part) = self.level.part_of(name) {
-                self.next = high.is_none_or(|high| *part < *high).then_some(Child { part, node });
+                let is_in_range = high.is_none_or(|high| *part < *high);
+                self.next = if is_in_range { Some(VisibleChild { part, node }) } else { None };
                 return;
             }
         }
     }
 }
 
+/// Iterates over the children of `directory`, starting at the first whose name is not less than `name`.
 fn seek<'a>(directory: Option<&'a Node>, name: &[u8]) -> ChildIter<'a, Node> {
     directory.and_then(Node::entries).map_or_else(ChildIter::empty, |children| children.seek(name))
 }

@@ -1,4 +1,5 @@
-//! Results of the command of the v3 API. They contain only data that all members compute alike.
+//! The replies and errors of v3 commands. Every member must compute the same result for a command, so they
+//! contain nothing that is specific to one member.
 
 use std::fmt;
 
@@ -19,54 +20,59 @@ pub struct Reply {
     pub ttl_s: u64,
 }
 
-/// Result of an operation. Each `revision` is that of the tree after the operation.
+/// The result of one operation of a transaction. Each `revision` field is the tree's revision after the
+/// operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are described with their variants")]
 pub enum OpResult {
-    /// Root of the tree at this point of the transaction.
+    /// The root of the tree at this point of the transaction, from which the caller reads the requested keys.
     Read(Node),
     /// `previous` is the file that the put has replaced.
     Put { previous: Option<Node>, revision: Revision },
-    /// `deleted` has the files in the order of their keys.
+    /// `deleted` contains the deleted files, sorted by their v3 keys.
     Delete { deleted: Vec<Node>, revision: Revision },
-    /// See the fields of [`Reply`].
+    /// The result of a nested transaction: whether its comparisons held, and the results of the branch that
+    /// ran.
     Txn { succeeded: bool, results: Vec<OpResult> },
 }
 
-/// Reason why a request of the v3 API is refused. It has changed nothing.
+/// The reason why a request of the v3 API was refused. A refused request changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
     /// The store has not enabled v3.
     NotEnabled,
     /// A key is empty.
     EmptyKey,
-    /// A transaction has more than [`OPS_MAX`] comparisons or operations, or 16,384 with all nested ones. Or its
-    /// comparisons look at more than 1,000,000 keys.
+    /// The transaction is too large. It contains more than [`OPS_MAX`] comparisons or operations, or more
+    /// than 16,384 including nested transactions, or its comparisons examine more than 1,000,000 keys.
     TooManyOps,
-    /// A transaction can write a key twice.
+    /// The transaction could write the same key twice, which etcd does not allow.
     DuplicateKey,
     /// The key of a put has more than [`PARTS_MAX`] parts.
     TooDeep,
-    /// A put keeps the value or the lease of a key that is missing.
+    /// A put asks to keep the current value or lease of a key that does not exist.
     KeyNotFound,
     /// The lease does not exist.
     LeaseNotFound,
     /// The id of a new lease is in use, or 0.
     LeaseExists,
-    /// The revision is compacted.
+    /// The requested revision has been discarded by a compaction.
     Compacted,
     /// The revision is greater than the current one.
     FutureRevision,
-    /// A transaction that writes reads at an earlier revision. The members have different histories.
+    /// A transaction that writes also asks to read at a past revision. This is refused because members keep
+    /// different amounts of history, so their results could differ.
     PastRead,
-    /// A node that the library or v2 has written is in the way.
+    /// The path that the request needs is blocked by a node that was written through the Rust API or the v2
+    /// API.
     Obstructed {
-        /// Key of that node.
+        /// The key of the node that blocks the path.
         key: Key,
     },
-    /// The lease has a key that the user may not write.
+    /// The lease cannot be revoked, because the user may not write one of the keys that are attached to it.
     NotWritable,
-    /// What the guards have checked has changed: see [`Command::checks`](super::Command::checks).
+    /// The data has changed since the guards (the validators of writes) approved the request. See
+    /// [`Command::checks`](super::Command::checks).
     Stale,
 }
 

@@ -1,19 +1,23 @@
-//! The revision, and what the writes of the library and of v2 and expiries mean for it and for stamps.
+//! Maintains the v3 revision. Expiries and writes through the Rust API or the v2 API can change v3 keys, too,
+//! so this file also assigns their revisions and stamps.
 //!
-//! The stamp of the root has the revision as `mod_revision`, and the last compaction as `create_revision`.
+//! The root's [`Stamp`] stores the current revision in `mod_revision`, and the revision of the last
+//! compaction in `create_revision`.
 
 use super::mapping::file_at;
 use super::{Error, Revision, Stamp, key_of};
 use crate::base::node::Node;
 use crate::state::tree::{Effect, Tree};
 
-/// Maximum revision of a stored tree. No tree can have counted further, and the revision would soon overflow.
+/// The highest revision that is accepted when a tree is loaded. No real tree can have counted further, and a
+/// higher revision might soon overflow.
 pub const REVISION_MAX: Revision = Revision::MAX / 2;
 
-/// Compacted revision before the first compaction. As in etcd, that one may be at revision 0.
+/// The value of [`compacted`] before the first compaction. It cannot be 0, because etcd allows a first
+/// compaction at revision 0.
 const NEVER_COMPACTED: Revision = -1;
 
-/// Returns the revision of the view with this root. It is 0 while v3 is not enabled.
+/// Returns the v3 revision of the tree below `root`, or 0 if the v3 API is not enabled.
 #[must_use]
 #[inline]
 pub fn revision(root: &Node) -> Revision {
@@ -27,35 +31,36 @@ pub fn compacted(root: &Node) -> Revision {
 }
 
 impl Tree {
-    /// See [`revision`].
+    /// Returns the current v3 revision, or 0 if the v3 API is not enabled.
     #[inline]
     pub fn revision(&self) -> Revision {
         revision(self.root())
     }
 
-    /// See [`compacted`].
+    /// Returns the oldest revision that the last compaction has kept, or -1 if there was no compaction.
     pub fn compacted(&self) -> Revision {
         compacted(self.root())
     }
 
-    /// Raises the revision to `to`, and compacts all before it: for the clients of a store that is restored, those
-    /// revisions stand for other changes. Does nothing while v3 is not enabled.
+    /// Raises the revision to `to`, and marks all earlier revisions as compacted. This is needed after a
+    /// restore, because clients may remember those revision numbers for changes that the restored store does
+    /// not contain. Does nothing if the v3 API is not enabled.
     pub fn raise_revision(&mut self, to: Revision) {
         if self.revision() != 0 {
             let revision = to.min(REVISION_MAX).max(self.revision());
-            *self.nodes.root_stamp() =
+            *self.nodes.root_stamp_mut() =
                 Stamp { create_revision: revision, mod_revision: revision, ..Stamp::INITIAL };
         }
     }
 
     pub(super) fn enable_v3(&mut self) {
         if self.revision() == 0 {
-            *self.nodes.root_stamp() = Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL };
+            *self.nodes.root_stamp_mut() = Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL };
         }
     }
 
     pub(super) fn set_revision(&mut self, revision: Revision) {
-        self.nodes.root_stamp().mod_revision = revision;
+        self.nodes.root_stamp_mut().mod_revision = revision;
     }
 
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
@@ -65,11 +70,13 @@ impl Tree {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
-        self.nodes.root_stamp().create_revision = revision;
+        self.nodes.root_stamp_mut().create_revision = revision;
         Ok(())
     }
 
-    /// Returns the stamp of a file that the library or v2 writes at `path`, in place of `previous`.
+    /// Returns the v3 metadata for a file that is written at `path` through the Rust API or the v2 API.
+    /// `previous` is the file that it replaces, whose stamp a `refresh` keeps. Returns `None` if the file
+    /// needs no stamp, for example because v3 is not enabled.
     #[inline]
     pub(in crate::state::tree) fn stamp_of_write(
         &self,
@@ -85,59 +92,77 @@ impl Tree {
         if refresh {
             return stamp.copied().map(Box::new);
         }
-        // Only keys have stamps, which saves most writes a look at the path.
+
+        // A file that is invisible to v3 gets no stamp. If the previous file was stamped, the path is known
+        // to be visible, so most writes need not parse it.
         if stamp.is_none() && key_of(path).is_none() {
             return None;
         }
-        // A transaction is one put, even if it writes the key twice, or deletes it first.
-        let earlier = self.before.as_ref().map_or(previous, |root| file_at(root, path));
+
+        // Build on the stamp from before the transaction, because v3 sees the whole transaction as one put,
+        // even if it writes the key twice or deletes it first.
+        let earlier = self.root_before.as_ref().map_or(previous, |root| file_at(root, path));
         Some(Box::new(earlier.map_or(Stamp::MISSING, Node::stamp).after_put(self.revision() + 1, 0)))
     }
 
-    /// Ends a command of the library or v2, or an expiry, whose effects begin at `own`. It takes the next revision if it
-    /// has changed a key. `before` is the root before the command, if that has several effects.
-    pub(in crate::state::tree) fn revise(
+    /// Updates the v3 state after an expiry, or after a command of the Rust API or the v2 API. If the changes
+    /// in `effects[command_start..]` affect a v3 key, they receive the next revision. If they end a lease,
+    /// its keys are deleted.
+    ///
+    /// `before` is the root from before the command. It is only given for a command with several operations.
+    pub(in crate::state::tree) fn assign_revision(
         &mut self,
         before: Option<&Node>,
         effects: &mut Vec<Effect>,
-        own: usize,
+        command_start: usize,
     ) {
         let revision = self.revision() + 1;
-        // Most commands are one put of a key, and only that gives a file the next revision.
-        if let [only] = &mut effects[own..]
+
+        // Fast path: most commands put a single key. Only such a put stamps its file with the next revision.
+        if let [only] = &mut effects[command_start..]
             && only.change.node.stamp().mod_revision == revision
         {
             only.revision = revision;
             return self.set_revision(revision);
         }
-        // A transaction that creates a key and deletes it again has changed nothing.
-        let lasts = |file: &Node| {
-            before
-                .is_none_or(|root| [root, self.root()].iter().any(|root| file_at(root, file.key()).is_some()))
+
+        // If a transaction creates a key and deletes it again, v3 sees no change. So a key counts only if it
+        // exists before or after the transaction.
+        let counts = |file: &Node| match before {
+            Some(before) => {
+                file_at(before, file.key()).is_some() || file_at(self.root(), file.key()).is_some()
+            }
+            None => true,
         };
-        if effects[own..].iter().any(|effect| writes_key(effect, revision, lasts)) {
-            // Even the writes that cancel each other: the history needs the first one to see that their key was missing.
-            let writes = effects[own..].iter_mut().filter(|effect| writes_key(effect, revision, |_| true));
-            writes.for_each(|effect| effect.revision = revision);
+        if effects[command_start..].iter().any(|effect| writes_key(effect, revision, counts)) {
+            // Writes that cancel each other receive the revision, too, because the v3 history needs the first
+            // of them to see that the key did not exist before.
+            for effect in &mut effects[command_start..] {
+                if writes_key(effect, revision, |_| true) {
+                    effect.revision = revision;
+                }
+            }
             self.set_revision(revision);
         }
-        self.end_leases(effects, own);
+
+        self.end_leases(effects, command_start);
     }
 }
 
-/// Whether `effect` puts or deletes a key whose file `lasts`.
+/// Whether the effect puts a v3 key at `revision`, or deletes one. Only files for which `counts` returns true
+/// are considered.
 fn writes_key(
     Effect { change, removed, .. }: &Effect,
     revision: Revision,
-    lasts: impl Fn(&Node) -> bool,
+    counts: impl Fn(&Node) -> bool,
 ) -> bool {
-    let is_key = |node: &Node| !node.is_dir() && key_of(node.key()).is_some() && lasts(node);
+    let is_key = |node: &Node| !node.is_dir() && key_of(node.key()).is_some() && counts(node);
     match removed {
         Some(directory) => directory.descendants_with_hidden().any(is_key),
-        // A directory can replace a file, even with `refresh`.
+        // Replacing a file by a directory deletes the file's key, too. That can happen even with `refresh`.
         None if change.action.is_removal() || change.node.is_dir() => {
             change.prev_node.as_ref().is_some_and(is_key)
         }
-        None => !change.refresh && change.node.stamp().mod_revision == revision && lasts(&change.node),
+        None => !change.refresh && change.node.stamp().mod_revision == revision && counts(&change.node),
     }
 }

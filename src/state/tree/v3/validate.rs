@@ -1,29 +1,36 @@
-//! Checks of a transaction by itself, before it enters the log. They refuse what etcd refuses.
+//! Validates a v3 transaction before it enters the Raft log. These checks do not depend on the tree's
+//! content, and refuse the same requests as etcd.
 
 use std::collections::BTreeSet;
 
 use super::{Error, KeyRange, Op, Txn, mapping};
 
-/// Maximum number of comparisons, and of operations in a branch: etcd's default. A nested transaction has what the
-/// longest list of its parent leaves, so this limits the depth, too.
+/// The maximum number of comparisons in a transaction, and of operations in each branch. This is etcd's
+/// default.
+///
+/// The limit for a nested transaction is its parent's limit minus the length of the parent's longest list, so
+/// the depth of nesting is limited, too.
 pub const OPS_MAX: usize = 128;
 
-/// Maximum number of comparisons and operations at all levels together. Nesting alone would allow millions, and the search
-/// for duplicates takes the square of their number.
+/// The maximum number of comparisons and operations in a transaction and all its nested ones together.
+/// [`OPS_MAX`] alone would allow millions through nesting, and the search for duplicate keys takes quadratic
+/// time.
 const TOTAL_MAX: usize = OPS_MAX * OPS_MAX;
 
 impl Txn {
-    /// Checks the keys and the size.
+    /// Checks that the transaction is not too large, that its keys are valid, and that it writes no key
+    /// twice.
     ///
     /// # Errors
     ///
     /// [`Error::TooManyOps`], [`Error::EmptyKey`], [`Error::TooDeep`] and [`Error::DuplicateKey`].
     pub fn validate(&self) -> Result<(), Error> {
         self.check_size_and_keys(OPS_MAX, &mut 0)?;
-        // A single write, which most transactions are, needs no sets.
+
+        // Look for duplicate keys only if there are at least two writes. Most transactions contain just one.
         if self.writes().nth(1).is_some() {
-            Written::by(&self.success)?;
-            Written::by(&self.failure)?;
+            WrittenKeys::by(&self.success)?;
+            WrittenKeys::by(&self.failure)?;
         }
         Ok(())
     }
@@ -31,44 +38,59 @@ impl Txn {
     fn check_size_and_keys(&self, ops_max: usize, total: &mut usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         *total += self.compares.len() + self.success.len() + self.failure.len();
-        let left = ops_max.checked_sub(longest).filter(|_| *total <= TOTAL_MAX).ok_or(Error::TooManyOps)?;
-        let has_key = |range: &KeyRange| if range.key.is_empty() { Err(Error::EmptyKey) } else { Ok(()) };
-        self.compares.iter().try_for_each(|compare| has_key(&compare.range))?;
-        self.success.iter().chain(&self.failure).try_for_each(|op| match op {
-            Op::Read { .. } => Ok(()),
-            Op::Put(put) => mapping::check_key(&put.key),
-            Op::Delete(range) => has_key(range),
-            Op::Txn(nested) => nested.check_size_and_keys(left, total),
-        })
+        if longest > ops_max || *total > TOTAL_MAX {
+            return Err(Error::TooManyOps);
+        }
+
+        if self.compares.iter().any(|compare| compare.range.key.is_empty()) {
+            return Err(Error::EmptyKey);
+        }
+        for op in self.success.iter().chain(&self.failure) {
+            match op {
+                Op::Put(put) => mapping::check_key(&put.key)?,
+                Op::Delete(range) if range.key.is_empty() => return Err(Error::EmptyKey),
+                Op::Delete(_) | Op::Read { .. } => {}
+                Op::Txn(nested) => nested.check_size_and_keys(ops_max - longest, total)?,
+            }
+        }
+        Ok(())
     }
 }
 
-/// Keys that a branch can write.
+/// The keys that one branch of a transaction can put or delete.
 #[derive(Default)]
-struct Written<'a> {
+struct WrittenKeys<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Vec<&'a KeyRange>,
 }
 
-impl<'a> Written<'a> {
-    /// Collects the writes of `ops`. Fails if a put meets another write.
+impl<'a> WrittenKeys<'a> {
+    /// Collects the writes of `ops`. Fails if a key is put twice, or is both put and deleted.
     ///
-    /// Like etcd, this overlooks a range without an end, and the deletion in a later nested transaction.
+    /// Like etcd, this misses two conflicts: a put within a deleted range that is unbounded, and a nested put
+    /// whose key a later nested transaction deletes.
     fn by(ops: &'a [Op]) -> Result<Self, Error> {
         let mut written = Self::default();
         for op in ops {
-            if let Op::Delete(range) = op {
-                written.deletes.extend((!range.is_open()).then_some(range));
+            if let Op::Delete(range) = op
+                && !range.is_open()
+            {
+                written.deletes.push(range);
             }
         }
+
         for op in ops {
             if let Op::Txn(nested) = op {
                 // Only one of the branches runs, so both may write the same key.
-                let (success, failure) = (Self::by(&nested.success)?, Self::by(&nested.failure)?);
-                success.puts.union(&failure.puts).try_for_each(|key| written.put(key))?;
+                let success = Self::by(&nested.success)?;
+                let failure = Self::by(&nested.failure)?;
+                for key in success.puts.union(&failure.puts) {
+                    written.put(key)?;
+                }
                 written.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
             }
         }
+
         for op in ops {
             if let Op::Put(put) = op {
                 written.put(&put.key)?;

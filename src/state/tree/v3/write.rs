@@ -1,10 +1,15 @@
-//! Puts and deletions of keys, with the moves of files and the cleaning up that a flat keyspace needs in a tree.
+//! Puts and deletes v3 keys.
+//!
+//! v3 allows both `/a` and `/a/b` to exist, but a node is either a file or a directory. A put may therefore
+//! have to move a file into a new directory, and a delete moves it back when the directory is no longer
+//! needed:
 //!
 //! ```text
 //!   /a = 1    ── put /a/b ──►    /a/_%value = 1    ── delete /a/b ──►    /a = 1
 //!                                /a/b
 //! ```
-//! A file that moves keeps its value, TTL and stamp. The library and v2 see a deletion and a creation.
+//! A file that moves keeps its value, TTL and stamp, so v3 clients notice nothing. Users of the Rust API and
+//! the v2 API see a deletion and a creation.
 
 use super::mapping::{self, OWN_VALUE, RELATIVE};
 use super::{Error, Put, Revision, Stamp, get, key_of, lease, path_of};
@@ -14,7 +19,8 @@ use crate::base::node::{Children, Node};
 use crate::state::tree::nodes::{LookupError, find};
 use crate::state::tree::{Effect, Tree};
 
-/// Checks that `put` can run. No other write of v3 can add an obstacle, so this holds for a whole transaction.
+/// Checks that `put` can run on the tree below `root`. All puts of a transaction can be checked up front,
+/// because no v3 write creates a node that would block another.
 pub(super) fn check_put(root: &Node, put: &Put) -> Result<(), Error> {
     mapping::check_key(&put.key)?;
     if (put.value.is_none() || put.lease.is_none()) && get(root, &put.key).is_none() {
@@ -23,14 +29,30 @@ pub(super) fn check_put(root: &Node, put: &Put) -> Result<(), Error> {
     if put.lease.is_some_and(|id| id != 0 && lease(root, id).is_none()) {
         return Err(Error::LeaseNotFound);
     }
-    // The file `/~` has no key, so it cannot move.
-    let top = root.child(RELATIVE).filter(|top| !top.is_dir() && !put.key.starts_with(b"/"));
-    let own_value = || mapping::node_of(root, &put.key)?.child(OWN_VALUE).filter(|own| own.is_dir());
-    top.or_else(own_value).map_or(Ok(()), |node| Err(Error::Obstructed { key: node.key().clone() }))
+
+    // A key without a leading slash needs `/~` to be a directory. A file there cannot be moved out of the
+    // way, because it does not store a v3 key.
+    if !put.key.starts_with(b"/")
+        && let Some(top) = root.child(RELATIVE)
+        && !top.is_dir()
+    {
+        return Err(Error::Obstructed { key: top.key().clone() });
+    }
+
+    // If a directory occupies the key's path, the value goes into its child `_%value`, which must not be a
+    // directory.
+    if let Some(node) = mapping::node_of(root, &put.key)
+        && let Some(own_value) = node.child(OWN_VALUE)
+        && own_value.is_dir()
+    {
+        return Err(Error::Obstructed { key: own_value.key().clone() });
+    }
+    Ok(())
 }
 
 impl Tree {
-    /// Runs a put that [`check_put`] has accepted. Returns the previous file of the key.
+    /// Runs a put that [`check_put`] has accepted. Returns the file that stored the key before, or `None` if
+    /// the key is new.
     pub(super) fn put_key(
         &mut self,
         put: Put,
@@ -38,23 +60,31 @@ impl Tree {
         effects: &mut Vec<Effect>,
     ) -> Option<Node> {
         let (path, previous) = self.make_way(path_of(&put.key).expect("the key is checked"), effects);
+
+        // If the put leaves out the value or the lease, it is kept from the previous file.
         let kept = previous.as_ref();
-        let value = put.value.map_or_else(|| kept.map_or(&[][..], Node::value).into(), |value| value.0);
-        let deadline = kept.filter(|_| put.lease.is_none()).and_then(Node::deadline);
+        let value = match put.value {
+            Some(value) => value.0,
+            None => kept.map(Node::value).unwrap_or_default().into(),
+        };
+        let deadline = if put.lease.is_none() { kept.and_then(Node::deadline) } else { None };
         let stamp = kept.map_or(Stamp::MISSING, Node::stamp);
         let stamp = stamp.after_put(revision, put.lease.unwrap_or(stamp.lease));
+
         let index = self.take_index();
         let file = Node::stamped_file(path, index, index, deadline, value, Some(Box::new(stamp)));
         match previous {
             Some(_) => self.nodes.replace(file.clone()),
-            None => self.insert_marking(file.clone()),
+            None => self.insert_with_implicit_dirs(file.clone()),
         }
         effects.push(Effect { revision, ..self.effect(Action::Set, file, previous.clone(), false) });
         self.set_revision(revision);
         previous
     }
 
-    /// Returns the path for the file of a key, and the file that is there. Moves a file that is above it.
+    /// Prepares to write the v3 key that maps to `path`. Returns the path at which to write the file, and the
+    /// file that is currently there. If an ancestor of `path` is a file, such as `/a` for `/a/b`, it is first
+    /// moved to `/a/_%value`.
     fn make_way(&mut self, path: Key, effects: &mut Vec<Effect>) -> (Key, Option<Node>) {
         match self.file(&path).map_or_else(|| find(self.root(), &path), Ok) {
             Ok(directory) if directory.is_dir() => (own_value_of(&path), directory.child(OWN_VALUE).cloned()),
@@ -69,21 +99,27 @@ impl Tree {
         }
     }
 
-    /// Creates a copy of `file` at `path`: the second half of a move.
+    /// Completes the move of `file` by creating a copy at `path`. The caller has already removed the
+    /// original.
     fn recreate(&mut self, file: &Node, path: Key, effects: &mut Vec<Effect>) {
-        let (index, stamp) = (self.take_index(), file.own_stamp().copied().map(Box::new));
+        let index = self.take_index();
+        let stamp = file.own_stamp().copied().map(Box::new);
         let moved = Node::stamped_file(path, index, index, file.deadline(), file.value().into(), stamp);
-        self.insert_marking(moved.clone());
+        self.insert_with_implicit_dirs(moved.clone());
         effects.push(self.effect(Action::Create, moved, None, false));
     }
 
-    fn insert_marking(&mut self, file: Node) {
+    /// Inserts `file`. Missing parent directories are created and marked as implicit, so that they can be
+    /// removed with their last key.
+    fn insert_with_implicit_dirs(&mut self, file: Node) {
         let index = file.modified();
-        self.nodes.insert_with(file, |key| Node::directory(key, index, index, None).marked());
+        self.nodes.insert_with(file, |key| Node::directory(key, index, index, None).into_implicit_dir());
     }
 
-    /// Deletes `files`, and cleans up. They must be in the order of their keys: cleaning up moves only the file of a
-    /// lesser key, so each file is still at its path when its turn comes.
+    /// Deletes `files`, and the directories that v3 puts created for them and that are no longer needed.
+    ///
+    /// The files must be sorted by their v3 keys. Removing a directory can move another file, but only one
+    /// with a smaller key, so each file is still at its path when its turn comes.
     pub(super) fn delete_keys(
         &mut self,
         files: &[Node],
@@ -93,23 +129,29 @@ impl Tree {
     ) {
         for file in files {
             effects.push(Effect { revision, ..self.remove(file, action) });
-            self.clean_up(file.key(), action, effects);
+            self.remove_unused_dirs(file.key(), action, effects);
         }
         if !files.is_empty() {
             self.set_revision(revision);
         }
     }
 
-    /// Removes the marked directories above `path` that are no longer needed, in one change.
-    fn clean_up(&mut self, path: &str, action: Action, effects: &mut Vec<Effect>) {
+    /// After the file at `path` was deleted, removes the parent directories that v3 puts created and that are
+    /// no longer needed, in one change. A directory that contains only its `_%value` file is replaced by that
+    /// file.
+    fn remove_unused_dirs(&mut self, path: &str, action: Action, effects: &mut Vec<Effect>) {
         let mut names = key::parts(key::parent(path).unwrap_or_default());
         let above: Vec<_> =
             std::iter::successors(Some(self.root()), |node| node.child(names.next()?)).collect();
-        let (mut topmost, mut own_value) = (None, None);
-        for directory in
-            above.into_iter().rev().take_while(|node| node.is_marked() && node.deadline().is_none())
-        {
-            // The directory below goes with this one.
+
+        // Walk upwards to find the topmost directory that can be removed.
+        let mut topmost = None;
+        let mut own_value = None;
+        for directory in above.into_iter().rev() {
+            if !directory.is_implicit_dir() || directory.deadline().is_some() {
+                break;
+            }
+            // Do not count the subdirectory that has already been chosen for removal.
             let remaining = directory.entries().map_or(0, Children::len) - usize::from(topmost.is_some());
             if remaining == 1 {
                 own_value = mapping::file_of(directory).filter(|file| key_of(file.key()).is_some()).cloned();
@@ -121,6 +163,7 @@ impl Tree {
                 break;
             }
         }
+
         let Some(directory) = topmost.cloned() else { return };
         effects.push(self.remove(&directory, if own_value.is_some() { Action::Delete } else { action }));
         if let Some(file) = own_value {
