@@ -1,46 +1,58 @@
-//! Deadlines of requests: from log time to the time that is left. This file reads no clock.
+//! Converts the deadline of a mirror's request into the time that remains. The caller reads the clocks.
 //!
-//! The log time of a member can go back. After a pause it reads old heartbeats of its leader, and the write of a mirror
-//! that has long left seems to have time. The write could then outlast its fence. So each connection also counts by the
-//! monotonic clock, from the log times that it has seen.
+//! A mirror states deadlines in *log time*, the cluster-wide clock that members learn from their leader. On a
+//! member, that clock can jump backwards: after a pause, the member processes old heartbeats. A write from a
+//! mirror that disconnected long ago would then appear to have time left, and could be applied after the
+//! fence that should block it has expired.
+//!
+//! To prevent this, each connection remembers the log times it has seen, and advances them with the monotonic
+//! clock.
 
 use std::time::Duration;
 
 use crate::base::model::ids::{Timestamp, millis};
 
-/// Maximum time of a request. It keeps instants from overflowing.
+/// Upper limit on the time that a request is given, so that adding it to an `Instant` cannot overflow.
 const TIME_LEFT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Reading of the member's clocks.
+/// The member's monotonic clock and the cluster's clock (log time), read at the same moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
+pub(super) struct ClockReading {
     /// Monotonic clock: the time since the connection began.
     pub(super) running: Duration,
     pub(super) log_time: Timestamp,
 }
 
-/// Clock of a connection that never goes back.
+/// A connection's own estimate of the cluster's clock (log time). Unlike the member's estimate, it never
+/// moves backwards.
 #[derive(Debug, Default)]
-pub(super) struct Deadlines {
-    /// Log time at which the connection began, by the reading that was furthest ahead.
+pub(super) struct ConnectionClock {
+    /// The log time at which the connection began. Each clock reading gives an estimate of that moment, and
+    /// the highest estimate is kept.
     began: Timestamp,
 }
 
-impl Deadlines {
-    /// Records a reading. Call this for each log time that the mirror gets.
-    pub(super) fn observe(&mut self, reading: Reading) {
-        self.began =
-            self.began.max(Timestamp::new(reading.log_time.get().saturating_sub(millis(reading.running))));
+impl ConnectionClock {
+    /// Advances this clock if `reading` is ahead of it. Call this for every log time that is sent to the
+    /// mirror, because the mirror computes its deadlines from those times.
+    pub(super) fn observe(&mut self, reading: ClockReading) {
+        let began_ms = reading.log_time.get().saturating_sub(millis(reading.running));
+        self.began = self.began.max(Timestamp::new(began_ms));
     }
 
     /// Returns the time until `deadline`; zero if it has passed.
     ///
-    /// Returns `None` if log time has gone back by more than half of that time. The connection has to end then: if
-    /// log time is right, all its requests would be short of time.
-    pub(super) fn time_left(&mut self, deadline: Timestamp, reading: Reading) -> Option<Duration> {
+    /// Returns `None` if the member's log time has jumped back so far that this clock leaves the request less
+    /// than half of the time that the member's log time would. The caller must then close the connection,
+    /// because if the member is right, every later request would be cut short too.
+    pub(super) fn time_left(&mut self, deadline: Timestamp, reading: ClockReading) -> Option<Duration> {
         self.observe(reading);
         let left = deadline.since(self.began.after(reading.running));
-        (left >= deadline.since(reading.log_time) / 2).then_some(left.min(TIME_LEFT_MAX))
+        let left_by_log_time = deadline.since(reading.log_time);
+        if left < left_by_log_time / 2 {
+            return None;
+        }
+        Some(left.min(TIME_LEFT_MAX))
     }
 }
 
@@ -50,13 +62,13 @@ mod tests {
 
     use super::*;
 
-    fn reading(running_ms: u64, log_time: u64) -> Reading {
-        Reading { running: Duration::from_millis(running_ms), log_time: Timestamp::new(log_time) }
+    fn reading(running_ms: u64, log_time: u64) -> ClockReading {
+        ClockReading { running: Duration::from_millis(running_ms), log_time: Timestamp::new(log_time) }
     }
 
     #[test]
     fn old_heartbeats_give_a_request_no_new_time() {
-        let mut deadlines = Deadlines::default();
+        let mut deadlines = ConnectionClock::default();
         deadlines.observe(reading(0, 50_000));
         let mut left =
             |reading| deadlines.time_left(Timestamp::new(55_000), reading).map(|left| left.as_millis());
@@ -67,15 +79,17 @@ mod tests {
     }
 
     proptest! {
-        /// A mirror computes a deadline from a log time that it got. However log time moves afterwards, the request
-        /// ends no later than by the mirror's own clock.
+        /// A mirror computes a deadline from a log time that it received. However the log time moves
+        /// afterwards, the member must not give the request more time than the mirror's own clock does.
         #[test]
         fn a_request_never_outlasts_the_timeout_of_its_mirror(
             steps in prop::collection::vec((0_u64..3_000, 90_000_u64..110_000), 2..8),
             timeout in 0_u64..10_000,
         ) {
-            let (mut deadlines, mut running) = (Deadlines::default(), steps[0].0);
-            let (deadline, end) = (Timestamp::new(steps[0].1 + timeout), running + timeout);
+            let mut deadlines = ConnectionClock::default();
+            let mut running = steps[0].0;
+            let deadline = Timestamp::new(steps[0].1 + timeout);
+            let end = running + timeout;
             deadlines.observe(reading(running, steps[0].1));
             for &(pause, log_time) in &steps[1..] {
                 running += pause;

@@ -1,7 +1,9 @@
-//! [`Feed`]: the changes of a mirror's prefixes, merged from one watch for each.
+//! Collects the changes to send to a mirror, using one watch for each prefix that the mirror follows.
 //!
-//! A watch delivers a transaction in pieces, and two watches both deliver the removal of a directory above them. So the
-//! feed hands out changes only up to an index that the tree had, when each watch has reached it, and each change once.
+//! Watch events cannot simply be forwarded. A watch delivers a transaction one change at a time, so the
+//! mirror could see half of it. And when a directory above two prefixes is removed, both watches report the
+//! removal. [`Feed`] therefore waits until every watch has reached an index between two commands, and then
+//! returns the changes up to that index, sorted and without duplicates.
 
 #[cfg(test)]
 mod tests;
@@ -16,28 +18,30 @@ use crate::engine::mirror::protocol::{FRAME_BYTES_MAX, Position, Prefixes, Stamp
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
 
-/// Capacity of the channel of each watch. It takes 3 kB, and holds most edits. The history serves larger ones.
+/// Capacity of each watch's channel. It takes 3 kB, and is enough for most transactions. If the channel
+/// overflows, the watch catches up from the store's history.
 const CHANNEL_EVENTS: usize = 128;
 
-/// Changes of the prefixes after an index.
+/// The changes within a mirror's prefixes, merged into one ordered stream.
 pub(super) struct Feed<'a> {
     store: &'a Store,
     prefixes: &'a Prefixes,
     watches: Vec<Watch>,
-    /// Changes that were received and not taken, in any order.
+    /// Changes that the watches have delivered and `take` has not returned yet, in any order.
     received: Vec<Arc<Change>>,
-    /// Whether a watch has missed changes.
+    /// Whether a change cannot be sent, because a watch missed it or it is too large for a frame.
     has_gap: bool,
 }
 
 /// Result of [`Feed::take`].
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum FeedOutcome {
     /// All changes up to the position, in order.
     Changes(Vec<Arc<Change>>, Position),
-    /// A watch has not reached the index yet.
+    /// At least one watch has not reached the requested index yet. Try again later.
     Behind,
-    /// The history no longer has the next change, or no frame holds it. The mirror needs an image, and a new feed.
+    /// A change has dropped out of the history, or is too large for a frame. The mirror needs an image (a
+    /// full copy of its prefixes), followed by a new feed.
     Gap,
     /// The store is closed.
     Closed,
@@ -47,12 +51,11 @@ impl<'a> Feed<'a> {
     /// Starts a feed of the changes after `index`.
     pub(super) fn after(index: Index, store: &'a Store, prefixes: &'a Prefixes) -> Self {
         let watch = |prefix: &Key| {
-            let (key, since) = (prefix.clone(), Some(index.next()));
             store.begin_watch(WatchRequest {
-                key,
+                key: prefix.clone(),
                 recursive: true,
                 hidden: true,
-                since,
+                since: Some(index.next()),
                 capacity: CHANNEL_EVENTS,
             })
         };
@@ -60,44 +63,57 @@ impl<'a> Feed<'a> {
         Self { store, prefixes, watches, received: Vec::new(), has_gap: false }
     }
 
-    /// Whether there are changes to take, or a gap.
-    pub(super) fn has_news(&self) -> bool {
+    /// Returns true if the mirror needs an update, because changes are waiting or some were missed.
+    pub(super) fn has_updates(&self) -> bool {
         self.has_gap || !self.received.is_empty()
     }
 
-    /// Polls the watches. Returns `Ready` if one had an event or has ended.
+    /// Buffers the next event from any of the watches. Returns `Ready` if a watch delivered an event or
+    /// ended.
     pub(super) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let polled = self.watches.iter().map(|watch| watch.poll_recv(context)).find(Poll::is_ready);
-        polled.unwrap_or(Poll::Pending).map(|event| event.into_iter().for_each(|event| self.receive(event)))
+        for watch in &self.watches {
+            if let Poll::Ready(event) = watch.poll_recv(context) {
+                if let Some(event) = event {
+                    self.receive(event);
+                }
+                return Poll::Ready(());
+            }
+        }
+        Poll::Pending
     }
 
-    /// Takes the changes up to `index`, which has to be an index that the tree has had between two commands.
-    pub(super) fn take(&mut self, index: Index) -> Taken {
+    /// Removes and returns the changes up to `index`, which must not lie in the middle of a transaction.
+    pub(super) fn take(&mut self, index: Index) -> FeedOutcome {
         let history = self.store.newest_until(index);
+
+        // Drain the watches, and find the highest index that all of them have reached.
         let mut reached = history.last;
         for number in 0..self.watches.len() {
-            let Some(position) = self.watches[number].position() else { return Taken::Closed };
+            let Some(position) = self.watches[number].position() else { return FeedOutcome::Closed };
             reached = reached.min(position);
-            // All events up to the position are among these. Later ones may keep arriving.
+            // Every event up to `position` is already in the channel, so reading its capacity is enough. The
+            // loop is bounded because later events may keep arriving.
             for _ in 0..CHANNEL_EVENTS {
                 let Ok(event) = self.watches[number].try_recv() else { break };
                 self.receive(event);
             }
         }
+
         if self.has_gap {
-            return Taken::Gap;
+            return FeedOutcome::Gap;
         }
         if reached < index {
-            return Taken::Behind;
+            return FeedOutcome::Behind;
         }
+
         let newest = history.changes.first().map(|change| Stamp::from(&**change));
         let position = Position { cluster: self.store.identity().cluster, index, newest };
-        Taken::Changes(merge_until(&mut self.received, index), position)
+        FeedOutcome::Changes(merge_until(&mut self.received, index), position)
     }
 
     fn receive(&mut self, event: Event) {
         match event {
-            // The watch of the root gets the changes of `/_spinney`, too.
+            // A watch on `/` also receives changes in the internal `/_spinney`, which no mirror may see.
             Event::Change(change) if !self.prefixes.matches(&change) => {}
             Event::Change(change) if change.bytes() <= FRAME_BYTES_MAX => self.received.push(change),
             Event::Change(_) | Event::Resync(_) => self.has_gap = true,
@@ -105,7 +121,7 @@ impl<'a> Feed<'a> {
     }
 }
 
-/// Removes the changes up to `index` from `received`. Returns them in order, and each once.
+/// Removes the changes up to `index` from `received`, and returns them sorted and without duplicates.
 fn merge_until(received: &mut Vec<Arc<Change>>, index: Index) -> Vec<Arc<Change>> {
     received.sort_by_key(|change| change.index());
     let later = received.split_off(received.partition_point(|change| change.index() <= index));

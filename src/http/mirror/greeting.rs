@@ -1,10 +1,10 @@
-//! Steps between `Hello` and `Welcome`: the linearizable read, the fence, and the choice between resuming and an image.
+//! The handshake: what a member does between receiving a mirror's `Hello` and replying with `Welcome`.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::login::Login;
+use super::login::MirrorLogin;
 use super::requests::confirm;
 use super::rights;
 use crate::base::model::ids::{ClusterId, Index, millis};
@@ -17,52 +17,58 @@ use crate::http::v2::members::Membership;
 use crate::state::tree::{Command, Put, PutMode, Value};
 use crate::store::Store;
 
-/// Maximum time that a mirror can let a member wait for a leader.
+/// Upper limit on how long a handshake waits for a leader, whatever timeout the mirror asks for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum TTL of a fence. A mirror that asks for more gets none, and waits for its deadlines.
+/// Maximum TTL of a fence, the key that blocks late writes from a mirror's previous connection. If a mirror
+/// asks for more, no fence is created, and the mirror has to wait until those writes have timed out.
 const FENCE_TTL_MAX: Duration = Duration::from_secs(600);
 
-/// Time by which a fence outlasts the requested end. It covers the error of a member's log time.
+/// A fence key lives this much longer than the mirror requested, because this member's estimate of the
+/// cluster's clock may be inaccurate.
 const FENCE_MARGIN: Duration = Duration::from_secs(5);
 
 /// Space in a frame for the fields of a request besides its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// First content of a connection.
+/// How a mirror that has just connected is brought up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
-    /// The changes after this index.
+pub(super) enum InitialSync {
+    /// The mirror keeps its data, and receives the changes after this index.
     Resume(Index),
+    /// The mirror receives a full copy of its prefixes.
     Image,
-    /// None: the mirror would go back, or to a cluster that no leader has confirmed.
+    /// The member sends no data. Either the mirror is ahead of it, or the mirror comes from another cluster
+    /// and no leader has confirmed this member's state.
     Nothing,
 }
 
-/// State of the member, as far as it decides the start of one mirror.
+/// The facts about this member that decide whether a mirror can resume or needs a full copy.
 #[derive(Clone, Copy, Debug)]
-struct Member {
+struct MemberProgress {
     cluster: ClusterId,
     index: Index,
     /// Whether a linearizable read has confirmed the index.
     is_confirmed: bool,
-    /// Newest change of the history up to the index of the mirror.
+    /// Index and time of the newest change in the member's history at or before the mirror's index.
     newest: Option<Stamp>,
 }
 
-/// Prepares the member for a mirror.
+/// Handles a mirror's `Hello`. Returns the `Welcome` to send, and how to bring the mirror up to date.
 ///
 /// # Errors
 ///
 /// [`Error::Unauthorized`], or [`Error::InvalidRequest`] for a name that is too long.
 pub(super) async fn greet(
     context: &ApiContext,
-    login: &mut Login,
+    login: &mut MirrorLogin,
     hello: &Hello,
-) -> Result<(Welcome, Start), Error> {
+) -> Result<(Welcome, InitialSync), Error> {
     if hello.name.len() > NAME_BYTES_MAX {
         return Err(Error::InvalidRequest { reason: "the name of the mirror is too long" });
     }
+
+    // Catch up with the leader first, so that the checks below see current users and data.
     let store = context.store();
     let deadline = Instant::now() + Duration::from_millis(hello.timeout_ms).min(WAIT_MAX);
     let is_confirmed = matches!(timeout_at(deadline, confirm(store)).await, Ok(Ok(())));
@@ -73,10 +79,13 @@ pub(super) async fn greet(
 
     let history = store.newest_until(hello.position.unwrap_or_default().index);
     let newest = history.changes.first().map(|change| Stamp::from(&**change));
-    let member = Member { cluster: store.identity().cluster, index: history.last, is_confirmed, newest };
+    let member =
+        MemberProgress { cluster: store.identity().cluster, index: history.last, is_confirmed, newest };
     let start = choose_start(hello.position, member);
+
+    // If the mirror's previous connection broke with writes in flight, it asks for a fence to block them.
     let is_fenced = match hello.fence {
-        Some(fence) if is_confirmed && start != Start::Nothing && login.rights().may_write() => {
+        Some(fence) if is_confirmed && start != InitialSync::Nothing && login.rights().may_write() => {
             timeout_at(deadline, create_fence(store, fence)).await.unwrap_or(false)
         }
         _ => false,
@@ -86,32 +95,38 @@ pub(super) async fn greet(
 
 /// Decides how a mirror at `position` gets the state of the member.
 ///
-/// A cluster that was wiped has the same id, and reaches the same indexes again. But its changes have other times.
-fn choose_start(position: Option<Position>, member: Member) -> Start {
-    let Some(Position { cluster, index, newest }) = position else { return Start::Image };
+/// The cluster id and the index are not enough to resume, because a cluster that was wiped keeps its id and
+/// reaches the same indexes again. Its changes happen at different times, though, so the time of the newest
+/// change must match too.
+fn choose_start(position: Option<Position>, member: MemberProgress) -> InitialSync {
+    let Some(Position { cluster, index, newest }) = position else { return InitialSync::Image };
     if index > member.index || (cluster != member.cluster && !member.is_confirmed) {
-        Start::Nothing
+        InitialSync::Nothing
     } else if cluster == member.cluster && newest.is_some() && newest == member.newest {
-        Start::Resume(index)
+        InitialSync::Resume(index)
     } else {
-        Start::Image
+        InitialSync::Image
     }
 }
 
-/// Creates the key of a fence. Returns whether this member has applied it.
+/// Creates the fence key that blocks late writes from a mirror's previous connection. Returns true once this
+/// member has applied the write, and false if the write fails or the requested TTL is too long.
 async fn create_fence(store: &Store, fence: Fence) -> bool {
     let ttl = fence.until.since(store.now());
     if ttl > FENCE_TTL_MAX {
         return false;
     }
-    let (key, value) = (fence.connection.fence_key(), Value::default());
+
+    let key = fence.connection.fence_key();
+    let value = Value::default();
     let ttl_ms = Some(millis(ttl + FENCE_MARGIN));
     let put = Put { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
     store.engine().submit::<()>(Command::Put(put)).await.is_ok()
 }
 
-fn welcome(context: &ApiContext, member: Member, is_fenced: bool) -> Welcome {
-    let (store, members) = (context.store(), Membership::of(context).members);
+fn welcome(context: &ApiContext, member: MemberProgress, is_fenced: bool) -> Welcome {
+    let store = context.store();
+    let members = Membership::of(context).members;
     let frame_bytes_max =
         (store.engine().config().record_bytes_max() + REQUEST_OVERHEAD_BYTES).min(FRAME_BYTES_MAX);
     Welcome {
@@ -133,7 +148,8 @@ mod tests {
     use super::*;
     use crate::base::model::ids::Timestamp;
 
-    /// Time of each change of a cluster, from index 1 on. `None` stands for a renewal.
+    /// The time of each change in a cluster, from index 1 on. `None` stands for a TTL renewal, which uses up
+    /// an index but does not appear in the history.
     type Log = Vec<Option<u64>>;
 
     /// Returns the changes up to `index`, which determine the content.
@@ -155,7 +171,7 @@ mod tests {
     }
 
     proptest! {
-        /// The logs of mirror and member have a common start, and may go different ways after it.
+        /// The logs of the mirror and the member share a prefix, and may diverge after it.
         #[test]
         fn a_mirror_resumes_only_with_the_content_of_the_member(
             (common, of_mirror, of_member) in (log(1), log(2), log(3)),
@@ -163,10 +179,12 @@ mod tests {
             is_same_cluster: bool,
             is_confirmed: bool,
         ) {
-            let (ours, theirs) = ([&common[..], &of_mirror].concat(), [&common[..], &of_member].concat());
-            let (at, cluster) = (ours.len(), ClusterId::new(1));
+            let ours = [&common[..], &of_mirror].concat();
+            let theirs = [&common[..], &of_member].concat();
+            let at = ours.len();
+            let cluster = ClusterId::new(1);
             let position = Position { cluster, index: Index::new(at as u64), newest: newest(&ours, at, length) };
-            let member = Member {
+            let member = MemberProgress {
                 cluster: if is_same_cluster { cluster } else { ClusterId::new(2) },
                 index: Index::new(theirs.len() as u64),
                 is_confirmed,
@@ -174,14 +192,14 @@ mod tests {
             };
             let is_same_content = is_same_cluster && content(&ours, at) == content(&theirs, at);
             match choose_start(Some(position), member) {
-                Start::Resume(index) => prop_assert!(index == position.index && at <= theirs.len() && is_same_content),
-                Start::Image => {
+                InitialSync::Resume(index) => prop_assert!(index == position.index && at <= theirs.len() && is_same_content),
+                InitialSync::Image => {
                     prop_assert!(at <= theirs.len() && (is_same_cluster || is_confirmed));
                     prop_assert!(!is_same_content || member.newest.is_none(), "the image is not needed");
                 }
-                Start::Nothing => prop_assert!(at > theirs.len() || !(is_same_cluster || is_confirmed)),
+                InitialSync::Nothing => prop_assert!(at > theirs.len() || !(is_same_cluster || is_confirmed)),
             }
-            prop_assert_eq!(choose_start(None, member), Start::Image);
+            prop_assert_eq!(choose_start(None, member), InitialSync::Image);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`Login`]: the credentials of a connection, and the rights that they give after each change of users and roles.
+//! Keeps the rights of a mirror's connection up to date while users and roles change.
 
 use std::task::{Context, Poll};
 
@@ -16,24 +16,24 @@ use crate::http::transport::connection::Client;
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
 
-/// Directory with the users, the roles, and the flag that enables them.
+/// The directory that stores the users, the roles, and the flag that enables authentication.
 const AUTH_DIRECTORY: &str = "/_spinney/auth";
 
 pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or has another password";
 
 /// Credentials and rights of a mirror.
-pub(super) struct Login {
-    /// Request with nothing but the credentials. The password is verified again if its user changes, or if
-    /// authentication is enabled later.
+pub(super) struct MirrorLogin {
+    /// A copy of the mirror's HTTP request, reduced to the credentials. It is kept so that the password can
+    /// be verified again if the user is modified, or if authentication is enabled later.
     credentials: Box<Parts>,
     rights: KeyRights,
-    /// Watch of the users and roles, from before `rights` were read.
+    /// A watch on the users and roles. It starts before `rights` is read, so that no change is missed.
     changes: Watch,
-    /// Whether that watch had an event, or has ended.
+    /// Whether the watch on users and roles has delivered an event or ended since `rights` was read.
     has_changed: bool,
 }
 
-impl Login {
+impl MirrorLogin {
     /// Returns `None` if the credentials of the request are wrong.
     pub(super) async fn new(context: &ApiContext, request: &Parts) -> Option<Self> {
         let changes = watch_users(context.store());
@@ -50,13 +50,14 @@ impl Login {
         describe_sender(context, &self.credentials)
     }
 
-    /// Polls for a change of users or roles. It is also ready when the store is closed.
+    /// Returns `Ready` once a user or role has changed, or the store is closed. Stays ready until `renew`.
     pub(super) fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.has_changed = self.has_changed || self.changes.poll_recv(context).is_ready();
         if self.has_changed { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Whether the rights may lack a change of users or roles that is published, or whose index is at most `index`.
+    /// Returns true if the cached rights may be out of date: either the watch on users and roles has reported
+    /// a change, or it has not reached `index` yet.
     pub(super) fn is_stale(&self, index: Index) -> bool {
         self.has_changed
             || self.changes.position().is_none_or(|position| position < index)
@@ -68,14 +69,16 @@ impl Login {
         self.changes.position().is_none()
     }
 
-    /// Reads the rights again.
+    /// Verifies the credentials again, and reloads the user's rights.
     ///
     /// # Errors
     ///
     /// [`Error::Unauthorized`] if the credentials are wrong now.
     pub(super) async fn renew(&mut self, context: &ApiContext) -> Result<(), Error> {
-        // A new watch cannot lag behind the rights.
-        (self.changes, self.has_changed) = (watch_users(context.store()), false);
+        // Replace the watch, because the old one may still have to deliver changes that the new rights
+        // include.
+        self.changes = watch_users(context.store());
+        self.has_changed = false;
         let rights = KeyRights::of(context, &self.credentials).await;
         self.rights = rights.ok_or_else(|| Error::Unauthorized { reason: WRONG_CREDENTIALS.to_owned() })?;
         Ok(())
@@ -87,7 +90,8 @@ fn watch_users(store: &Store) -> Watch {
     store.begin_watch(WatchRequest { recursive: true, hidden: true, capacity: 1, ..request })
 }
 
-/// Copies the credentials of a request. A clone of a header would keep the whole buffer of the head.
+/// Copies the credentials out of a request. Header values are copied byte by byte, because a clone would keep
+/// the buffer of the whole request head alive.
 fn credentials(request: &Parts) -> Parts {
     let (mut copy, ()) = Request::new(()).into_parts();
     for name in [AUTHORIZATION, X_SPINNEY_USER] {

@@ -1,4 +1,8 @@
-//! `GET /spinney/v1/mirror`: the member's side of the [protocol of mirrors](crate::engine::mirror::protocol).
+//! Serves mirrors at `GET /spinney/v1/mirror`.
+//!
+//! A *mirror* is a store in another process that keeps a live copy of some directories, its *prefixes*, and
+//! forwards its writes to a member. This folder is the member's side of their
+//! [protocol](crate::engine::mirror::protocol). Start reading at [`handle`], and continue in `session.rs`.
 //!
 //! ```text
 //!   upgrade ─► Hello ─► greeting: linearizable read, rights, fence, resume or image ─► session
@@ -7,15 +11,27 @@
 //!                          ▲                   │ answers    │ changes
 //!                          └───────────────────┴── feed ◄───┘ one watch for each prefix
 //! ```
-//! One task serves each connection. It has no queue: while a mirror reads slowly, its watches lag, and catch up from
-//! the history or end in an image.
 //!
-//! Invariants:
-//! - A position is an index at which the tree was between two commands, and follows all changes up to it.
-//! - An answer follows a position that the store had after the result.
-//! - No content is sent, and no request starts, by rights that an earlier change of the users has revoked.
-//! - A write is applied only before its deadline, and only while the fence of its connection is absent.
-//! - A `Goodbye` is sent only if each write has its answer.
+//! One task serves each connection. The task keeps no queue of outgoing changes. If a mirror reads slowly,
+//! its watches fall behind and later catch up from the store's history. If the history no longer reaches back
+//! far enough, the mirror receives a new image.
+//!
+//! # Terms
+//!
+//! - An *image* is a full copy of the prefixes.
+//! - A *position* tells the mirror up to which index of the store its copy is complete.
+//! - A *fence* is a key that blocks all writes from one connection. When a connection breaks with writes in
+//!   flight, the mirror asks its next member to create the fence, so that those writes cannot be applied
+//!   late.
+//!
+//! # Invariants
+//!
+//! - A position never lies in the middle of a command, and is sent after all changes up to it.
+//! - Before a request is answered, the mirror is sent all changes that the store had applied when the request
+//!   finished. A mirror can therefore read its own writes.
+//! - Once a right is revoked, no later content is sent and no request is started on the basis of that right.
+//! - A write is applied only before its deadline, and only while its connection is not fenced.
+//! - `Goodbye` is sent only if every write that was started has been answered.
 
 mod announcer;
 mod deadlines;
@@ -42,17 +58,18 @@ use crate::engine::mirror::protocol;
 use crate::http::transport::connection::Client;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::transport::upgrade::{self, Upgrade};
-use login::{Login, WRONG_CREDENTIALS};
+use login::{MirrorLogin, WRONG_CREDENTIALS};
 use refusals::Refusals;
 use socket::SharedFrames;
 
-/// Maximum number of images that are sent at the same time to mirrors without a request. After a restart of the
-/// cluster, all mirrors may need one, and each image keeps a view of the tree.
+/// Maximum number of images (full copies of a mirror's data) that are sent at the same time. The limit exists
+/// because all mirrors may need an image after a cluster restart, and each image keeps a view of the tree in
+/// memory. A mirror with a pending request bypasses the limit.
 const IMAGES_MAX: usize = 8;
 
-/// State that the connections of all mirrors of a server share.
+/// State shared by all mirror connections of a server.
 pub(super) struct Mirrors {
-    /// Each session holds a clone.
+    /// Counts the connected mirrors: each session holds a clone of this `Arc`.
     sessions: Arc<()>,
     image_permits: Semaphore,
     frames: SharedFrames,
@@ -74,18 +91,20 @@ impl Mirrors {
         Arc::strong_count(&self.sessions) - 1
     }
 
-    /// Number of connections that this server has refused or ended for their credentials or rights.
+    /// Number of mirror connections that were refused or closed because of wrong credentials or missing
+    /// rights.
     pub(super) fn refused(&self) -> u64 {
         self.refusals.total()
     }
 }
 
-/// Handles the request with which a mirror connects.
+/// Authenticates the HTTP request with which a mirror connects, and upgrades it to the mirror protocol.
 pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiResponse {
     if let Some(response) = response::unless_allowed(&parts.method, Method::GET.as_str()) {
         return response;
     }
-    // Version 2 only adds kinds of frames, so one session serves both.
+
+    // Protocol version 2 only adds new kinds of frames to version 1, so the same code serves both.
     let known = [protocol::UPGRADE, protocol::UPGRADE_1];
     let Some(protocol) = known.into_iter().find(|protocol| upgrade::is_offered(parts, protocol)) else {
         let message = format!(
@@ -102,13 +121,14 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         return response::message(StatusCode::NOT_IMPLEMENTED, message);
     };
 
-    // A password can wait long for its turn to be hashed, and the mirror may find another member meanwhile. It has to leave
-    // the queue then. Otherwise each server would hash the passwords of all mirrors after a restart.
+    // Verifying the password can involve a long wait in a queue, during which the mirror may give up and try
+    // another member. Leave the queue if the mirror disconnects. Otherwise, after a restart, every server
+    // would hash the passwords of all mirrors.
     let login = match parts.extensions.get::<Client>() {
-        None => Login::new(context, parts).await,
+        None => MirrorLogin::new(context, parts).await,
         Some(client) => tokio::select! {
             biased;
-            login = Login::new(context, parts) => {
+            login = MirrorLogin::new(context, parts) => {
                 client.connection.set_waiting(false);
                 login
             }
@@ -121,6 +141,7 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         refusals::record(context, &describe_sender(context, parts), WRONG_CREDENTIALS);
         return ApiError::unauthorized().into_response();
     };
+
     let shared = Arc::clone(context);
     upgrade.accept(HeaderValue::from_static(protocol), context.limits(), move |stream, stop| async move {
         session::serve(&shared, protocol, login, stream, stop).await;

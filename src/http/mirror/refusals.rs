@@ -1,4 +1,4 @@
-//! [`Refusals`]: counts and logs the mirrors that a server refuses for their credentials or rights.
+//! Counts and logs the mirrors that are refused because of wrong credentials or missing rights.
 
 use std::time::Duration;
 
@@ -7,15 +7,16 @@ use tokio::time::Instant;
 
 use crate::http::context::ApiContext;
 
-/// Minimum interval between two lines in the log. Refused mirrors keep trying, and there can be thousands of them.
+/// Minimum interval between two log lines about refused mirrors. There can be thousands of them, and they
+/// keep retrying.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The refusals since the start of a server.
+/// Counts the mirrors that the server has refused since it started, and limits how often that is logged.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<Tally>);
+pub(super) struct Refusals(Mutex<RefusalTally>);
 
 #[derive(Default)]
-struct Tally {
+struct RefusalTally {
     total: u64,
     logged_at: Option<Instant>,
 }
@@ -25,7 +26,7 @@ impl Refusals {
         self.0.lock().total
     }
 
-    /// Counts a refusal. Returns the total if this one is to be logged.
+    /// Counts a refusal. Returns the new total if it should be logged, or `None` if one was logged recently.
     fn count(&self, now: Instant) -> Option<u64> {
         let mut tally = self.0.lock();
         tally.total += 1;
@@ -37,10 +38,12 @@ impl Refusals {
     }
 }
 
-/// Records that the mirror of `client` was refused for `reason`.
+/// Counts a refused mirror, and logs it unless one was logged recently. `client` describes its user and
+/// address.
 pub(super) fn record(context: &ApiContext, client: &str, reason: &str) {
     let Some(total) = context.mirrors().refusals.count(Instant::now()) else { return };
-    // The reason can name a key of the client's choice, which must not start a line of its own.
+    // The reason can quote a key chosen by the client. Replace control characters, so that the client cannot
+    // forge a log line.
     let reason = reason.replace(char::is_control, " ");
     let line = format!("refused a mirror of {client}: {reason} (refusals so far: {total})");
     #[cfg(feature = "tracing")]

@@ -1,4 +1,4 @@
-//! [`Requests`]: the writes and questions of one mirror, from their start until they are answered.
+//! Executes the reads and writes that a mirror sends, and holds their results until they are answered.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,48 +23,49 @@ use crate::settings;
 use crate::state::tree::{Check, Command, Expect, Signed};
 use crate::store::{Store, Waiter};
 
-/// Number and size of the requests in progress at which the member stops reading a connection.
+/// The member stops reading from a mirror's connection while this many of its requests are unanswered.
 const REQUESTS_MAX: usize = 1_024;
+/// The member stops reading from a mirror's connection while its running requests add up to this size.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 
-/// Requests of one connection without an answer.
-pub(super) struct Requests<'a> {
+/// The requests that one mirror has sent and that have not been answered yet.
+pub(super) struct MirrorRequests<'a> {
     context: &'a ApiContext,
     connection: ConnectionId,
     /// Name of the mirror.
     name: String,
-    running: Vec<Running<'a>>,
-    finished: Vec<Finished>,
-    /// Size of the frames of the running requests.
+    running: Vec<RunningRequest<'a>>,
+    finished: Vec<FinishedRequest>,
+    /// Total size of the frames in which the running requests arrived.
     bytes: usize,
 }
 
-type Work<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
+type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
 
-struct Running<'a> {
+struct RunningRequest<'a> {
     number: u64,
     bytes: usize,
     is_write: bool,
-    work: Work<'a>,
+    work: ReplyFuture<'a>,
 }
 
-/// Request with its result.
-pub(super) struct Finished {
+/// A request that has completed, and whose result still has to be sent to the mirror.
+pub(super) struct FinishedRequest {
     pub(super) number: u64,
     pub(super) is_write: bool,
     pub(super) result: Result<Reply, Error>,
 }
 
-/// End of a request.
+/// The time limit of a request, both as a duration (for reads) and as a deadline (for writes).
 #[derive(Clone, Copy)]
-pub(super) struct Timing {
+pub(super) struct TimeLimit {
     /// Time from the start of the request to its deadline.
     pub(super) left: Duration,
-    /// Deadline for the engine.
+    /// The deadline that is passed to the store's engine when a write is submitted.
     pub(super) deadline: Deadline,
 }
 
-impl<'a> Requests<'a> {
+impl<'a> MirrorRequests<'a> {
     pub(super) fn new(context: &'a ApiContext, connection: ConnectionId, name: String) -> Self {
         Self { context, connection, name, running: Vec::new(), finished: Vec::new(), bytes: 0 }
     }
@@ -83,27 +84,43 @@ impl<'a> Requests<'a> {
             || self.finished.iter().any(|request| request.is_write)
     }
 
-    /// Starts a request whose frame had `bytes`. A write is submitted at once, so writes keep their order.
-    pub(super) fn start(&mut self, number: u64, ask: Ask, bytes: usize, timing: Timing, rights: &KeyRights) {
+    /// Starts a request. `bytes` is the size of the frame in which it arrived. A write is submitted before
+    /// this returns, so writes are applied in the order in which the mirror sent them.
+    pub(super) fn start(
+        &mut self,
+        number: u64,
+        ask: Ask,
+        bytes: usize,
+        timing: TimeLimit,
+        rights: &KeyRights,
+    ) {
         let is_write = matches!(ask, Ask::Write(_) | Ask::Revert(..));
         match self.prepare(ask, timing, rights) {
             Ok(work) => {
-                self.running.push(Running { number, bytes, is_write, work });
+                self.running.push(RunningRequest { number, bytes, is_write, work });
                 self.bytes += bytes;
             }
-            Err(error) => self.finished.push(Finished { number, is_write: false, result: Err(error) }),
+            Err(error) => self.finished.push(FinishedRequest { number, is_write: false, result: Err(error) }),
         }
     }
 
-    fn prepare(&self, ask: Ask, timing: Timing, rights: &KeyRights) -> Result<Work<'a>, Error> {
+    /// Checks the rights and the deadline of a request, and returns the future that produces its reply.
+    fn prepare(&self, ask: Ask, timing: TimeLimit, rights: &KeyRights) -> Result<ReplyFuture<'a>, Error> {
         rights::check_request(rights, &ask)?;
         if timing.left.is_zero() {
             return Err(not_applied(Error::TimedOut));
         }
-        let (context, store) = (self.context, self.context.store());
+
+        let context = self.context;
+        let store = self.context.store();
         let author = rights.user().cloned().unwrap_or_else(|| Author::Mirror(self.name.clone()));
-        let writer =
-            Writer { store: store.clone(), connection: self.connection, author, deadline: timing.deadline };
+        let writer = FencedWriter {
+            store: store.clone(),
+            connection: self.connection,
+            author,
+            deadline: timing.deadline,
+        };
+
         Ok(match ask {
             Ask::Write(command) => {
                 store.limit_foreign(&command)?;
@@ -134,6 +151,7 @@ impl<'a> Requests<'a> {
             }
             Ask::Latest => within(timing, async { confirm(store).await.map(|()| Reply::Done) }),
             Ask::Node(key) => {
+                // Reading a directory requires more rights, but only the read shows whether the key is one.
                 let may_list = rights::check_key(rights, &key, Access::ReadAll);
                 within(timing, async move {
                     confirm(store).await?;
@@ -154,7 +172,11 @@ impl<'a> Requests<'a> {
     pub(super) fn poll_finished(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.running.retain_mut(|request| {
             let Poll::Ready(result) = request.work.as_mut().poll(context) else { return true };
-            self.finished.push(Finished { number: request.number, is_write: request.is_write, result });
+            self.finished.push(FinishedRequest {
+                number: request.number,
+                is_write: request.is_write,
+                result,
+            });
             self.bytes -= request.bytes;
             false
         });
@@ -164,17 +186,19 @@ impl<'a> Requests<'a> {
         if self.finished.is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 
-    /// Takes the results that [`Requests::poll_finished`] has found. The caller has to answer them.
-    pub(super) fn take_finished(&mut self) -> Vec<Finished> {
+    /// Takes the results that [`MirrorRequests::poll_finished`] has found. The caller has to answer them.
+    pub(super) fn take_finished(&mut self) -> Vec<FinishedRequest> {
         std::mem::take(&mut self.finished)
     }
 }
 
-impl Finished {
-    /// Replaces a result that may not fit into a frame by an error. Returns the maximum size of the result.
+impl FinishedRequest {
+    /// Returns an upper bound on the size of the result. If the result might not fit into a frame, replaces
+    /// it with an error and returns 0.
     pub(super) fn limit_size(&mut self) -> usize {
         let edits = if let Ok(Reply::Edits(edits)) = &self.result { &edits[..] } else { &[] };
         let mut bytes = edits.iter().map(|sent| codec::encoded_len(&(&sent.0.author, &sent.0.note))).sum();
+        // Adds a node to the running total, and returns true if the total no longer fits into a frame.
         let mut exceeds = |node: &Node| {
             bytes += node.bytes();
             bytes > FRAME_BYTES_MAX
@@ -185,16 +209,18 @@ impl Finished {
             Ok(Reply::Edits(edits)) => edits.iter().flat_map(|sent| nodes(&sent.0.changes)).any(exceeds),
             Ok(Reply::Done | Reply::Members(_) | Reply::Fallback(_)) | Err(_) => false,
         };
+
         if !is_too_large {
             return bytes;
         }
         let cause = Error::InvalidRequest {
             reason: "the result is too large for a mirror: use fewer keys at a time",
         };
-        self.result = Err(match self.is_write {
-            true => Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) },
-            false => cause,
-        });
+        self.result = if self.is_write {
+            Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) })
+        } else {
+            Err(cause)
+        };
         0
     }
 }
@@ -203,16 +229,17 @@ fn nodes(changes: &[Arc<Change>]) -> impl Iterator<Item = &Node> {
     changes.iter().flat_map(|change| change.prev_node.iter().chain([&change.node]))
 }
 
-/// Submits the commands of one request.
-struct Writer {
+/// Submits the commands of one mirror request to the store, with the request's author and deadline.
+struct FencedWriter {
     store: Store,
     connection: ConnectionId,
     author: Author,
     deadline: Deadline,
 }
 
-impl Writer {
-    /// Submits `command`, under the condition that the connection has no fence.
+impl FencedWriter {
+    /// Submits `command` with an added condition: the fence key of this connection must not exist. A mirror
+    /// that has lost the connection uses that key to keep its unanswered writes from being applied late.
     fn submit(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
         let fence = self.connection.fence_key();
         let mut signed = Signed::from(command);
@@ -221,7 +248,8 @@ impl Writer {
         let pending = self.store.engine().submit_until(command, self.deadline);
         Waiter::new(async move {
             pending.await.map_err(|error| match error {
-                // The mirror has left. The error must not show the key.
+                // The fence exists, so the mirror has abandoned this connection. Report a timeout, because
+                // the original error would reveal the internal key.
                 Error::CompareFailed { key, .. } if key == fence => not_applied(Error::TimedOut),
                 error => error,
             })
@@ -240,19 +268,22 @@ async fn on_thread<T: Send + 'static>(
 fn reply_with_changes<'a>(
     context: &'a ApiContext,
     write: impl Future<Output = Result<Vec<Arc<Change>>, Error>> + Send + 'a,
-) -> Work<'a> {
+) -> ReplyFuture<'a> {
     let count = |error: &Error| context.stats().count_failed_proposal(error);
     Box::pin(async move { write.await.inspect_err(count).map(Reply::Changes) })
 }
 
-/// Ends a read at its deadline.
-fn within<'a>(timing: Timing, read: impl Future<Output = Result<Reply, Error>> + Send + 'a) -> Work<'a> {
+/// Wraps `read` so that it fails with a timeout when the request's time is up.
+fn within<'a>(
+    timing: TimeLimit,
+    read: impl Future<Output = Result<Reply, Error>> + Send + 'a,
+) -> ReplyFuture<'a> {
     Box::pin(
         async move { timeout(timing.left, read).await.unwrap_or_else(|_| Err(not_applied(Error::TimedOut))) },
     )
 }
 
-/// Makes a linearizable read.
+/// Performs a linearizable read: waits until this member has applied every write committed before the call.
 pub(super) async fn confirm(store: &Store) -> Result<(), Error> {
     match store.linearizable_read() {
         Some(read) => read.await,

@@ -1,7 +1,8 @@
-//! Rights that prefixes and requests need. This file is pure.
+//! Checks that a mirror's user may follow its prefixes and make its requests. This file does no I/O.
 //!
-//! A command can express more than a request to `/spinney/v1/txn`, and its keys are those of the tree, in which
-//! `/_spinney` is not escaped. So each key is checked here, whatever the user's roles are.
+//! A mirror sends raw tree commands, which can express more than an HTTP request to `/spinney/v1/txn`. Their
+//! keys are not escaped, so they could address the store's internal directory `/_spinney`. Every key is
+//! therefore checked here, even for a user whose roles allow everything.
 
 #[cfg(test)]
 mod tests;
@@ -13,29 +14,31 @@ use crate::error::{Error, excerpt};
 use crate::http::auth::KeyRights;
 use crate::state::tree::{Check, Command, Expect, OperationRef};
 
-/// Use of a key.
+/// The kind of access to a key that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
-    /// A read of the key and all keys below it. Guests need a pattern with `*` for it, too.
+    /// Reading the key and all keys below it. This requires a role pattern ending in `*`, even for guests.
     ReadAll,
     Write,
-    /// A change of the key and all keys below it.
+    /// Changing the key and all keys below it.
     WriteAll,
 }
 
-/// Checks that the user may read all keys of the prefixes. Leaving some out would let them seem to be missing.
+/// Checks that the user may read every key within `prefixes`. Partial access is refused, because keys that
+/// were filtered out would look to the mirror as if they did not exist.
 pub(super) fn check_prefixes(rights: &KeyRights, prefixes: &Prefixes) -> Result<(), Error> {
     prefixes.keys().iter().try_for_each(|prefix| check_key(rights, prefix, Access::ReadAll))
 }
 
-/// Checks that the user may make a request. To get a directory, [`Ask::Node`] needs [`Access::ReadAll`], too.
+/// Checks that the user may make the request `ask`. If the key of an [`Ask::Node`] turns out to be a
+/// directory, the caller must also check [`Access::ReadAll`].
 pub(super) fn check_request(rights: &KeyRights, ask: &Ask) -> Result<(), Error> {
     match ask {
         Ask::Write(command) => check_command(rights, command),
         Ask::Latest => Ok(()),
         Ask::Node(key) => check_key(rights, key, Access::Read),
-        // The answer shows the old content.
+        // A revert also requires read access, because its answer contains the old values.
         Ask::Revert(key, ..) => {
             check_key(rights, key, Access::WriteAll).and(check_key(rights, key, Access::ReadAll))
         }
@@ -53,33 +56,47 @@ fn check_command(rights: &KeyRights, command: &Command) -> Result<(), Error> {
         Command::BeginLineage(_) => {
             return Err(Error::InvalidRequest { reason: "only members begin a cluster" });
         }
-        // It has no operations whose keys could be checked here, and no place for the connection's fence.
+        // A v3 command exposes no operations whose keys could be checked here, and cannot carry the condition
+        // on the connection's fence key.
         Command::V3(_) => {
             return Err(Error::InvalidRequest { reason: "a mirror cannot write through the v3 API" });
         }
-        // The index belongs to the whole store.
+        // Advancing the index affects the whole store, so it requires write access to all keys.
         _ if command.advances_index() => check_key(rights, &Key::root(), Access::WriteAll)?,
         _ => {}
     }
-    command.operations().try_for_each(|operation| match operation {
-        OperationRef::Put(put) => check_key(rights, &put.key, Access::Write),
-        OperationRef::Delete(delete) if delete.recursive => check_key(rights, &delete.key, Access::WriteAll),
-        OperationRef::Delete(delete) => check_key(rights, &delete.key, Access::Write),
-        OperationRef::CreateInOrder(create) => check_key(rights, &create.directory, Access::Write),
-    })?;
-    // A transaction without operations takes space in the log, too.
+
+    for operation in command.operations() {
+        let (key, access) = match operation {
+            OperationRef::Put(put) => (&put.key, Access::Write),
+            OperationRef::Delete(delete) if delete.recursive => (&delete.key, Access::WriteAll),
+            OperationRef::Delete(delete) => (&delete.key, Access::Write),
+            OperationRef::CreateInOrder(create) => (&create.directory, Access::Write),
+        };
+        check_key(rights, key, access)?;
+    }
+
+    // Even a transaction without operations takes space in the log, so read-only users may not send one.
     if !rights.may_write() {
         return Err(Error::Unauthorized { reason: "the user may not write any key".to_owned() });
     }
-    let mut conditions = command.transaction().into_iter().flat_map(|transaction| &transaction.checks);
-    conditions.try_for_each(|condition| check_condition(rights, condition))
+
+    if let Some(transaction) = command.transaction() {
+        for condition in &transaction.checks {
+            check_condition(rights, condition)?;
+        }
+    }
+    Ok(())
 }
 
-/// A condition tells no more than a read, so the right to read suffices. Guards need that: they add a condition on
-/// their whole directory to a write of one key.
+/// Checks that the user may use a condition in a transaction, which requires write or read access to its key.
+///
+/// Read access is enough, because a condition reveals no more than a read. Guards, which validate edits to a
+/// directory, rely on this: they add a condition on the whole directory to a write of a single key.
 fn check_condition(rights: &KeyRights, Check { key, expect }: &Check) -> Result<(), Error> {
     let (write, read) = match expect {
-        // It would count the nodes of `/_spinney`.
+        // This condition counts the nodes below its key, which for `/` would include the internal
+        // `/_spinney`.
         Expect::Unchanged { .. } if key.is_root() => {
             return Err(Error::InvalidRequest {
                 reason: "a mirror can check only directories below `/` for changes",
@@ -103,9 +120,12 @@ pub(super) fn check_key(rights: &KeyRights, key: &Key, access: Access) -> Result
     if key_encoding::is_own(key) {
         return refuse(format!("{} is reserved for the store itself", key_encoding::RESERVED));
     }
+
     let is_write = matches!(access, Access::Write | Access::WriteAll);
     let is_recursive = matches!(access, Access::ReadAll | Access::WriteAll);
-    // Patterns match paths of requests. A key that is the encoding of no path must not pass for another one.
+
+    // Role patterns match URL paths, so convert the key back to its path. If no path encodes to this key, use
+    // the key as it is. Otherwise it could be mistaken for a different key that the user may access.
     let path = key_encoding::to_wire(key);
     let path = if key_encoding::to_tree(&path) == key.as_str() { &*path } else { key.as_bytes() };
     // As in `/v2/keys`, a path may end with a slash. So the pattern `/app/*` includes the directory `/app`.
@@ -113,14 +133,15 @@ pub(super) fn check_key(rights: &KeyRights, key: &Key, access: Access) -> Result
     if allows(path) || (!key.is_root() && allows(&[path, b"/"].concat())) {
         return Ok(());
     }
-    let (verb, key) = (if is_write { "write" } else { "read" }, excerpt(key));
-    refuse(match is_recursive {
-        true => {
-            let above = key.trim_end_matches('/');
-            format!(
-                "the user may not {verb} {key} with all keys below it: grant {above}/* to one of its roles, with --{verb}"
-            )
-        }
-        false => format!("the user may not {verb} {key}: grant it to one of its roles, with --{verb}"),
-    })
+
+    let verb = if is_write { "write" } else { "read" };
+    let key = excerpt(key);
+    if is_recursive {
+        let above = key.trim_end_matches('/');
+        refuse(format!(
+            "the user may not {verb} {key} with all keys below it: grant {above}/* to one of its roles, with --{verb}"
+        ))
+    } else {
+        refuse(format!("the user may not {verb} {key}: grant it to one of its roles, with --{verb}"))
+    }
 }

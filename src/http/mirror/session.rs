@@ -1,4 +1,7 @@
-//! [`Session`]: the task that serves one mirror.
+//! The task that serves one mirror.
+//!
+//! [`serve`] performs the handshake. [`MirrorSession::run`] then alternates between two steps: it sends the
+//! mirror the latest changes and answers, and it receives requests until there is something new to send.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,12 +14,12 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::announcer::LineageAnnouncer;
-use super::deadlines::{Deadlines, Reading};
-use super::feed::{Feed, Taken};
-use super::greeting::{self, Start};
-use super::login::Login;
-use super::requests::{Finished, Requests, Timing};
-use super::socket::{InputError, Socket};
+use super::deadlines::{ClockReading, ConnectionClock};
+use super::feed::{Feed, FeedOutcome};
+use super::greeting::{self, InitialSync};
+use super::login::MirrorLogin;
+use super::requests::{FinishedRequest, MirrorRequests, TimeLimit};
+use super::socket::{InputError, MirrorSocket};
 use super::{refusals, rights};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
@@ -30,37 +33,40 @@ use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::transport::upgrade::{Stop, UpgradedStream};
 use crate::settings::MirrorReporter;
 
-/// Minimum time until a mirror is sent to another member; the maximum is twice that. This restores the balance after
-/// restarts.
+/// After a random time between this and twice this, the member closes a mirror's connection so that the
+/// mirror moves to another member. This spreads the mirrors evenly again after members have restarted.
 const LIFETIME_MIN: Duration = Duration::from_secs(30 * 60);
 
-/// Maximum time for which an image keeps others waiting. So a few slow mirrors cannot stop all others.
+/// Only a few mirrors may receive an image (a full copy) at a time. A transfer that takes longer than this
+/// releases its permit and continues without it, so that a few slow mirrors cannot block all others.
 const IMAGE_TURN_MAX: Duration = Duration::from_secs(10);
 
-/// Pause until a watch is checked again. Its position can advance without an event: by changes that do not match.
+/// How often to check whether a lagging watch has caught up. Polling is necessary because changes to other
+/// keys advance the position of a watch without producing an event.
 const WATCH_PAUSE: Duration = Duration::from_millis(1);
 
-/// Maximum time for which requests are started before the mirror hears from its member again. On a busy machine, a
-/// burst of writes would otherwise look like a member that makes no progress.
+/// Maximum time to spend starting requests before sending the mirror a frame again. Without this limit, a
+/// burst of writes on a busy machine would make the member look stalled to the mirror.
 const RECEIVE_TIME_MAX: Duration = Duration::from_millis(20);
 
-/// Reason why a session ends at once.
-enum Abort {
-    /// Nothing more can be sent.
+/// The reason why a mirror's session ends.
+enum SessionEnd {
+    /// The connection has failed, or must be dropped without a `Goodbye` frame.
     Broken,
-    /// The mirror must not get more content, or the store has no more.
-    Refused(Option<Error>),
+    /// The member ends the session with a `Goodbye` frame. It carries an error if the mirror was refused, and
+    /// none if, for example, the server is shutting down.
+    Goodbye(Option<Error>),
 }
 
-impl From<io::Error> for Abort {
+impl From<io::Error> for SessionEnd {
     fn from(_: io::Error) -> Self {
         Self::Broken
     }
 }
 
-impl From<Error> for Abort {
+impl From<Error> for SessionEnd {
     fn from(error: Error) -> Self {
-        Self::Refused(Some(error))
+        Self::Goodbye(Some(error))
     }
 }
 
@@ -68,12 +74,13 @@ impl From<Error> for Abort {
 pub(super) async fn serve(
     context: &ApiContext,
     protocol: &str,
-    mut login: Login,
+    mut login: MirrorLogin,
     stream: UpgradedStream,
     mut stop: Stop,
 ) {
-    let mut socket = Socket::new(context, stream);
+    let mut socket = MirrorSocket::new(context, stream);
     let mut announcer = LineageAnnouncer::new(protocol);
+
     let greeting = async {
         let hello = receive_hello(context, &mut socket).await?;
         let (welcome, start) = greeting::greet(context, &mut login, &hello).await?;
@@ -83,29 +90,32 @@ pub(super) async fn serve(
         socket.flush().await?;
         Ok((hello, start))
     };
-    // The box frees the memory of the greeting, which would be a part of the task for good.
+    // Box the handshake future, so that its memory is freed when it completes. Otherwise it would be part of
+    // this task for as long as the connection lasts.
     let greeted = tokio::select! {
         greeted = Box::pin(greeting) => greeted,
-        () = &mut stop => Err(Abort::Broken),
+        () = &mut stop => Err(SessionEnd::Broken),
     };
+
     let end = match greeted {
-        Ok((_, Start::Nothing)) => Abort::Refused(None),
+        Ok((_, InitialSync::Nothing)) => SessionEnd::Goodbye(None),
         Ok((hello, start)) => {
             let _counted = Arc::clone(&context.mirrors().sessions);
-            Session::new(context, &hello, &mut socket, &mut login, announcer, stop).serve(start).await
+            MirrorSession::new(context, &hello, &mut socket, &mut login, announcer, stop).serve(start).await
         }
-        Err(abort) => abort,
+        Err(end) => end,
     };
-    if let Abort::Refused(Some(Error::Unauthorized { reason })) = &end {
+
+    if let SessionEnd::Goodbye(Some(Error::Unauthorized { reason })) = &end {
         refusals::record(context, &login.describe(context), reason);
     }
-    if let Abort::Refused(reason) = end {
-        // After an error, the mirror notices the end of the connection.
+    if let SessionEnd::Goodbye(reason) = end {
+        // If sending `Goodbye` fails, the mirror still notices that the connection has closed.
         let _ = socket.close_with(&ToMirror::Goodbye(reason.map(Failure::from))).await;
     }
 }
 
-async fn receive_hello(context: &ApiContext, socket: &mut Socket<'_>) -> Result<Hello, Abort> {
+async fn receive_hello(context: &ApiContext, socket: &mut MirrorSocket<'_>) -> Result<Hello, SessionEnd> {
     let frame = poll_fn(|task| socket.poll_frame(task));
     match timeout(context.limits().body_timeout, frame).await {
         Ok(Ok((ToMember::Hello(hello), _))) => Ok(hello),
@@ -113,37 +123,46 @@ async fn receive_hello(context: &ApiContext, socket: &mut Socket<'_>) -> Result<
             Err(Error::InvalidRequest { reason: "the first frame of a mirror has to be `Hello`" }.into())
         }
         Ok(Err(InputError::Refused(error))) => Err(error.into()),
-        Ok(Err(InputError::Ended)) | Err(_) => Err(Abort::Broken),
+        Ok(Err(InputError::Ended)) | Err(_) => Err(SessionEnd::Broken),
     }
 }
 
-/// State of a connection after `Welcome`.
-struct Session<'a, 'b> {
-    context: &'a ApiContext,
-    hello: &'a Hello,
-    socket: &'a mut Socket<'b>,
-    login: &'a mut Login,
-    announcer: LineageAnnouncer,
-    /// `None` before the first content, and after a gap.
-    feed: Option<Feed<'a>>,
-    requests: Requests<'a>,
-    reports: MirrorReporter<'a>,
-    began: Instant,
-    deadlines: Deadlines,
-    heartbeat: Pin<Box<Sleep>>,
-    /// Whether the last frame had a leader.
-    has_leader: bool,
-    stop: Stop,
-    /// Set when the member reads no more requests, with the reason for `Goodbye`.
-    leaving: Option<Option<Error>>,
+/// Whether a session still accepts requests from its mirror.
+enum SessionPhase {
+    Serving,
+    /// The session reads no more requests. Once all writes are answered, it sends `Goodbye` with `reason`.
+    Draining {
+        reason: Option<Error>,
+    },
 }
 
-impl<'a, 'b> Session<'a, 'b> {
+/// The state of a mirror's connection after the handshake.
+struct MirrorSession<'a, 'b> {
+    context: &'a ApiContext,
+    hello: &'a Hello,
+    socket: &'a mut MirrorSocket<'b>,
+    login: &'a mut MirrorLogin,
+    announcer: LineageAnnouncer,
+    /// The source of the changes to send. `None` while the mirror needs an image (a full copy), either at the
+    /// start or because changes were missed.
+    feed: Option<Feed<'a>>,
+    requests: MirrorRequests<'a>,
+    reports: MirrorReporter<'a>,
+    began: Instant,
+    deadlines: ConnectionClock,
+    heartbeat: Pin<Box<Sleep>>,
+    /// Whether the last `Changes` frame told the mirror that this member has a leader.
+    has_leader: bool,
+    stop: Stop,
+    phase: SessionPhase,
+}
+
+impl<'a, 'b> MirrorSession<'a, 'b> {
     fn new(
         context: &'a ApiContext,
         hello: &'a Hello,
-        socket: &'a mut Socket<'b>,
-        login: &'a mut Login,
+        socket: &'a mut MirrorSocket<'b>,
+        login: &'a mut MirrorLogin,
         announcer: LineageAnnouncer,
         stop: Stop,
     ) -> Self {
@@ -154,80 +173,97 @@ impl<'a, 'b> Session<'a, 'b> {
             login,
             announcer,
             feed: None,
-            requests: Requests::new(context, hello.connection, hello.name.clone()),
+            requests: MirrorRequests::new(context, hello.connection, hello.name.clone()),
             reports: MirrorReporter::new(context.store(), hello),
             began: Instant::now(),
-            deadlines: Deadlines::default(),
+            deadlines: ConnectionClock::default(),
             heartbeat: Box::pin(sleep(HEARTBEAT_IDLE)),
             has_leader: false,
             stop,
-            leaving: None,
+            phase: SessionPhase::Serving,
         }
     }
 
-    async fn serve(mut self, start: Start) -> Abort {
-        if let Start::Resume(index) = start {
+    async fn serve(mut self, start: InitialSync) -> SessionEnd {
+        if let InitialSync::Resume(index) = start {
             self.feed = Some(Feed::after(index, self.context.store(), &self.hello.prefixes));
         }
-        let Err(abort) = self.run().await;
-        // A `Goodbye` would tell the mirror that these writes have changed nothing.
-        if self.requests.has_writes() { Abort::Broken } else { abort }
+        let Err(end) = self.run().await;
+        // A mirror takes `Goodbye` to mean that its unanswered writes were not applied. If any write is still
+        // unanswered, that may be untrue, so drop the connection instead.
+        if self.requests.has_writes() { SessionEnd::Broken } else { end }
     }
 
-    async fn run(&mut self) -> Result<std::convert::Infallible, Abort> {
-        // The id is random.
+    async fn run(&mut self) -> Result<std::convert::Infallible, SessionEnd> {
+        // The connection id is random, so it serves as jitter that keeps mirrors from reconnecting together.
         let spread_ms = self.hello.connection.0 % LIFETIME_MIN.as_millis();
         let lifetime = LIFETIME_MIN + Duration::from_millis(spread_ms as u64);
         loop {
-            self.send_news().await?;
-            if self.began.elapsed() >= lifetime {
-                self.leaving.get_or_insert(None);
+            self.send_updates().await?;
+            if self.is_serving() && self.began.elapsed() >= lifetime {
+                self.start_draining(None);
             }
-            poll_fn(|task| self.poll_news(task)).await?;
+            poll_fn(|task| self.poll_updates(task)).await?;
         }
     }
 
-    /// Starts the requests that arrive, until there is something to send.
-    fn poll_news(&mut self, task: &mut Context<'_>) -> Poll<Result<(), Abort>> {
+    /// Starts incoming requests. Returns `Ready` when changes, answers or a heartbeat should be sent.
+    fn poll_updates(&mut self, task: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
         let is_interrupted = self.receive_frames(task)?;
         let has_answers = self.requests.poll_finished(task).is_ready();
         if !has_answers {
-            self.leave_if_done()?;
+            self.end_if_drained()?;
         }
+
         if self.is_busy() {
             let due = self.heartbeat.deadline().min(Instant::now() + HEARTBEAT_BUSY);
             self.heartbeat.as_mut().reset(due);
         }
+
         let Some(feed) = &mut self.feed else { return Poll::Ready(Ok(())) };
-        // An event that is no news still has to be followed by another poll.
-        if !feed.has_news() && feed.poll_event(task).is_ready() && !feed.has_news() {
+        // If the feed discards the event that it receives, its watch has registered no waker. Wake the task,
+        // so that the feed is polled again.
+        if !feed.has_updates() && feed.poll_event(task).is_ready() && !feed.has_updates() {
             task.waker().wake_by_ref();
         }
+
         let is_due = self.heartbeat.as_mut().poll(task).is_ready();
-        if is_interrupted || has_answers || feed.has_news() || is_due {
+        if is_interrupted || has_answers || feed.has_updates() || is_due {
             Poll::Ready(Ok(()))
         } else {
             Poll::Pending
         }
     }
 
-    /// Ends a session that reads no more requests, once all its writes are answered.
-    fn leave_if_done(&mut self) -> Result<(), Abort> {
-        self.leaving
-            .take_if(|_| !self.requests.has_writes())
-            .map_or(Ok(()), |reason| Err(Abort::Refused(reason)))
+    fn is_serving(&self) -> bool {
+        matches!(self.phase, SessionPhase::Serving)
     }
 
-    /// Handles the frames that have arrived, within the limits. Returns whether it was interrupted, by a change of the
-    /// rights or by [`RECEIVE_TIME_MAX`].
-    fn receive_frames(&mut self, task: &mut Context<'_>) -> Result<bool, Abort> {
-        if self.leaving.is_none() && self.stop.as_mut().poll(task).is_ready() {
-            self.leaving = Some(None);
+    fn start_draining(&mut self, reason: Option<Error>) {
+        self.phase = SessionPhase::Draining { reason };
+    }
+
+    /// Ends the session by returning `Err`, if it has stopped reading requests and all writes are answered.
+    fn end_if_drained(&mut self) -> Result<(), SessionEnd> {
+        if let SessionPhase::Draining { reason } = &mut self.phase
+            && !self.requests.has_writes()
+        {
+            return Err(SessionEnd::Goodbye(reason.take()));
         }
+        Ok(())
+    }
+
+    /// Handles the frames that the mirror has sent. Returns true if it stopped early because users or roles
+    /// changed or [`RECEIVE_TIME_MAX`] passed. Returns false if no more frames are available or accepted.
+    fn receive_frames(&mut self, task: &mut Context<'_>) -> Result<bool, SessionEnd> {
+        if self.is_serving() && self.stop.as_mut().poll(task).is_ready() {
+            self.start_draining(None);
+        }
+
         let began = Instant::now();
-        // No request starts by old rights.
+        // Stop as soon as users or roles change, so that no request is authorized with stale rights.
         while self.login.poll_changed(task).is_pending() {
-            if self.leaving.is_some() || self.requests.is_full() {
+            if !self.is_serving() || self.requests.is_full() {
                 return Ok(false);
             }
             let Poll::Ready(received) = self.socket.poll_frame(task) else {
@@ -237,11 +273,11 @@ impl<'a, 'b> Session<'a, 'b> {
                 Ok((ToMember::Request(request), bytes)) => self.start_request(request, bytes),
                 Ok((ToMember::Report(report), _)) => self.reports.report(report),
                 Ok((ToMember::Hello(_), _)) => {
-                    self.leaving =
-                        Some(Some(Error::InvalidRequest { reason: "a mirror sends `Hello` only once" }));
+                    let error = Error::InvalidRequest { reason: "a mirror sends `Hello` only once" };
+                    self.start_draining(Some(error));
                 }
-                Err(InputError::Refused(error)) => self.leaving = Some(Some(error)),
-                Err(InputError::Ended) => return Err(Abort::Broken),
+                Err(InputError::Refused(error)) => self.start_draining(Some(error)),
+                Err(InputError::Ended) => return Err(SessionEnd::Broken),
             }
             if began.elapsed() >= RECEIVE_TIME_MAX {
                 break;
@@ -251,23 +287,25 @@ impl<'a, 'b> Session<'a, 'b> {
     }
 
     fn start_request(&mut self, Request { number, deadline, ask }: Request, bytes: usize) {
-        // The engine's clock comes first: a pause between the readings must not extend the deadline.
+        // Read the engine's clock first. If the process is paused between the two readings, the deadline then
+        // moves earlier and never later.
         let deadline_after = self.context.store().deadline_from_now();
         let reading = self.read_clocks();
         let Some(left) = self.deadlines.time_left(deadline, reading) else {
-            self.leaving = Some(None);
+            // The member's log time has jumped far back. A new connection starts with a new clock.
+            self.start_draining(None);
             return;
         };
-        let timing = Timing { left, deadline: deadline_after(left) };
+        let timing = TimeLimit { left, deadline: deadline_after(left) };
         self.requests.start(number, ask, bytes, timing, self.login.rights());
     }
 
-    fn read_clocks(&self) -> Reading {
-        Reading { running: self.began.elapsed(), log_time: self.context.store().now() }
+    fn read_clocks(&self) -> ClockReading {
+        ClockReading { running: self.began.elapsed(), log_time: self.context.store().now() }
     }
 
     /// Brings the mirror to the current index of the store, and then answers the requests that have finished.
-    async fn send_news(&mut self) -> Result<(), Abort> {
+    async fn send_updates(&mut self) -> Result<(), SessionEnd> {
         let index = self.context.store().index();
         let (changes, position) = match self.take_changes(index).await? {
             Some(taken) => taken,
@@ -277,52 +315,62 @@ impl<'a, 'b> Session<'a, 'b> {
         if self.announcer.is_pending() {
             self.announcer.announce(self.context.store(), self.socket).await?;
         }
+
+        // Changes go before answers, so that the mirror has applied a write by the time it sees the result.
         self.send_changes(changes, position).await?;
         for finished in self.requests.take_finished() {
             self.send_answer(finished).await?;
         }
+
         self.socket.flush().await?;
         let interval = if self.is_busy() { HEARTBEAT_BUSY } else { HEARTBEAT_IDLE };
         self.heartbeat.as_mut().reset(Instant::now() + interval);
         Ok(())
     }
 
-    /// Whether the mirror needs frequent heartbeats: it waits for an answer, also to a request that is still on its
-    /// way, or should soon move to a member with a leader.
+    /// Returns true if the mirror needs frequent heartbeats. It does while it waits for an answer (even if
+    /// its request has only partly arrived), and while this member has no leader, because the mirror should
+    /// then move to another member soon.
     fn is_busy(&self) -> bool {
         !self.requests.is_empty() || self.socket.has_input() || !self.has_leader
     }
 
-    /// Waits until the feed has all changes up to `index`. Returns `None` if the mirror needs an image.
-    async fn take_changes(&mut self, index: Index) -> Result<Option<(Vec<Arc<Change>>, Position)>, Abort> {
+    /// Waits for all changes up to `index`, and returns them with the position to which they bring the
+    /// mirror. Returns `None` if the mirror needs an image (a full copy) instead.
+    async fn take_changes(
+        &mut self,
+        index: Index,
+    ) -> Result<Option<(Vec<Arc<Change>>, Position)>, SessionEnd> {
         while let Some(feed) = &mut self.feed {
             match feed.take(index) {
-                Taken::Changes(changes, position) => return Ok(Some((changes, position))),
-                Taken::Behind => _ = timeout(WATCH_PAUSE, poll_fn(|task| feed.poll_event(task))).await,
-                Taken::Gap => self.feed = None,
-                Taken::Closed => return Err(Abort::Refused(None)),
+                FeedOutcome::Changes(changes, position) => return Ok(Some((changes, position))),
+                FeedOutcome::Behind => _ = timeout(WATCH_PAUSE, poll_fn(|task| feed.poll_event(task))).await,
+                FeedOutcome::Gap => self.feed = None,
+                FeedOutcome::Closed => return Err(SessionEnd::Goodbye(None)),
             }
         }
         Ok(None)
     }
 
-    /// Checks the prefixes again, if users or roles have changed up to `index`.
-    async fn check_rights(&mut self, index: Index) -> Result<(), Abort> {
+    /// If users or roles may have changed at or before `index`, reloads the rights and checks that the mirror
+    /// may still read its prefixes.
+    async fn check_rights(&mut self, index: Index) -> Result<(), SessionEnd> {
         if !self.login.is_stale(index) {
             return Ok(());
         }
         Box::pin(self.login.renew(self.context)).await?;
         if self.login.has_ended() {
-            return Err(Abort::Refused(None));
+            return Err(SessionEnd::Goodbye(None));
         }
         Ok(rights::check_prefixes(self.login.rights(), &self.hello.prefixes)?)
     }
 
-    /// Waits for the permit of an image. Meanwhile, sends heartbeats and starts requests.
+    /// Waits for a permit to send an image (a full copy). Meanwhile, sends heartbeats and starts requests.
     ///
-    /// A mirror with a request continues without a permit: the answer has to follow the image, and a renewal that waits
-    /// for the images of all other mirrors, or behind reads that do, would lose its lock.
-    async fn wait_for_turn(&mut self) -> Result<Option<SemaphorePermit<'a>>, Abort> {
+    /// If the mirror has a pending request, returns `None`, and the image is sent without a permit. Answers
+    /// can only be sent after the image, so a lock could expire if its renewal had to wait for the images of
+    /// all other mirrors. Reads count too, because a renewal may be queued behind them.
+    async fn wait_for_image_permit(&mut self) -> Result<Option<SemaphorePermit<'a>>, SessionEnd> {
         let mut turn = pin!(self.context.mirrors().image_permits.acquire());
         loop {
             if let Ok(permit) = timeout(HEARTBEAT_BUSY, &mut turn).await {
@@ -330,7 +378,7 @@ impl<'a, 'b> Session<'a, 'b> {
             }
             self.check_rights(Index::default()).await?;
             poll_fn(|task| Poll::Ready(self.receive_frames(task))).await?;
-            self.leave_if_done()?;
+            self.end_if_drained()?;
             if !self.requests.is_empty() {
                 return Ok(None);
             }
@@ -340,10 +388,14 @@ impl<'a, 'b> Session<'a, 'b> {
         }
     }
 
-    /// Sends an image when it is this mirror's turn, and starts a feed after it. Returns its position.
-    async fn send_image(&mut self) -> Result<Position, Abort> {
-        let (store, prefixes) = (self.context.store(), &self.hello.prefixes);
-        let permit = self.wait_for_turn().await?;
+    /// Waits for this mirror's turn, sends it an image (a full copy of its prefixes), and starts a feed of
+    /// the changes that follow. Returns the position at which the image was taken.
+    async fn send_image(&mut self) -> Result<Position, SessionEnd> {
+        let store = self.context.store();
+        let prefixes = &self.hello.prefixes;
+        let permit = self.wait_for_image_permit().await?;
+
+        // Take a view and start a feed right after it. Retry if that feed has already missed a change.
         let (view, position) = loop {
             let view = store.view();
             self.feed = Some(Feed::after(view.index(), store, prefixes));
@@ -351,21 +403,28 @@ impl<'a, 'b> Session<'a, 'b> {
                 break (view, position);
             }
         };
+
         self.check_rights(position.index).await?;
-        // The member itself may have replaced its data by a snapshot.
+        // The lineage (the origin of the data) may have changed, if this member has installed a snapshot.
         self.announcer.announce(store, self.socket).await?;
-        let (past, reading) = (store.past(Index::default(), usize::MAX), self.read_clocks());
+
+        let past = store.past(Index::default(), usize::MAX);
+        let reading = self.read_clocks();
         self.deadlines.observe(reading);
         let image = Image::new(prefixes, view.root(), past.changes, past.first, position, reading.log_time);
         drop(view);
+
         let mut sending = pin!(async {
             for part in image.parts() {
                 self.socket.send(&ToMirror::Image(part)).await?;
-                // A fast mirror would keep the thread from all other connections.
+                // Yield, because a mirror that reads quickly would otherwise starve this thread's other
+                // connections.
                 tokio::task::yield_now().await;
             }
             Ok(position)
         });
+
+        // If the mirror reads slowly, pass the permit on to the next mirror and finish without it.
         if let Ok(sent) = timeout(IMAGE_TURN_MAX, &mut sending).await {
             return sent;
         }
@@ -373,9 +432,10 @@ impl<'a, 'b> Session<'a, 'b> {
         sending.await
     }
 
-    /// Sends changes in frames of a limited size. The last frame has the position.
+    /// Sends `changes`, split into frames of limited size. Only the last frame carries `position`.
     async fn send_changes(&mut self, changes: Vec<Arc<Change>>, position: Position) -> io::Result<()> {
-        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
         for change in changes {
             let bytes = change.bytes();
             batch_bytes += bytes;
@@ -388,27 +448,31 @@ impl<'a, 'b> Session<'a, 'b> {
                 batch.push(change);
                 continue;
             }
+
+            // A large change travels in its own frame, whose bytes are shared with other connections.
             let frame = self.frame(vec![Arc::clone(&change)], None);
             self.socket.send_encoded(&self.context.mirrors().frames.encode(&change, &frame)?).await?;
             batch_bytes = 0;
         }
+
         let frame = self.frame(batch, Some(position));
         self.socket.send(&frame).await
     }
 
-    /// Creates a frame with the current state of the member.
+    /// Builds a `Changes` frame, which also reports the member's log time and whether it has a leader.
     fn frame(&mut self, changes: Vec<Arc<Change>>, position: Option<Position>) -> ToMirror {
-        let (reading, (has_leader, version)) =
-            (self.read_clocks(), self.context.store().leader_and_version());
+        let reading = self.read_clocks();
+        let (has_leader, version) = self.context.store().leader_and_version();
         self.deadlines.observe(reading);
         self.has_leader = has_leader;
         ToMirror::Changes(Changes { changes, position, time: reading.log_time, has_leader, version })
     }
 
-    async fn send_answer(&mut self, mut finished: Finished) -> io::Result<()> {
+    async fn send_answer(&mut self, mut finished: FinishedRequest) -> io::Result<()> {
         let memory = self.context.memory().reserve_response(finished.limit_size());
         let result = match finished.result {
-            // The answer to a write is never refused: the mirror could not tell that it was applied.
+            // When memory is short, only the read of a node is refused. The result of a write must be sent,
+            // because the mirror could not otherwise tell that the write was applied.
             Ok(Reply::Node(_)) if memory.is_err() => Err(Error::Busy),
             result => result,
         };

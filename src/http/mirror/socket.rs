@@ -1,4 +1,5 @@
-//! [`Socket`]: frames over an upgraded connection. An idle one has no buffers.
+//! Sends and receives the frames of the mirror protocol over an upgraded HTTP connection. Buffers are freed
+//! after use, so an idle connection holds none.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,43 +19,42 @@ use crate::http::context::ApiContext;
 use crate::http::transport::memory::{Reservation, SMALL_BYTES_MAX};
 use crate::http::transport::upgrade::UpgradedStream;
 
-/// Maximum time for which a connection discards input after its last frame. Unread input would reset the connection,
-/// and the mirror could lose that frame.
+/// After sending its last frame, the member reads and discards input for up to this long. Closing a socket
+/// with unread input resets the connection, and the mirror could then lose that frame.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connection to a mirror.
-pub(super) struct Socket<'a> {
+pub(super) struct MirrorSocket<'a> {
     context: &'a ApiContext,
     stream: UpgradedStream,
     /// Maximum length of the next frame from the mirror.
     pub(super) frame_bytes_max: usize,
-    /// Input, of which the first `decoded` bytes are done.
+    /// Bytes received from the mirror. The first `decoded` of them have already been returned as frames.
     input: Vec<u8>,
     decoded: usize,
-    /// Memory of a large frame that is being received, and the time at which it became large.
+    /// While a large frame is arriving: the memory reserved for it, and when it outgrew `SMALL_BYTES_MAX`.
     large_input: Option<(Reservation, Instant)>,
     output: Vec<u8>,
 }
 
 /// Reason why no further frame can be received.
 pub(super) enum InputError {
-    /// The mirror has left.
+    /// The mirror has closed the connection, or reading from it failed.
     Ended,
-    /// The member refuses the next frame.
+    /// The next frame is malformed, too large or too slow, or there is no memory for it.
     Refused(Error),
 }
 
-impl<'a> Socket<'a> {
+impl<'a> MirrorSocket<'a> {
     pub(super) fn new(context: &'a ApiContext, stream: UpgradedStream) -> Self {
-        let (input, output) = Default::default();
         Self {
             context,
             stream,
             frame_bytes_max: HELLO_BYTES_MAX,
-            input,
+            input: Vec::new(),
             decoded: 0,
             large_input: None,
-            output,
+            output: Vec::new(),
         }
     }
 
@@ -70,6 +70,8 @@ impl<'a> Socket<'a> {
                 self.large_input = None;
                 return Poll::Ready(Ok((frame, bytes)));
             }
+
+            // No complete frame is buffered. Free the bytes that are already decoded, and read more.
             if self.decoded > 0 {
                 self.input = self.input.split_off(std::mem::take(&mut self.decoded));
             }
@@ -85,7 +87,8 @@ impl<'a> Socket<'a> {
         self.input.len() > self.decoded
     }
 
-    /// Applies the limits of a request's body to a large frame: those of memory and of time.
+    /// Reserves memory for a large frame that is still arriving, under the same limits as an HTTP request
+    /// body. Fails if there is no memory or the frame takes too long.
     fn reserve_input(&mut self) -> Result<(), Error> {
         if self.input.len() <= SMALL_BYTES_MAX {
             return Ok(());
@@ -98,7 +101,7 @@ impl<'a> Socket<'a> {
         self.context.memory().grow_body(memory, self.input.len()).map_err(|_| Error::Busy)
     }
 
-    /// Reads more input. Returns false at its end.
+    /// Appends bytes from the connection to `input`. Returns false if the connection has closed or failed.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         let mut bytes = [std::mem::MaybeUninit::uninit(); SMALL_BYTES_MAX];
         let mut buffer = ReadBuf::uninit(&mut bytes);
@@ -107,20 +110,20 @@ impl<'a> Socket<'a> {
         Poll::Ready(result.is_ok() && !buffer.filled().is_empty())
     }
 
-    /// Adds a frame to the output, and writes the output unless it is small.
+    /// Appends `frame` to the output buffer, and flushes the buffer if it has reached `SMALL_BYTES_MAX`.
     pub(super) async fn send(&mut self, frame: &ToMirror) -> io::Result<()> {
         protocol::encode(frame, &mut self.output).map_err(io::Error::other)?;
         if self.output.len() >= SMALL_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
-    /// Writes the output, and then a frame that is encoded already.
+    /// Writes the buffered output to the connection, followed by the already encoded `frame`.
     pub(super) async fn send_encoded(&mut self, frame: &[u8]) -> io::Result<()> {
         self.stream.write_all(&std::mem::take(&mut self.output)).await?;
         self.stream.write_all(frame).await?;
         self.stream.flush().await
     }
 
-    /// Writes the output.
+    /// Writes the buffered output to the connection.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
         self.send_encoded(&[]).await
     }
@@ -140,25 +143,32 @@ impl<'a> Socket<'a> {
     }
 }
 
-/// Frames with one large change each, while connections send them. Without it, each slow mirror would keep a copy.
+/// Lets connections share the encoded frame of a large change while they are sending it. Otherwise the member
+/// would hold a separate copy for each slow mirror.
 #[derive(Default)]
 pub(super) struct SharedFrames(Mutex<Vec<SharedFrame>>);
 
-type SharedFrame = (Weak<Change>, Weak<Vec<u8>>);
+struct SharedFrame {
+    change: Weak<Change>,
+    bytes: Weak<Vec<u8>>,
+}
 
 impl SharedFrames {
-    /// Returns the encoded frame of `change`. Encodes `frame` for it, unless another connection sends one already.
+    /// Encodes `frame`, which contains only `change`. If another connection is still sending the same change,
+    /// returns the bytes of that connection's frame instead.
     pub(super) fn encode(&self, change: &Arc<Change>, frame: &ToMirror) -> io::Result<Arc<Vec<u8>>> {
         let mut frames = self.0.lock();
-        frames.retain(|(_, bytes)| bytes.strong_count() > 0);
-        let known = frames.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(change));
-        if let Some(bytes) = known.and_then(|(_, bytes)| bytes.upgrade()) {
+        frames.retain(|shared| shared.bytes.strong_count() > 0);
+        if let Some(shared) = frames.iter().find(|shared| shared.change.as_ptr() == Arc::as_ptr(change))
+            && let Some(bytes) = shared.bytes.upgrade()
+        {
             return Ok(bytes);
         }
+
         let mut bytes = Vec::new();
         protocol::encode(frame, &mut bytes).map_err(io::Error::other)?;
         let bytes = Arc::new(bytes);
-        frames.push((Arc::downgrade(change), Arc::downgrade(&bytes)));
+        frames.push(SharedFrame { change: Arc::downgrade(change), bytes: Arc::downgrade(&bytes) });
         Ok(bytes)
     }
 }

@@ -5,11 +5,11 @@ use crate::engine::Clock;
 
 const PATHS: [&str; 7] = ["/a", "/a/b", "/a/b/_c", "/a/d", "/ab", "/e/f", "/_spinney/x"];
 
-/// Whether to write or to remove, and the number of a path.
-type Step = (bool, usize);
+/// One operation of a transaction: true to write or false to remove, and an index into `PATHS`.
+type WriteOrRemove = (bool, usize);
 
-/// Returns the changes of a transaction; none if it fails.
-fn commit(store: &Store, steps: &[Step]) -> Vec<Arc<Change>> {
+/// Commits `steps` as one transaction. Returns its changes, or an empty list if it fails.
+fn commit(store: &Store, steps: &[WriteOrRemove]) -> Vec<Arc<Change>> {
     let transaction = steps.iter().fold(store.txn(), |transaction, &(is_write, path)| match is_write {
         true => transaction.set(PATHS[path], 1),
         false => transaction.remove(PATHS[path], |delete| delete.recursive()),
@@ -17,12 +17,12 @@ fn commit(store: &Store, steps: &[Step]) -> Vec<Arc<Change>> {
     transaction.commit().unwrap_or_default()
 }
 
-/// Waits for the catch-up thread.
-fn take(feed: &mut Feed<'_>, index: Index) -> Taken {
+/// Calls `feed.take(index)`, and retries for up to a minute while the watches are still catching up.
+fn take(feed: &mut Feed<'_>, index: Index) -> FeedOutcome {
     let deadline = Clock::deadline(std::time::Duration::from_secs(60));
     loop {
         match feed.take(index) {
-            Taken::Behind if !Clock::until(deadline).is_zero() => std::thread::yield_now(),
+            FeedOutcome::Behind if !Clock::until(deadline).is_zero() => std::thread::yield_now(),
             taken => return taken,
         }
     }
@@ -41,17 +41,18 @@ proptest! {
         paths in prop::sample::subsequence(vec!["/", "/a/b", "/a/d", "/ab", "/e"], 0..4),
         transactions in prop::collection::vec(prop::collection::vec((prop::bool::weighted(0.8), 0..PATHS.len()), 1..4), 0..20),
     ) {
-        let (store, prefixes) = (Store::in_memory(), prefixes(&paths));
+        let store = Store::in_memory();
+        let prefixes = prefixes(&paths);
         let start = store.index();
         let live = Feed::after(start, &store, &prefixes);
         let commits: Vec<_> = transactions.iter().map(|steps| (commit(&store, steps), store.index())).collect();
         for mut feed in [live, Feed::after(start, &store, &prefixes)] {
             for (changes, index) in &commits {
-                let Taken::Changes(taken, position) = take(&mut feed, *index) else { panic!("the history is long") };
+                let FeedOutcome::Changes(taken, position) = take(&mut feed, *index) else { panic!("the history is long") };
                 prop_assert_eq!(position.newest.map(|stamp| stamp.index), Some(*index));
                 let is_mirrored = |change: &&Arc<Change>| prefixes.contains(change.key());
                 prop_assert!(taken.iter().filter(is_mirrored).eq(changes.iter().filter(is_mirrored)));
-                // The others have removed a directory above a prefix.
+                // A change outside the prefixes is only allowed if it removes a directory above one of them.
                 prop_assert!(taken.iter().all(|change| changes.contains(change) && prefixes.matches(change)));
                 prop_assert!(taken.is_sorted_by(|one, next| one.index() < next.index()));
             }
@@ -61,22 +62,24 @@ proptest! {
 
 #[test]
 fn a_removal_above_two_prefixes_is_taken_once() {
-    let (store, prefixes) = (Store::in_memory(), prefixes(&["/a/b", "/a/d"]));
+    let store = Store::in_memory();
+    let prefixes = prefixes(&["/a/b", "/a/d"]);
     commit(&store, &[(true, 1), (true, 3)]);
     let mut feed = Feed::after(store.index(), &store, &prefixes);
     let removal = commit(&store, &[(false, 0)]);
-    assert!(matches!(take(&mut feed, store.index()), Taken::Changes(taken, _) if taken == removal));
+    assert!(matches!(take(&mut feed, store.index()), FeedOutcome::Changes(taken, _) if taken == removal));
 }
 
 #[test]
 fn a_transaction_beyond_the_channel_is_whole_or_a_gap() {
     for (history, is_whole) in [(1_000, true), (10, false)] {
-        let (store, prefixes) = (Store::builder().history(history).open().unwrap(), prefixes(&["/a"]));
+        let store = Store::builder().history(history).open().unwrap();
+        let prefixes = prefixes(&["/a"]);
         let mut feed = Feed::after(store.index(), &store, &prefixes);
         let changes = commit(&store, &[(true, 1); 3 * CHANNEL_EVENTS]);
         match take(&mut feed, store.index()) {
-            Taken::Changes(taken, _) => assert!(is_whole && taken == changes),
-            other => assert!(!is_whole && matches!(other, Taken::Gap), "{other:?}"),
+            FeedOutcome::Changes(taken, _) => assert!(is_whole && taken == changes),
+            other => assert!(!is_whole && matches!(other, FeedOutcome::Gap), "{other:?}"),
         }
     }
 }
@@ -87,6 +90,6 @@ fn a_change_that_exceeds_a_frame_is_a_gap() {
     let prefixes = prefixes(&["/a"]);
     let mut feed = Feed::after(store.index(), &store, &prefixes);
     let mut set = || take(&mut feed, store.set("/a", vec![0; 31 << 20]).unwrap().index());
-    assert!(matches!(set(), Taken::Changes(..)));
-    assert!(matches!(set(), Taken::Gap), "the change has the previous value, too");
+    assert!(matches!(set(), FeedOutcome::Changes(..)));
+    assert!(matches!(set(), FeedOutcome::Gap), "the change has the previous value, too");
 }

@@ -7,7 +7,8 @@ use crate::state::tree::{
     AdvanceIndex, Condition, CreateInOrder, Delete, Operation, Put, PutMode, Transaction, Tree, Value,
 };
 
-/// The last two look like `/app/x` and `/app` when their private characters are decoded.
+/// Keys for random commands. The last two contain private-use characters, and would be mistaken for `/app/x`
+/// and `/app` if those were decoded as escapes.
 const KEYS: [&str; 10] = [
     "/",
     "/app",
@@ -74,10 +75,12 @@ fn any_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Applies `command` to a tree with `/app/x`, `/other/y` and the file `secret`. Returns what a mirror would get, the
-/// changed keys, and the index.
+/// Applies `command` to a tree that contains `/app/x`, `/other/y` and `secret` (a path and a value). Returns
+/// the answer that a mirror would receive, the changed keys, and the tree's new index.
 fn run(command: &Command, secret: (&str, &str)) -> (Result<String, Failure>, Vec<Key>, Index) {
-    let (mut tree, time, mut effects) = (Tree::new(), Timestamp::new(1), Vec::new());
+    let mut tree = Tree::new();
+    let time = Timestamp::new(1);
+    let mut effects = Vec::new();
     for (path, value) in [("/app/x", "one"), ("/other/y", "one"), secret] {
         tree.apply(time, Command::Put(put(key(path), PutMode::Set, value)), &mut Vec::new()).unwrap();
     }
