@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, Method};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::passwords::Stored;
+use super::passwords::StoredPassword;
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{Registry, Versioned};
 use crate::base::model::edit::Author;
@@ -16,7 +16,8 @@ use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 use crate::http::transport::connection::Client;
 use crate::http::v2::error::ApiError;
 
-/// Maximum length of a user's name in an edit. A longer one might not fit into a log record beside the write.
+/// A user name is cut to this many characters when it is recorded as the author of an edit. A longer name
+/// might not fit into a log record together with the write.
 const AUTHOR_CHARACTERS_MAX: usize = 256;
 
 /// Credentials of a request, from its `Authorization` header.
@@ -30,7 +31,7 @@ enum RequestCredentials {
     Malformed,
 }
 
-/// Sender of a request, while authentication is enabled.
+/// Who sent a request. Only meaningful while authentication is enabled.
 pub(super) enum Principal {
     Guest,
     User(User),
@@ -39,6 +40,7 @@ pub(super) enum Principal {
 }
 
 impl Principal {
+    /// Identifies the sender by the password in the request or, if there is none, by the client certificate.
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Self {
         match credentials(&parts.headers) {
             RequestCredentials::Malformed => Self::Refused,
@@ -51,13 +53,13 @@ impl Principal {
         }
     }
 
-    /// Returns the user as the author of edits.
+    /// Returns the author to record for this sender's edits, or `None` if the sender is not a user.
     fn author(&self) -> Option<Author> {
         let Self::User(user) = self else { return None };
         Some(Author::User(user.user.chars().take(AUTHOR_CHARACTERS_MAX).collect()))
     }
 
-    /// Reads the roles that exist, one at a time.
+    /// Lazily loads this sender's roles from the registry, skipping any that do not exist.
     fn roles(&self, registry: &Registry<'_>) -> impl Iterator<Item = Role> {
         let (guest, granted) = match self {
             Self::Guest => (Some(GUEST), &[][..]),
@@ -68,13 +70,15 @@ impl Principal {
         names.filter_map(|name| registry.role(name.as_bytes())).map(|role| role.record)
     }
 
-    /// Whether a recursive request needs a pattern with `*`. As in etcd, `recursive` is ignored for guests.
+    /// Returns true if this sender's recursive requests require a role pattern that ends in `*`. As in etcd,
+    /// guests are exempt: their requests are checked as if they were not recursive.
     fn checks_recursion(&self) -> bool {
         !matches!(self, Self::Guest)
     }
 }
 
-/// Checks that a request may access the key at `path`, the decoded path after `/v2/keys`. Returns the user of a write.
+/// Checks that a request may access the key at `path`, the decoded path after `/v2/keys`. Returns the author
+/// to record if the request is a write by an authenticated user, and `None` otherwise.
 pub(in crate::http) async fn authorize(
     context: &ApiContext,
     parts: &Parts,
@@ -85,11 +89,15 @@ pub(in crate::http) async fn authorize(
     if !registry.is_enabled() {
         return Ok(None);
     }
+
     let write = parts.method != Method::GET && parts.method != Method::HEAD;
     let principal = Principal::of(context, parts).await;
     let recursive = recursive && principal.checks_recursion();
     let is_allowed = principal.roles(&registry).any(|role| role.allows(path, write, recursive));
-    is_allowed.then(|| write.then(|| principal.author()).flatten()).ok_or_else(ApiError::unauthorized)
+    if !is_allowed {
+        return Err(ApiError::unauthorized());
+    }
+    Ok(if write { principal.author() } else { None })
 }
 
 /// Whether a request comes from a user with the role `root`. Always true while auth is disabled.
@@ -98,7 +106,8 @@ pub(in crate::http) async fn is_root(context: &ApiContext, parts: &Parts) -> boo
         || matches!(Principal::of(context, parts).await, Principal::User(user) if user.is_root())
 }
 
-/// Write permissions of a request that names many keys. The roles are read once.
+/// The write permissions of a request's sender. The roles are loaded once, so that many keys can be checked
+/// cheaply.
 pub(in crate::http) struct WriteRights {
     roles: Vec<Role>,
     checks_recursion: bool,
@@ -112,14 +121,14 @@ impl WriteRights {
         if !registry.is_enabled() {
             return Some(Self { roles: vec![Role::for_all_keys(ROOT)], checks_recursion: false, user: None });
         }
+
         let principal = Principal::of(context, parts).await;
         let may_write = |role: &Role| !names(&role.permissions.kv.write).is_empty();
         let roles: Vec<_> = principal.roles(&registry).filter(may_write).collect();
-        (!roles.is_empty()).then(|| Self {
-            roles,
-            checks_recursion: principal.checks_recursion(),
-            user: principal.author(),
-        })
+        if roles.is_empty() {
+            return None;
+        }
+        Some(Self { roles, checks_recursion: principal.checks_recursion(), user: principal.author() })
     }
 
     /// Whether the request may write the key at `path`, which begins with a slash.
@@ -128,15 +137,19 @@ impl WriteRights {
     }
 }
 
-/// Permissions of a connection that reads and writes many keys. Guests need a pattern with `*` for recursion, too.
-pub(in crate::http) struct KeyRights(Vec<Role>, Option<Author>);
+/// A client's read and write permissions, loaded once so that many keys can be checked. Unlike in `/v2/keys`,
+/// recursive access requires a pattern that ends in `*` even for guests.
+pub(in crate::http) struct KeyRights {
+    roles: Vec<Role>,
+    user: Option<Author>,
+}
 
 impl KeyRights {
     /// Returns the permissions of a request, or `None` if its credentials are wrong.
     pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
         let registry = Registry(context.store());
         if !registry.is_enabled() {
-            return Some(Self(vec![Role::for_all_keys(ROOT)], None));
+            return Some(Self { roles: vec![Role::for_all_keys(ROOT)], user: None });
         }
         match Principal::of(context, parts).await {
             Principal::Refused => None,
@@ -145,42 +158,43 @@ impl KeyRights {
     }
 
     pub(super) fn granted(principal: &Principal, registry: &Registry<'_>) -> Self {
-        Self(principal.roles(registry).collect(), principal.author())
+        Self { roles: principal.roles(registry).collect(), user: principal.author() }
     }
 
     #[cfg(test)]
     pub(in crate::http) fn with_patterns(read: &[&str], write: &[&str]) -> Self {
         let role = serde_json::json!({"permissions": {"kv": {"read": read, "write": write}}});
-        Self(vec![serde_json::from_value(role).unwrap()], None)
+        Self { roles: vec![serde_json::from_value(role).unwrap()], user: None }
     }
 
-    /// Whether the key at `path`, which begins with a slash, may be read or written.
+    /// Whether the key at `path` may be written (if `write` is set) or read. `path` begins with a slash.
     pub(in crate::http) fn allow(&self, path: &[u8], write: bool, recursive: bool) -> bool {
-        self.0.iter().any(|role| role.allows(path, write, recursive))
+        self.roles.iter().any(|role| role.allows(path, write, recursive))
     }
 
-    /// Iterates over the patterns of the keys that may be read or written.
+    /// Iterates over the key patterns that grant write access (if `write` is set) or read access.
     #[cfg(any(feature = "ui", feature = "v3"))]
     pub(in crate::http) fn patterns(&self, write: bool) -> impl Iterator<Item = &str> {
-        let all = self.0.iter().map(|role| &role.permissions.kv);
+        let all = self.roles.iter().map(|role| &role.permissions.kv);
         all.flat_map(move |kv| names(if write { &kv.write } else { &kv.read })).map(String::as_str)
     }
 
     /// The authenticated user, if there is one.
     pub(in crate::http) fn user(&self) -> Option<&Author> {
-        self.1.as_ref()
+        self.user.as_ref()
     }
 
-    /// Whether any key may be written.
+    /// Whether the client may write at least one key.
     pub(in crate::http) fn may_write(&self) -> bool {
-        self.0.iter().any(|role| !names(&role.permissions.kv.write).is_empty())
+        self.roles.iter().any(|role| !names(&role.permissions.kv.write).is_empty())
     }
 }
 
 /// Describes the user of a request and its permissions. Returns `None` if the credentials are wrong.
 #[cfg(feature = "ui")]
 pub(in crate::http) async fn whoami(context: &ApiContext, parts: &Parts) -> Option<serde_json::Value> {
-    let (rights, is_enabled) = (KeyRights::of(context, parts).await?, Registry(context.store()).is_enabled());
+    let rights = KeyRights::of(context, parts).await?;
+    let is_enabled = Registry(context.store()).is_enabled();
     let principal = if is_enabled { Principal::of(context, parts).await } else { Principal::Guest };
     let user = if let Principal::User(user) = &principal { Some(user) } else { None };
     Some(serde_json::json!({
@@ -198,7 +212,7 @@ pub(in crate::http) fn describe_sender(context: &ApiContext, parts: &Parts) -> S
     let named = |user: User| format!("user {:?}", excerpt(&user.user));
     let user = match credentials(&parts.headers) {
         RequestCredentials::Absent => certificate_user(&registry, parts).map_or("a guest".to_owned(), named),
-        // A name that does not exist is left out, because it may be a password in the wrong field.
+        // Do not log an unknown user name, because it may be a password typed into the wrong field.
         RequestCredentials::User { name, .. } => {
             registry.user(&name).map_or("an unknown user".to_owned(), |user| named(user.record))
         }
@@ -210,11 +224,11 @@ pub(in crate::http) fn describe_sender(context: &ApiContext, parts: &Parts) -> S
     }
 }
 
-/// Returns the user that the client's certificate names. etcd also accepts the names of the CAs that have
-/// signed the certificate. Then all clients of a CA could have the rights of one user.
+/// Returns the user named in the client's certificate. Unlike etcd, this ignores the names of the CAs that
+/// signed the certificate, because all clients of a CA could otherwise gain the rights of one user.
 ///
-/// A proxy names the user of its client in [`X_SPINNEY_USER`]. This must be the user of the proxy's own certificate.
-/// With the certificate of `root`, a proxy may name any user.
+/// A proxy passes on its client's user name in the header [`X_SPINNEY_USER`]. That name is accepted only if
+/// it matches the proxy's own certificate, or if the proxy's user has the role `root`.
 fn certificate_user(registry: &Registry<'_>, parts: &Parts) -> Option<User> {
     let CertificateUser(name) = parts.extensions.get()?;
     let user = registry.user(name.as_bytes())?.record;
@@ -234,7 +248,7 @@ pub(super) async fn authenticate(
     password: &[u8],
 ) -> Option<User> {
     let Versioned { record, modified } = Registry(context.store()).user(name)?;
-    let stored = Stored { user: &record.user, modified, hash: &record.password };
+    let stored = StoredPassword { user: &record.user, modified, hash: &record.password };
     let is_correct = context.passwords().verify(parts.extensions.get(), stored, password).await;
     is_correct.then_some(record)
 }
@@ -254,6 +268,7 @@ fn parse_basic(value: &[u8]) -> Option<RequestCredentials> {
     }
     let decoded = STANDARD.decode(encoded).ok()?;
     let colon = decoded.iter().position(|&byte| byte == b':')?;
-    let (name, password) = (decoded[..colon].to_vec(), decoded[colon + 1..].to_vec());
+    let name = decoded[..colon].to_vec();
+    let password = decoded[colon + 1..].to_vec();
     Some(RequestCredentials::User { name, password })
 }

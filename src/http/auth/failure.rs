@@ -7,14 +7,14 @@ use crate::http::transport::response::{self, ApiResponse};
 use crate::http::v2::error::ApiError;
 
 /// Error of a request about users or roles.
-pub(super) enum Failure {
+pub(super) enum AuthError {
     /// The request was refused.
     Refused { status: StatusCode, message: Vec<u8> },
     /// The store returned an error.
     Store(ApiError),
 }
 
-impl Failure {
+impl AuthError {
     pub(super) fn new(status: StatusCode, message: impl Into<Vec<u8>>) -> Self {
         Self::Refused { status, message: message.into() }
     }
@@ -32,7 +32,7 @@ impl Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for AuthError {
     fn from(error: Error) -> Self {
         Self::Store(error.into())
     }

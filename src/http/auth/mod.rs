@@ -1,4 +1,11 @@
-//! `/v2/auth`: users and roles, as in etcd's v2 API. Authorization is disabled by default.
+//! Authentication and authorization for all HTTP APIs, and etcd's `/v2/auth` routes that manage them.
+//!
+//! A *user* has a password and a list of roles. A *role* lists the *patterns* of the keys that it may read
+//! and write, such as `/app/port` or `/app/*`. A request without credentials comes from a *guest*, and is
+//! given the role `guest`. The role `root` allows everything. Nothing is checked until authorization is
+//! enabled.
+//!
+//! Start reading in `access.rs`, which decides whether a request is allowed.
 //!
 //! ```text
 //!   request ─► access: enabled? ─► user and password ─► roles: patterns of keys
@@ -30,7 +37,7 @@ use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 #[cfg(feature = "ui")]
 pub(super) use access::whoami;
 pub(in crate::http) use access::{KeyRights, WriteRights, authorize, describe_sender, is_root};
-use failure::Failure;
+use failure::AuthError;
 
 /// Resource below `/v2/auth`.
 enum AuthResource<'a> {
@@ -42,23 +49,27 @@ enum AuthResource<'a> {
 }
 
 impl<'a> AuthResource<'a> {
-    /// Parses the path after `/v2/auth`. Returns `None` for a path without a resource.
+    /// Parses the path after `/v2/auth`. Returns `None` for an unknown path, and an error response if the
+    /// name of a user or role contains a slash.
     fn parse(path: &'a [u8]) -> Option<Result<Self, ApiResponse>> {
         if path == b"/enable" {
             return Some(Ok(Self::Enable));
         }
-        let (one, all): (fn(&'a [u8]) -> Self, Self) =
-            if path.starts_with(b"/users") { (Self::User, Self::Users) } else { (Self::Role, Self::Roles) };
+
         let rest = path.strip_prefix(b"/users").or_else(|| path.strip_prefix(b"/roles"))?;
-        let Some(name) = rest.strip_prefix(b"/") else {
-            return rest.is_empty().then_some(Ok(all));
-        };
+        let name = if rest.is_empty() { rest } else { rest.strip_prefix(b"/")? };
         let name = name.strip_suffix(b"/").unwrap_or(name);
-        Some(match name {
-            b"" => Ok(all),
-            name if name.contains(&b'/') => Err(response::message(StatusCode::BAD_REQUEST, "Invalid path")),
-            name => Ok(one(name)),
-        })
+        if name.contains(&b'/') {
+            return Some(Err(response::message(StatusCode::BAD_REQUEST, "Invalid path")));
+        }
+
+        let is_users = path.starts_with(b"/users");
+        Some(Ok(match name {
+            b"" if is_users => Self::Users,
+            b"" => Self::Roles,
+            name if is_users => Self::User(name),
+            name => Self::Role(name),
+        }))
     }
 
     fn methods(&self) -> &'static str {
@@ -79,10 +90,13 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
     if let Some(response) = response::unless_allowed(&parts.method, resource.methods()) {
         return response;
     }
+
+    // Anyone may ask whether authorization is enabled. Everything else requires the role `root`.
     let is_public = matches!(resource, AuthResource::Enable) && parts.method == Method::GET;
     if !is_public && !is_root(context, parts).await {
         return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
     }
+
     let result = match resource {
         AuthResource::Enable => enable::handle(context, &parts.method).await,
         AuthResource::Users => users::list(context),
@@ -90,21 +104,22 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
         AuthResource::User(name) => users::handle(context, &parts.method, name, body).await,
         AuthResource::Role(name) => roles::handle(context, &parts.method, name, body).await,
     };
-    let mut response = result.unwrap_or_else(Failure::into_response);
+    let mut response = result.unwrap_or_else(AuthError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
 }
 
 /// Reads a user or a role from the body of a request.
-async fn read_json<T: FromJson + Default>(context: &ApiContext, body: &mut Body) -> Result<T, Failure> {
-    let invalid = || Failure::new(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
+async fn read_json<T: FromJson + Default>(context: &ApiContext, body: &mut Body) -> Result<T, AuthError> {
+    let invalid = || AuthError::new(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
     let body = context.read_body(body).await.map_err(|error| match error {
         BodyError::TooLarge { .. } | BodyError::BuffersFull => {
-            Failure::new(error.status(), context.name_settings(&error.to_string()))
+            AuthError::new(error.status(), context.name_settings(&error.to_string()))
         }
         _ => invalid(),
     })?;
-    // etcd ignores everything after the first value.
+
+    // Like etcd, ignore anything in the body after the first JSON value.
     let json = JsonValue::parse_first(&body).map_err(|_| invalid())?;
     let mut value = T::default();
     value.unmarshal(&json).map_err(|_| invalid())?;

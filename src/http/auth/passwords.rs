@@ -1,14 +1,19 @@
-//! Password hashes, a cache of verifications, and fair queues for them.
+//! Hashes and verifies passwords, without letting one client starve the others.
 //!
-//! Argon2 needs tens of milliseconds and 19 MiB for each verification, by design. So its result is cached until the
-//! record of the user changes. The cache has a keyed hash of the password, not the password.
+//! By design, Argon2 takes tens of milliseconds and 19 MiB for each verification. Its result is therefore
+//! cached until the user's record changes. The cache stores a keyed hash of the password, its *fingerprint*,
+//! and never the password itself.
+//!
+//! On a cache miss, a request passes through three queues. The first is for its *source*: the combination of
+//! IP address, user name, and whether the connection has sent a wrong password before.
 //!
 //! ```text
 //!   not cached ─► queue of the source ─► queue of the address ─► queue of the user ─► cached now? ─► Argon2
 //! ```
-//! A request keeps its turn in each queue while it waits in the next one. So a flood of wrong passwords waits in the
-//! queue of its source, and only one of them at a time is ahead of the requests of other sources. Requests with one
-//! password pass the queue of their user one by one, so only the first needs Argon2.
+//!
+//! A request stays at the head of each queue while it waits in the next. A flood of wrong passwords therefore
+//! piles up in its own source's queue, and only one of them at a time competes with other sources. Requests
+//! with the same password pass the user's queue one by one, so only the first runs Argon2.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -28,55 +33,62 @@ use crate::http::transport::own_thread::run_on_own_thread;
 /// Maximum number of passwords that are hashed at the same time.
 const HASHING_MAX: usize = 2;
 
-/// Maximum number of correct passwords in the cache, and of wrong ones.
+/// Capacity of the cache. The limit applies separately to correct and to wrong passwords.
 const CACHED_MAX: usize = 10_000;
 
 /// Hashes and verifies passwords.
 pub(crate) struct Passwords {
-    /// Random key of the fingerprints. It never leaves this process.
+    /// Random key for the fast hashes (fingerprints) under which passwords are cached. It never leaves this
+    /// process.
     key: [u8; 32],
-    cache: Arc<Mutex<Cache>>,
-    sources: Turns<Source>,
+    cache: Arc<Mutex<VerificationCache>>,
+    sources: Turns<LoginSource>,
     addresses: Turns<Option<IpAddr>>,
     users: Turns<String>,
     hashing_permits: Arc<Semaphore>,
 }
 
-/// Password of a user, as the registry has it.
+/// A user's stored password hash, against which the password in a request is verified.
 #[derive(Clone, Copy)]
-pub(crate) struct Stored<'a> {
+pub(crate) struct StoredPassword<'a> {
     pub(crate) user: &'a str,
-    /// Version of the user's record.
+    /// The index at which the user's record last changed. Cached results are valid for one such version.
     pub(crate) modified: Index,
     pub(crate) hash: &'a str,
 }
 
-/// All that tells requests apart before their passwords are verified.
+/// What is known about the sender of a request before its password is verified. Requests that agree in all of
+/// these fields wait in the same queue.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Source {
+struct LoginSource {
     address: Option<IpAddr>,
     user: String,
     had_wrong_password: bool,
 }
 
-/// Fingerprints of verified passwords. Their comparison takes constant time. Wrong passwords cannot evict correct
-/// ones.
+/// Results of earlier verifications, stored as keyed hashes (fingerprints) that compare in constant time.
+/// Correct and wrong passwords are kept apart, so that wrong ones cannot evict correct ones.
 #[derive(Default)]
-struct Cache {
-    /// By user.
+struct VerificationCache {
+    /// Maps each user name to the fingerprint of the user's correct password.
     correct: HashMap<String, blake3::Hash>,
     wrong: HashSet<blake3::Hash>,
 }
 
-impl Cache {
+impl VerificationCache {
+    /// Returns whether the password with this fingerprint is correct, or `None` if no result is cached.
     fn get(&self, user: &str, fingerprint: blake3::Hash) -> Option<bool> {
         if self.correct.get(user) == Some(&fingerprint) {
             return Some(true);
         }
-        self.wrong.contains(&fingerprint).then_some(false)
+        if self.wrong.contains(&fingerprint) {
+            return Some(false);
+        }
+        None
     }
 
-    /// Adds a result. A full cache is emptied: each active client comes back with one more verification.
+    /// Caches the result of a verification. A full cache is simply cleared, which costs each active client
+    /// one more verification.
     fn insert(&mut self, user: &str, fingerprint: blake3::Hash, is_correct: bool) {
         if is_correct {
             if self.correct.len() >= CACHED_MAX {
@@ -119,25 +131,34 @@ impl Passwords {
         .await
     }
 
-    /// Whether `password` is the stored one.
-    pub(crate) async fn verify(&self, client: Option<&Client>, stored: Stored<'_>, password: &[u8]) -> bool {
+    /// Returns true if `password` matches the stored hash. A wrong password is noted on the client's
+    /// connection, so that its later attempts queue separately from well-behaved clients.
+    pub(crate) async fn verify(
+        &self,
+        client: Option<&Client>,
+        stored: StoredPassword<'_>,
+        password: &[u8],
+    ) -> bool {
         let fingerprint = self.fingerprint(stored, password);
         let argon2 = || {
-            let (hash, password) = (stored.hash.to_owned(), password.to_vec());
+            let hash = stored.hash.to_owned();
+            let password = password.to_vec();
             let user = stored.user.to_owned();
             let cache = Arc::clone(&self.cache);
             self.run_blocking(move || {
                 let is_correct = PasswordHash::new(&hash)
                     .is_ok_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok());
-                // In a long queue, many clients time out just when it is their turn. This thread outlives the request,
-                // so that the client's next attempt finds the result.
+                // Cache the result on the hashing thread, which keeps running if the request is cancelled.
+                // When the queue is long, many clients time out just as their turn comes, and their retries
+                // then find the result.
                 cache.lock().insert(&user, fingerprint, is_correct);
                 is_correct
             })
         };
+
         let is_correct = match self.cached(stored.user, fingerprint) {
             Some(is_correct) => is_correct,
-            // The box keeps the rare case out of the future of each request.
+            // Cache misses are rare. Boxing this future keeps it from enlarging the future of every request.
             None => Box::pin(self.verify_in_turn(client, stored.user, fingerprint, argon2)).await,
         };
         if !is_correct && let Some(client) = client {
@@ -146,7 +167,8 @@ impl Passwords {
         is_correct
     }
 
-    /// Waits in the queues, then calls `verify` unless the cache has the result by then. `verify` fills the cache.
+    /// Waits for this request's turn to verify a password, and returns whether the password is correct.
+    /// `verify` is called only if the result is still not cached by then, and must add it to the cache.
     async fn verify_in_turn<F: Future<Output = bool>>(
         &self,
         client: Option<&Client>,
@@ -156,11 +178,14 @@ impl Passwords {
     ) -> bool {
         let address = client.and_then(|client| client.address);
         let had_wrong_password = client.is_some_and(|client| client.connection.had_wrong_password());
-        let _source = self.sources.wait(Source { address, user: user.to_owned(), had_wrong_password }).await;
-        // The rest of a burst leaves here, and does not wait for other sources again.
+        let _source =
+            self.sources.wait(LoginSource { address, user: user.to_owned(), had_wrong_password }).await;
+        // An earlier request from the same source may have verified this password in the meantime. In that
+        // case, skip the remaining queues.
         if let Some(is_correct) = self.cached(user, fingerprint) {
             return is_correct;
         }
+
         let _address = self.addresses.wait(address).await;
         let _user = self.users.wait(user.to_owned()).await;
         if let Some(is_correct) = self.cached(user, fingerprint) {
@@ -174,13 +199,14 @@ impl Passwords {
     }
 
     /// Returns a keyed hash of a password, its user, and the version of the record.
-    fn fingerprint(&self, stored: Stored<'_>, password: &[u8]) -> blake3::Hash {
+    fn fingerprint(&self, stored: StoredPassword<'_>, password: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(&stored.modified.get().to_le_bytes()).update(&stored.user.len().to_le_bytes());
         hasher.update(stored.user.as_bytes()).update(password).finalize()
     }
 
-    /// Runs `hash` on another thread. The thread has the permit, so a cancelled request does not free it early.
+    /// Waits for a hashing permit, and runs `hash` on another thread. That thread owns the permit, so that
+    /// cancelling the request does not release it while the hashing continues.
     async fn run_blocking<T: Send + 'static>(&self, hash: impl Fn() -> T + Clone + Send + 'static) -> T {
         let permit = Arc::new(Arc::clone(&self.hashing_permits).acquire_owned().await);
         run_on_own_thread(move || {
@@ -197,21 +223,21 @@ mod tests {
 
     use super::*;
 
-    fn stored(modified: u64, hash: &str) -> Stored<'_> {
-        Stored { user: "u", modified: Index::new(modified), hash }
+    fn stored(modified: u64, hash: &str) -> StoredPassword<'_> {
+        StoredPassword { user: "u", modified: Index::new(modified), hash }
     }
 
     #[tokio::test]
     async fn a_result_is_cached_until_the_record_changes() {
         let passwords = Passwords::new();
-        let (hash, new_hash) =
-            (passwords.hash("right".to_owned()).await, passwords.hash("new".to_owned()).await);
+        let hash = passwords.hash("right".to_owned()).await;
+        let new_hash = passwords.hash("new".to_owned()).await;
         // The second round has a hash that matches nothing, so its results come from the cache.
         for hash in [&*hash, ""] {
             assert!(!passwords.verify(None, stored(1, hash), b"new").await);
             assert!(passwords.verify(None, stored(1, hash), b"right").await);
         }
-        assert!(!passwords.verify(None, Stored { user: "v", ..stored(1, "") }, b"right").await);
+        assert!(!passwords.verify(None, StoredPassword { user: "v", ..stored(1, "") }, b"right").await);
         assert!(!passwords.verify(None, stored(2, &new_hash), b"right").await);
         assert!(passwords.verify(None, stored(2, &new_hash), b"new").await);
     }
@@ -236,22 +262,28 @@ mod tests {
         assert!(!Passwords::new().verify(None, stored(1, "right"), b"right").await);
     }
 
-    /// Last byte of the address, whether the connection had a wrong password, user and password.
+    /// A login attempt: the last byte of the IP address, whether the connection has sent a wrong password
+    /// before, the user name, and the password.
     type Attempt = (u8, bool, String, String);
 
-    /// Lets the attempts arrive together, in order. Returns the passwords that were hashed, in order.
+    /// Queues all `attempts` in order before any is verified. Returns the passwords that missed the cache, in
+    /// the order in which they were verified.
     async fn hashed(attempts: impl IntoIterator<Item = Attempt>) -> Vec<String> {
-        let (passwords, hashed) = (Arc::new(Passwords::new()), Arc::new(Mutex::new(Vec::new())));
-        let (mut tasks, gate) = (JoinSet::new(), Arc::new(Semaphore::new(0)));
+        let passwords = Arc::new(Passwords::new());
+        let hashed = Arc::new(Mutex::new(Vec::new()));
+        let mut tasks = JoinSet::new();
+        let gate = Arc::new(Semaphore::new(0));
         for (address, had_wrong_password, user, password) in attempts {
-            let (passwords, hashed, gate) = (Arc::clone(&passwords), Arc::clone(&hashed), Arc::clone(&gate));
+            let passwords = Arc::clone(&passwords);
+            let hashed = Arc::clone(&hashed);
+            let gate = Arc::clone(&gate);
             let client = Client { address: Some([10, 0, 0, address].into()), connection: Arc::default() };
             if had_wrong_password {
                 client.connection.set_wrong_password();
             }
             tasks.spawn(async move {
-                let fingerprint =
-                    passwords.fingerprint(Stored { user: &user, ..stored(1, "") }, password.as_bytes());
+                let fingerprint = passwords
+                    .fingerprint(StoredPassword { user: &user, ..stored(1, "") }, password.as_bytes());
                 let verify = || async {
                     let _permit = gate.acquire().await;
                     hashed.lock().push(password.clone());

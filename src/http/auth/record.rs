@@ -6,7 +6,7 @@ use std::fmt;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::failure::Failure;
+use super::failure::AuthError;
 use crate::compat::json_reader::{FromJson, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 
@@ -33,14 +33,15 @@ pub(super) struct User {
     pub(super) revoke: Names,
 }
 
-/// A role.
+/// A named set of key permissions that can be granted to users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Role {
     pub(super) role: String,
     pub(super) permissions: Permissions,
-    /// Always without patterns in a stored role. As in etcd, such a field is stored and shown until the role
-    /// is updated.
+    /// In a request, the patterns to add to the role. In a stored role, this never contains patterns. But as
+    /// in etcd, an empty `grant` that was sent when the role was created is stored and shown until the next
+    /// update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) grant: Option<Permissions>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,34 +76,35 @@ impl User {
         names(&self.roles).iter().any(|role| role == ROOT)
     }
 
-    /// Returns this user with the changes of `request`. `hash` is that of the new password, if there is one.
-    /// Granting a role that the user has, or revoking one that it lacks, is a conflict.
-    pub(super) fn merge(&self, request: &Self, hash: Option<String>) -> Result<Self, Failure> {
+    /// Returns a copy of this user with the changes in `request` applied. `hash` is the hash of the new
+    /// password, if any. Fails with a conflict if a granted role is already held, or a revoked role is not.
+    pub(super) fn merge(&self, request: &Self, hash: Option<String>) -> Result<Self, AuthError> {
         let name = &self.user;
         let mut roles: BTreeSet<String> = names(&self.roles).iter().cloned().collect();
         for role in names(&request.grant) {
             if !roles.insert(role.clone()) {
                 let message = format!("Granting duplicate role {role} for user {name}");
-                return Err(Failure::auth(StatusCode::CONFLICT, message));
+                return Err(AuthError::auth(StatusCode::CONFLICT, message));
             }
         }
         for role in names(&request.revoke) {
             if !roles.remove(role) {
                 let message = format!("Revoking ungranted role {role} for user {name}");
-                return Err(Failure::auth(StatusCode::CONFLICT, message));
+                return Err(AuthError::auth(StatusCode::CONFLICT, message));
             }
         }
+
         let password = hash.unwrap_or_else(|| self.password.clone());
         let roles = Some(roles.into_iter().collect());
         Ok(Self { user: name.clone(), password, roles, grant: None, revoke: None })
     }
 
-    /// Whether a request grants or revokes roles.
+    /// Whether this value, parsed from a request body, grants or revokes any roles.
     pub(super) fn is_update(&self) -> bool {
         !names(&self.grant).is_empty() || !names(&self.revoke).is_empty()
     }
 
-    /// Returns the response to a change of this user, without the password.
+    /// Serializes the user's name and role names, without the password, for the response to a `PUT`.
     pub(super) fn to_json(&self) -> Vec<u8> {
         let mut out = b"{\"user\":".to_vec();
         json_writer::string(&mut out, self.user.as_bytes());
@@ -112,7 +114,7 @@ impl User {
         out
     }
 
-    /// Returns this user with the permissions of its roles.
+    /// Serializes the user's name together with the full definitions of its `roles`.
     pub(super) fn to_json_with_roles(&self, roles: &[Role]) -> Vec<u8> {
         let mut out = b"{\"user\":".to_vec();
         json_writer::string(&mut out, self.user.as_bytes());
@@ -134,8 +136,9 @@ impl Role {
         Self { role: name.to_owned(), permissions, ..Self::default() }
     }
 
-    /// Returns this role with the changes of `request`. Granting a pattern that the role has is a conflict.
-    pub(super) fn merge(&self, request: &Self) -> Result<Self, Failure> {
+    /// Returns a copy of this role with the grants and revocations in `request` applied. Fails with a
+    /// conflict if the role already contains a granted pattern.
+    pub(super) fn merge(&self, request: &Self) -> Result<Self, AuthError> {
         let mut kv = self.permissions.kv.clone();
         if let Some(grant) = &request.grant {
             kv.read = grant_patterns(&kv.read, &grant.kv.read, "read")?;
@@ -148,10 +151,10 @@ impl Role {
         Ok(Self { role: self.role.clone(), permissions: Permissions { kv }, ..Self::default() })
     }
 
-    /// Whether a request grants or revokes patterns.
+    /// Whether this value, parsed from a request body, grants or revokes any key patterns.
     pub(super) fn is_update(&self) -> bool {
         let has_patterns =
-            |permissions: &Option<Permissions>| permissions.as_ref().is_some_and(Permissions::is_some);
+            |permissions: &Option<Permissions>| permissions.as_ref().is_some_and(Permissions::has_patterns);
         has_patterns(&self.grant) || has_patterns(&self.revoke)
     }
 
@@ -186,8 +189,8 @@ impl Role {
 }
 
 impl Permissions {
-    /// Whether there is any pattern.
-    pub(super) fn is_some(&self) -> bool {
+    /// Whether there is at least one read or write pattern.
+    pub(super) fn has_patterns(&self) -> bool {
         !names(&self.kv.read).is_empty() || !names(&self.kv.write).is_empty()
     }
 }
@@ -250,23 +253,23 @@ impl FromJson for Patterns {
     }
 }
 
-/// Returns the names of a list that may be absent.
+/// Returns the names as a slice, which is empty if the list is absent.
 pub(super) fn names(names: &Names) -> &[String] {
     names.as_deref().unwrap_or_default()
 }
 
-fn grant_patterns(current: &Names, grant: &Names, kind: &str) -> Result<Names, Failure> {
+fn grant_patterns(current: &Names, grant: &Names, kind: &str) -> Result<Names, AuthError> {
     let mut all: BTreeSet<&String> = names(current).iter().collect();
     for pattern in names(grant) {
         if !all.insert(pattern) {
             let message = format!("Granting duplicate {kind} permission {pattern}");
-            return Err(Failure::auth(StatusCode::CONFLICT, message));
+            return Err(AuthError::auth(StatusCode::CONFLICT, message));
         }
     }
     Ok(Some(all.into_iter().cloned().collect()))
 }
 
-/// Revoking a pattern that the role lacks is no error.
+/// Returns `current` without the patterns in `revoke`. Patterns that are not in `current` are ignored.
 fn revoke_patterns(current: &Names, revoke: &Names) -> Names {
     let mut all: BTreeSet<&String> = names(current).iter().collect();
     for pattern in names(revoke) {

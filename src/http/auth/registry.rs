@@ -5,7 +5,8 @@
 //!   /_spinney/auth/users/NAME     a user as JSON, the password hashed
 //!   /_spinney/auth/roles/NAME     a role as JSON
 //! ```
-//! Each change of a record is a compare-and-swap on its index.
+//!
+//! A record is updated by compare-and-swap on its modification index, so concurrent updates are not lost.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use axum::http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::failure::Failure;
+use super::failure::AuthError;
 use super::record::{ROOT, Role, User};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
@@ -52,15 +53,15 @@ impl RecordKind {
     }
 
     /// Returns etcd's error about the record called `name`, such as `Role a already exists.`
-    fn failure(self, status: StatusCode, name: &[u8], what: &str) -> Failure {
+    fn failure(self, status: StatusCode, name: &[u8], what: &str) -> AuthError {
         let kind: &[u8] = match self {
             Self::Users => b"User ",
             Self::Roles => b"Role ",
         };
-        Failure::auth(status, [kind, name, b" ", what.as_bytes()].concat())
+        AuthError::auth(status, [kind, name, b" ", what.as_bytes()].concat())
     }
 
-    pub(super) fn missing(self, name: &[u8]) -> Failure {
+    pub(super) fn missing(self, name: &[u8]) -> AuthError {
         self.failure(StatusCode::NOT_FOUND, name, "does not exist.")
     }
 
@@ -73,7 +74,7 @@ impl RecordKind {
 }
 
 impl Registry<'_> {
-    /// Whether requests are authorized.
+    /// Whether authorization is turned on. While it is off, every request is allowed.
     pub(super) fn is_enabled(&self) -> bool {
         self.node(&enabled_key()).is_some_and(|node| node.value() == b"true")
     }
@@ -120,7 +121,7 @@ impl Registry<'_> {
         kind: RecordKind,
         name: &[u8],
         record: &impl Serialize,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AuthError> {
         let put = Put { mode: PutMode::Create, ..put(kind.key(name)?, to_json(record)) };
         match self.submit(Command::Put(put)).await {
             Err(Error::KeyExists { .. }) => Err(kind.failure(StatusCode::CONFLICT, name, "already exists.")),
@@ -128,15 +129,15 @@ impl Registry<'_> {
         }
     }
 
-    /// Replaces the record that `read` returns by the result of `change`, and returns the new one. Starts again if
-    /// another request has changed or removed the record meanwhile.
+    /// Reads a record with `read`, stores the result of `change` in its place, and returns the new record.
+    /// Retries if another request has changed or removed the record in the meantime.
     pub(super) async fn update<T: Serialize + PartialEq>(
         &self,
         kind: RecordKind,
         name: &[u8],
         read: impl Fn() -> Option<Versioned<T>>,
-        change: impl Fn(&T) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        change: impl Fn(&T) -> Result<T, AuthError>,
+    ) -> Result<T, AuthError> {
         for _ in 0..ATTEMPTS_MAX {
             let Versioned { record, modified } = read().ok_or_else(|| kind.missing(name))?;
             let changed = change(&record)?;
@@ -145,8 +146,9 @@ impl Registry<'_> {
                     RecordKind::Users => "User not updated. Use grant/revoke/password to update the user.",
                     RecordKind::Roles => "Role not updated. Use grant/revoke to update the role.",
                 };
-                return Err(Failure::auth(StatusCode::BAD_REQUEST, message));
+                return Err(AuthError::auth(StatusCode::BAD_REQUEST, message));
             }
+
             let mode = PutMode::Swap(Condition { value: None, index: Some(modified) });
             match self.submit(Command::Put(Put { mode, ..put(kind.key(name)?, to_json(&changed)) })).await {
                 Ok(_) => return Ok(changed),
@@ -154,10 +156,10 @@ impl Registry<'_> {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(Failure::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again."))
+        Err(AuthError::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again."))
     }
 
-    pub(super) async fn remove(&self, kind: RecordKind, name: &[u8]) -> Result<(), Failure> {
+    pub(super) async fn remove(&self, kind: RecordKind, name: &[u8]) -> Result<(), AuthError> {
         let delete = Delete { key: kind.key(name)?, dir: false, recursive: false, condition: None };
         let missing = match kind {
             RecordKind::Users => "does not exist",
@@ -170,8 +172,11 @@ impl Registry<'_> {
     }
 
     fn record<T: DeserializeOwned>(&self, kind: RecordKind, name: &[u8]) -> Option<Versioned<T>> {
-        // Otherwise `root/` would be another name of `root`, because a key can end with a slash.
-        let key = kind.key(name).ok().filter(|_| !name.contains(&b'/'))?;
+        // Parsing a key drops a trailing slash, so without this check `root/` would be an alias for `root`.
+        if name.contains(&b'/') {
+            return None;
+        }
+        let key = kind.key(name).ok()?;
         let node = self.node(&key)?;
         let record = serde_json::from_slice(node.value()).ok()?;
         Some(Versioned { record, modified: node.modified() })

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::{Method, StatusCode};
 
-use super::failure::Failure;
+use super::failure::AuthError;
 use super::record::{ROOT, Role};
 use super::registry::{RecordKind, Registry};
 use super::{json_line, read_json};
@@ -11,7 +11,7 @@ use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse};
 
 /// Lists all roles, sorted by name. The role `root` always exists.
-pub(super) fn list(context: &ApiContext) -> Result<ApiResponse, Failure> {
+pub(super) fn list(context: &ApiContext) -> Result<ApiResponse, AuthError> {
     let registry = Registry(context.store());
     let mut names = registry.names(RecordKind::Roles);
     names.push(ROOT.as_bytes().to_vec());
@@ -28,7 +28,7 @@ pub(super) async fn handle(
     method: &Method,
     name: &[u8],
     body: &mut Body,
-) -> Result<ApiResponse, Failure> {
+) -> Result<ApiResponse, AuthError> {
     match *method {
         Method::GET => {
             let role = Registry(context.store()).role(name).ok_or_else(|| RecordKind::Roles.missing(name))?;
@@ -47,20 +47,23 @@ pub(super) async fn handle(
 }
 
 /// Creates or updates a role. `requested` is the role in the body of the request.
-async fn put(context: &ApiContext, name: &[u8], requested: Role) -> Result<ApiResponse, Failure> {
+async fn put(context: &ApiContext, name: &[u8], requested: Role) -> Result<ApiResponse, AuthError> {
     if requested.role.as_bytes() != name {
         let message = "Role JSON name does not match the name in the URL";
-        return Err(Failure::new(StatusCode::BAD_REQUEST, message));
+        return Err(AuthError::new(StatusCode::BAD_REQUEST, message));
     }
+
+    // A body without grants or revocations creates the role.
     let registry = Registry(context.store());
     if !requested.is_update() {
         check_not_root(name)?;
         registry.add(RecordKind::Roles, name, &requested).await?;
         return Ok(json_line(StatusCode::CREATED, requested.to_json()));
     }
-    if requested.permissions.is_some() {
+
+    if requested.permissions.has_patterns() {
         let message = "Role JSON contains both permissions and grant/revoke";
-        return Err(Failure::new(StatusCode::BAD_REQUEST, message));
+        return Err(AuthError::new(StatusCode::BAD_REQUEST, message));
     }
     check_not_root(name)?;
     let role = registry
@@ -70,10 +73,10 @@ async fn put(context: &ApiContext, name: &[u8], requested: Role) -> Result<ApiRe
 }
 
 /// Refuses changes of the role `root`.
-fn check_not_root(name: &[u8]) -> Result<(), Failure> {
+fn check_not_root(name: &[u8]) -> Result<(), AuthError> {
     if name == ROOT.as_bytes() {
         let message = "Cannot modify role root: is root role.";
-        return Err(Failure::auth(StatusCode::FORBIDDEN, message));
+        return Err(AuthError::auth(StatusCode::FORBIDDEN, message));
     }
     Ok(())
 }

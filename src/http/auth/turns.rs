@@ -1,4 +1,4 @@
-//! Mutual exclusion by key, in the order of arrival.
+//! An async lock for each key, which tasks acquire in the order of their arrival.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -7,12 +7,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// One queue for each key. A queue exists only while a task is in it.
-pub(super) struct Turns<K>(Mutex<HashMap<K, Queue>>);
+/// A set of fair async locks, one for each key. A key's queue exists only while a task holds or awaits its
+/// lock.
+pub(super) struct Turns<K>(Mutex<HashMap<K, TurnQueue>>);
 
-struct Queue {
+struct TurnQueue {
     permit: Arc<Semaphore>,
-    /// Number of tasks that wait or have the turn.
+    /// Number of tasks that hold this queue's permit or are waiting for it.
     tasks: usize,
 }
 
@@ -33,12 +34,13 @@ impl<K: Hash + Eq + Clone> Turns<K> {
     pub(super) async fn wait(&self, key: K) -> Turn<'_, K> {
         let permit = {
             let mut queues = self.0.lock();
-            let empty = || Queue { permit: Arc::new(Semaphore::new(1)), tasks: 0 };
+            let empty = || TurnQueue { permit: Arc::new(Semaphore::new(1)), tasks: 0 };
             let queue = queues.entry(key.clone()).or_insert_with(empty);
             queue.tasks += 1;
             Arc::clone(&queue.permit)
         };
-        // The place exists before the wait, so that a cancelled task leaves the queue, too.
+
+        // Create the guard before waiting, so that its `Drop` also cleans up if the task is cancelled.
         let mut turn = Turn { turns: self, key, permit: None };
         turn.permit = Some(permit.acquire_owned().await.expect("the semaphore is never closed"));
         turn
@@ -65,7 +67,8 @@ mod tests {
 
     #[test]
     fn tasks_with_one_key_take_turns_and_leave_nothing_behind() {
-        let (turns, context) = (Turns::new(), &mut Context::from_waker(Waker::noop()));
+        let turns = Turns::new();
+        let context = &mut Context::from_waker(Waker::noop());
         let [mut first, mut cancelled, mut last, mut other] =
             [1, 1, 1, 2].map(|key| Box::pin(turns.wait(key)));
         let Poll::Ready(turn) = first.as_mut().poll(context) else { panic!("the queue is empty") };

@@ -1,10 +1,11 @@
-//! Tokens, by which clients of the v3 API name their user.
+//! Issues and verifies the tokens with which clients of the v3 API authenticate.
 //!
 //! ```text
 //!   token   │ name in base64 │ . │ expiry in milliseconds │ . │ MAC of all before it, in hexadecimal digits │
 //! ```
-//! The key of the MAC is derived from the stored hash of the user's password, which has a random salt. So no member
-//! stores a token, each member accepts it, and a new password ends it.
+//!
+//! The MAC key is derived from the user's stored password hash, which includes a random salt. As a result,
+//! tokens do not have to be stored, every member can verify them, and changing the password invalidates them.
 
 use std::time::Duration;
 
@@ -19,13 +20,14 @@ use super::registry::Registry;
 use crate::base::model::ids::Timestamp;
 use crate::http::context::ApiContext;
 
-/// Time for which a token is valid. etcd extends a token with each use, so some clients never ask for a second one.
+/// How long a token is valid. The time is generous because some clients never request a second token: they
+/// rely on etcd extending a token each time it is used.
 const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Context of the key derivation. A change ends all tokens.
+/// The context string for deriving the key that signs tokens. Changing it invalidates all existing tokens.
 const KEY_CONTEXT: &str = "spinney v3 token 1";
 
-/// Error for credentials that name no user.
+/// Authentication has failed. The variant says which kind of credential was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::http) enum BadCredentials {
     Password,
@@ -37,16 +39,19 @@ pub(in crate::http) enum BadCredentials {
 pub(in crate::http) struct Login(Option<User>);
 
 impl Login {
-    /// Verifies the token of a request. A request without one has the user that the v2 API gives it.
+    /// Authenticates a request by its token. Without a token, falls back to the methods of the v2 API: Basic
+    /// authentication, a client certificate, or guest access.
     pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, BadCredentials> {
         let registry = Registry(context.store());
         if !registry.is_enabled() {
             return Ok(Self(None));
         }
+
         if let Some(token) = token_of(parts) {
             let user = verify(token, context.store().now(), |name| Some(registry.user(name)?.record));
             return user.map(|user| Self(Some(user))).ok_or(BadCredentials::Token);
         }
+
         match Principal::of(context, parts).await {
             Principal::Guest => Ok(Self(None)),
             Principal::User(user) => Ok(Self(Some(user))),
@@ -54,21 +59,22 @@ impl Login {
         }
     }
 
-    /// Reads the current rights, or `None` while authentication is disabled. Fails if the user has been removed, or
-    /// has another password.
+    /// Loads the sender's current rights, or returns `None` while authentication is disabled. Fails if the
+    /// user has been removed or the password has changed since the login.
     pub(in crate::http) fn rights(&self, context: &ApiContext) -> Result<Option<KeyRights>, BadCredentials> {
         let registry = Registry(context.store());
         if !registry.is_enabled() {
             return Ok(None);
         }
+
         let principal = match &self.0 {
             None => Principal::Guest,
-            Some(verified) => {
-                let user = registry.user(verified.user.as_bytes()).map(|user| user.record);
-                Principal::User(
-                    user.filter(|user| user.password == verified.password).ok_or(BadCredentials::Token)?,
-                )
-            }
+            Some(verified) => match registry.user(verified.user.as_bytes()) {
+                Some(current) if current.record.password == verified.password => {
+                    Principal::User(current.record)
+                }
+                _ => return Err(BadCredentials::Token),
+            },
         };
         Ok(Some(KeyRights::granted(&principal, &registry)))
     }
@@ -90,11 +96,15 @@ pub(in crate::http) async fn issue(
     Ok(sign(&user.ok_or(BadCredentials::Password)?, context.store().now()))
 }
 
-/// Finds the token in gRPC's metadata `token`, or in an `Authorization` header of no other scheme than `Bearer`.
+/// Extracts the token from the gRPC metadata `token` or from the `Authorization` header, with or without the
+/// prefix `Bearer`. Returns `None` if there is no token, or the header uses another scheme such as `Basic`.
 fn token_of(parts: &Parts) -> Option<&[u8]> {
     let value = parts.headers.get("token").or_else(|| parts.headers.get(AUTHORIZATION))?.as_bytes();
     let token = value.strip_prefix(b"Bearer ").unwrap_or(value);
-    (!token.is_empty() && !token.contains(&b' ')).then_some(token)
+    if token.is_empty() || token.contains(&b' ') {
+        return None;
+    }
+    Some(token)
 }
 
 fn sign(user: &User, now: Timestamp) -> String {
@@ -107,11 +117,19 @@ fn sign(user: &User, now: Timestamp) -> String {
 fn verify(token: &[u8], now: Timestamp, find: impl FnOnce(&[u8]) -> Option<User>) -> Option<User> {
     let (claim, signature) = str::from_utf8(token).ok()?.rsplit_once('.')?;
     let (name, expiry) = claim.split_once('.')?;
-    // Without a hash, the key would be no secret.
-    let user = find(&URL_SAFE_NO_PAD.decode(name).ok()?).filter(|user| !user.password.is_empty())?;
-    // The comparison of two hashes takes constant time.
-    let is_authentic = blake3::Hash::from_hex(signature).ok()? == mac(&user, claim);
-    (is_authentic && now.get() < expiry.parse().ok()?).then_some(user)
+    let user = find(&URL_SAFE_NO_PAD.decode(name).ok()?)?;
+
+    // The MAC key is derived from the password hash. If that is empty, anyone could forge a token.
+    if user.password.is_empty() {
+        return None;
+    }
+    // `blake3::Hash` compares in constant time, so the timing reveals nothing about the correct MAC.
+    if blake3::Hash::from_hex(signature).ok()? != mac(&user, claim) {
+        return None;
+    }
+
+    let expiry: u64 = expiry.parse().ok()?;
+    if now.get() < expiry { Some(user) } else { None }
 }
 
 fn mac(user: &User, claim: &str) -> blake3::Hash {

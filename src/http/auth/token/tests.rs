@@ -6,7 +6,7 @@ fn user(name: &str, hash: &str) -> User {
     User { user: name.to_owned(), password: hash.to_owned(), ..User::default() }
 }
 
-/// Whether `token` is valid at `now`, if all users have this hash.
+/// Whether `token` is valid at `now`, assuming that its user exists and `hash` is the stored password hash.
 fn is_valid(token: &[u8], now: Timestamp, hash: &str) -> bool {
     verify(token, now, |name| Some(user(&String::from_utf8_lossy(name), hash))).is_some()
 }
