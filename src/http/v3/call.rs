@@ -1,7 +1,8 @@
-//! Calls: what happens around a handler, by the kind of its method.
+//! Runs the handler of a v3 method: decodes the request, enforces the limits, and encodes the response.
 //!
-//! The future of a handler is dropped when its client leaves or its time is over. That of a handler that waits is also
-//! dropped when the server stops, and when the member loses a leader that the client requires.
+//! A handler is cancelled by dropping its future. That happens when the client disconnects or its timeout
+//! expires. Handlers that can wait indefinitely, such as locks and streams, are also cancelled when the
+//! server shuts down, and when the member loses its leader although the client has required one.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -24,23 +25,26 @@ use crate::http::transport::response::ApiResponse;
 use crate::http::transport::waiting::Waits;
 use crate::store::Store;
 
-/// Size from which a response is encoded on another thread, because that would delay other clients by a millisecond.
+/// A response of at least this size is encoded on another thread, because encoding it would delay the other
+/// clients of this thread by about a millisecond.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 
-/// Interval between the checks for a leader. As in etcd, a call ends at the third failed check in a row, so it outlasts
-/// an election.
+/// How often a long-running call checks that the member has a leader, if its client requires one.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+/// As in etcd, a call fails only after this many checks in a row have found no leader, so that it survives an
+/// ordinary election.
 const LEADER_CHECKS: u32 = 3;
 
 /// Future of the response to a call.
-pub(super) type Answer = Pin<Box<dyn Future<Output = Result<ApiResponse, Status>> + Send>>;
+pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Result<ApiResponse, Status>> + Send>>;
 
-/// The server and the client of a call.
+/// What a handler needs besides the request message: the server's state and the head of the HTTP request.
 #[derive(Clone)]
 pub(super) struct Call {
     pub(super) context: Arc<ApiContext>,
     pub(super) parts: Parts,
     pub(super) load: Load,
+    /// The memory that the handler has reserved for its response.
     pub(super) prepaid: Prepaid,
 }
 
@@ -49,29 +53,35 @@ impl Call {
         self.context.store()
     }
 
-    /// Reserves the memory of the response, until that is sent. Call it at most once, before building the message.
+    /// Reserves `bytes` of memory until the response has been sent. Call this at most once, before building
+    /// the response.
     pub(super) async fn reserve_response(&self, bytes: usize) -> Result<(), BuffersFull> {
         self.context.memory().prepay(&self.prepaid, bytes).await
     }
 
-    /// Whether the client has set the metadata `hasleader`.
+    /// Whether the client has set etcd's metadata `hasleader`, which asks that the call fail while this
+    /// member has no leader.
     pub(super) fn requires_leader(&self) -> bool {
         ["hasleader", "grpc-metadata-hasleader"]
             .into_iter()
             .any(|name| self.parts.headers.get(name).is_some_and(|value| value == "true"))
     }
 
-    /// Completes when a client of HTTP/1 has closed its sending side. HTTP/2 drops the call of a client that leaves.
+    /// Completes when an HTTP/1 client has closed its sending side. With HTTP/2 it never completes, because
+    /// there the server drops the call by itself when the client disconnects.
     fn half_closed(&self) -> impl Future<Output = ()> + use<> {
-        let client = self.parts.extensions.get::<Client>().filter(|_| self.parts.version < Version::HTTP_2);
+        let is_http1 = self.parts.version < Version::HTTP_2;
+        let client = if is_http1 { self.parts.extensions.get::<Client>() } else { None };
         if_any(client.cloned().map(|client| async move { client.connection.half_closed().await }))
     }
 
-    /// Returns a future that completes when a call that waits has to end. It holds a permit of `Limits::waits`.
+    /// Returns a future that yields an error status when a long-running call must end, because the server is
+    /// shutting down or a required leader is lost. The future holds one of the permits that limit the number
+    /// of waiting calls (`Limits::waits`). Fails if no permit is free.
     fn interruption(&self) -> Result<impl Future<Output = Status> + use<>, Status> {
         let permit: WatchPermit = self.context.watch_permit().or(Err(Status::TOO_MANY_REQUESTS))?;
         let shutdown = self.parts.extensions.get::<Shutdown>().cloned();
-        let store = self.requires_leader().then(|| self.store().clone());
+        let store = if self.requires_leader() { Some(self.store().clone()) } else { None };
         Ok(async move {
             let _permit = permit;
             tokio::select! {
@@ -90,18 +100,19 @@ async fn if_any(event: Option<impl Future<Output = ()>>) {
     }
 }
 
-/// A call whose body is not read yet.
-pub(super) struct Exchange {
+/// An incoming call whose request body has not been read yet.
+pub(super) struct IncomingCall {
     pub(super) call: Call,
     pub(super) encoding: Encoding,
     pub(super) body: Body,
-    /// Whether the handler may wait for any time. Its request then has to be so small that it reserves no memory.
+    /// Whether the handler may wait indefinitely. If so, only a small request is accepted, because a large
+    /// one would hold on to its memory reservation for the whole wait.
     pub(super) waits: bool,
 }
 
-impl Exchange {
+impl IncomingCall {
     /// Serves a method with one request and one response.
-    pub(super) fn unary<Q, R, F>(self, handler: impl FnOnce(Call, Q) -> F + Send + 'static) -> Answer
+    pub(super) fn unary<Q, R, F>(self, handler: impl FnOnce(Call, Q) -> F + Send + 'static) -> ResponseFuture
     where
         Q: Message + Default,
         R: Message + 'static,
@@ -109,10 +120,14 @@ impl Exchange {
     {
         let Self { call, encoding, mut body, waits } = self;
         Box::pin(async move {
-            let (context, mut request) = (Arc::clone(&call.context), Q::default());
+            let context = Arc::clone(&call.context);
+            let mut request = Q::default();
+
             let _account = context.memory().meter(&mut body, encoding.expansion());
             let mut limits = context.limits().clone();
-            limits.body_bytes = if waits { SMALL_BYTES_MAX } else { limits.body_bytes };
+            if waits {
+                limits.body_bytes = SMALL_BYTES_MAX;
+            }
             let input = request_body::read(&mut body, &limits).await.map_err(|error| match error {
                 BodyError::TooLarge { .. } => Status::REQUEST_TOO_LARGE,
                 BodyError::BuffersFull => Status::TOO_MANY_REQUESTS,
@@ -121,6 +136,7 @@ impl Exchange {
                 }
             })?;
             encoding.decode(&mut request, input)?;
+
             let prepaid = call.prepaid.clone();
             let message = Box::new(handler(call, request).await?);
             let mut response = respond(&context, encoding, message).await?;
@@ -129,15 +145,19 @@ impl Exchange {
         })
     }
 
-    /// Serves a method whose one response may take any time, such as that of a lock.
-    pub(super) fn waiting<Q, R, F>(self, handler: impl FnOnce(Call, Q) -> F + Send + 'static) -> Answer
+    /// Serves a method that may wait indefinitely before sending its single response, such as `Lock`.
+    pub(super) fn waiting<Q, R, F>(
+        self,
+        handler: impl FnOnce(Call, Q) -> F + Send + 'static,
+    ) -> ResponseFuture
     where
         Q: Message + Default,
         R: Message + 'static,
         F: Future<Output = Result<R, Status>> + Send,
     {
         Self { waits: true, ..self }.unary(async |call, request| {
-            let (interruption, half_closed) = (call.interruption()?, call.half_closed());
+            let interruption = call.interruption()?;
+            let half_closed = call.half_closed();
             tokio::select! {
                 biased;
                 result = handler(call, request) => result,
@@ -148,7 +168,7 @@ impl Exchange {
     }
 
     /// Serves a method with a stream of responses.
-    pub(super) fn stream<Q, R, F>(self, handler: fn(Call, Requests<Q>, Responses<R>) -> F) -> Answer
+    pub(super) fn stream<Q, R, F>(self, handler: fn(Call, Requests<Q>, Responses<R>) -> F) -> ResponseFuture
     where
         Q: Message + Default + 'static,
         R: Message + 'static,
@@ -156,19 +176,26 @@ impl Exchange {
     {
         let Self { call, encoding, body, .. } = self;
         Box::pin(async move {
-            // A client without any right gets the refusals of its first requests, but cannot keep its permit.
+            // A client without any rights may open a stream, so that it can read why its first requests are
+            // refused. The stream is closed after a grace period, so that such a client cannot occupy one of
+            // the limited permits for waiting calls.
             let refusal = Rights::of(&call).await.and_then(|rights| rights.check_user()).err();
             let grace = call.context.limits().body_timeout / 3;
-            let (interruption, timeout) = (call.interruption()?, wire::timeout(&call.parts.headers));
-            let (requests, memory) = (Requests::new(encoding, body), call.context.memory().clone());
+
+            let interruption = call.interruption()?;
+            let timeout = wire::timeout(&call.parts.headers);
+            let requests = Requests::new(encoding, body);
+            let memory = call.context.memory().clone();
+
             let body = wire::stream_body(encoding, memory, call.half_closed(), async move |responses| {
                 tokio::select! {
                     biased;
                     status = interruption => Err(status),
                     result = within(timeout, handler(call, requests, responses)) => result,
-                    Some(status) = async { refusal.as_ref()?; sleep(grace).await; refusal } => Err(status),
+                    status = refuse_after(grace, refusal) => Err(status),
                 }
             });
+
             let mut response = encoding.response(body.await?);
             response.extensions_mut().insert(Waits);
             Ok(response)
@@ -176,7 +203,14 @@ impl Exchange {
     }
 }
 
-/// Runs `work` for at most the time that the client allows.
+/// Returns the status in `refusal` after `delay`. Never completes if `refusal` is `None`.
+async fn refuse_after(delay: Duration, refusal: Option<Status>) -> Status {
+    let Some(status) = refusal else { return pending().await };
+    sleep(delay).await;
+    status
+}
+
+/// Runs `work`, and fails with `DeadlineExceeded` if it takes longer than the client's `timeout`.
 pub(super) async fn within<T>(
     timeout: Option<Duration>,
     work: impl Future<Output = Result<T, Status>>,
@@ -192,18 +226,23 @@ async fn respond(
     message: Box<dyn Message>,
 ) -> Result<ApiResponse, Status> {
     let bytes = wire::estimated_bytes(&*message);
-    let encode = move || encoding.response(wire::response_body(encoding, &*message, bytes + bytes / 16 + 16));
+    // The estimate can be slightly too low, so leave some room in the buffer.
+    let capacity = bytes + bytes / 16 + 16;
+    let encode = move || encoding.response(wire::response_body(encoding, &*message, capacity));
     if bytes < LARGE_RESPONSE_BYTES {
         return Ok(encode());
     }
-    // Clients repeat a call after `Unavailable`, but this one may have written.
+    // Report a failure as `Internal`. Clients retry after `Unavailable`, but this call may already have
+    // written.
     context.threads().run(encode).await.map_err(|error| Status::new(Code::Internal, error))
 }
 
+/// Completes once the member has been without a leader for [`LEADER_CHECKS`] checks in a row.
 async fn leader_lost(store: Store) {
     let mut failed = 0;
     while failed < LEADER_CHECKS {
         sleep(LEADER_INTERVAL).await;
-        failed = if store.leader_and_version().0 { 0 } else { failed + 1 };
+        let (has_leader, _) = store.leader_and_version();
+        failed = if has_leader { 0 } else { failed + 1 };
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of the store as those of etcd.
+//! Converts the store's errors into the gRPC statuses that etcd's clients expect.
 
 use super::wire::{Code, Status};
 use crate::error::{Error, ErrorKind};

@@ -1,4 +1,4 @@
-//! Headers of responses.
+//! Builds the `ResponseHeader` that every v3 response message carries.
 
 use super::wire::messages::ResponseHeader;
 use crate::consensus::wal::Identity;
@@ -8,9 +8,9 @@ use crate::state::tree::v3::Revision;
 /// Returns the header of a response that shows the store at `revision`.
 pub(super) fn header(context: &ApiContext, revision: Revision) -> ResponseHeader {
     let Identity { cluster, member } = context.store().identity();
-    // The same 64 bits as in `X-Etcd-Cluster-Id`.
+    // Fold the 128-bit cluster id into 64 bits, in the same way as for the v2 header `X-Etcd-Cluster-Id`.
     let cluster_id = (cluster.get() >> 64) as u64 ^ cluster.get() as u64;
-    // A leader begins its term with an entry, so the last applied one has the current term.
+    // A new leader appends an entry right away, so the term of the last applied entry is the current term.
     let (_, term) = context.store().position();
     ResponseHeader { cluster_id, member_id: member.get(), revision, raft_term: term.get() }
 }

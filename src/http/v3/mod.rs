@@ -1,11 +1,18 @@
-//! etcd's v3 API, by gRPC and JSON, over the same tree as the v2 API.
+//! Serves etcd's v3 API, as gRPC and as JSON, from the same tree as the v2 API.
+//!
+//! A *call* is one invocation of a gRPC method, and its *handler* is the function that implements the method.
+//! Each v3 key is stored as a *file* in the tree. A *revision* numbers the states of the v3 keys: it grows by
+//! one with each transaction that changes them. Start reading at [`METHODS`] and [`handle`], then look at
+//! `kv/`.
 //!
 //! ```text
 //!   router ─► METHODS ─► call ─► handler ─► Store
 //!                         └─► wire/
 //! ```
-//! A handler sees messages and a [`Call`], and is the same for both encodings. A new method needs its messages in
-//! `wire/messages.rs`, a handler that checks the client's rights, and a row in [`METHODS`].
+//!
+//! A handler works with decoded messages and a [`Call`], so the same handler serves both encodings. To add a
+//! method, declare its messages in `wire/messages.rs`, write a handler that checks the client's rights, and
+//! add a row to [`METHODS`].
 
 mod auth;
 mod call;
@@ -24,15 +31,16 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::request::Parts;
 
-use self::call::{Answer, Call, Exchange};
+use self::call::{Call, IncomingCall, ResponseFuture};
 use self::concurrency::{election, lock};
 use self::wire::{Code, Encoding, Status};
 use super::context::ApiContext;
 use super::transport::busy_poll::Load;
 use super::transport::response::{self, ApiResponse};
 
-/// A method: its path in gRPC, its paths below `/v3/` and `/v3beta/`, and the call of its handler.
-type Method = (&'static str, &'static [&'static str], fn(Exchange) -> Answer);
+/// A row in the table of methods: the gRPC path, the JSON paths below `/v3/` and `/v3beta/`, and a function
+/// that runs the handler.
+type Method = (&'static str, &'static [&'static str], fn(IncomingCall) -> ResponseFuture);
 
 #[rustfmt::skip]
 const METHODS: &[Method] = &[
@@ -62,19 +70,19 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
 ];
 
-/// Whether `path` belongs to this API, served or not.
+/// Whether `path` belongs to etcd's v3 API, even if Spinney does not implement that method.
 pub(super) fn has_path(path: &[u8]) -> bool {
     let prefixes = ["/v3/", "/v3beta/", "/etcdserverpb.", "/v3lockpb.", "/v3electionpb."];
     prefixes.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
 }
 
-/// Returns the response of a server that does not have this API.
+/// Returns an `Unimplemented` error with `reason`, for a server that does not offer the v3 API.
 #[cfg(feature = "cli")]
 pub(super) fn refuse(parts: &Parts, reason: &str) -> ApiResponse {
     Encoding::of(&parts.headers).refusal(&Status::new(Code::Unimplemented, reason))
 }
 
-/// Handles a request whose path belongs to this API.
+/// Handles a v3 request: looks up the method by its path, and runs the method's handler.
 pub(super) async fn handle(
     context: &Arc<ApiContext>,
     parts: &Parts,
@@ -84,7 +92,9 @@ pub(super) async fn handle(
     if let Some(response) = response::unless_allowed(&parts.method, "POST") {
         return response;
     }
-    let (path, encoding) = (parts.uri.path(), Encoding::of(&parts.headers));
+
+    let path = parts.uri.path();
+    let encoding = Encoding::of(&parts.headers);
     let json_path = path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/"));
     let is_called = |(grpc, json, _): &&Method| match encoding {
         Encoding::Grpc => path == *grpc,
@@ -97,18 +107,19 @@ pub(super) async fn handle(
             (None, Encoding::Json) => response::not_found(),
         };
     };
+
     let call = Call { context: Arc::clone(context), parts: parts.clone(), load, prepaid: Default::default() };
     let answer = call::within(wire::timeout(&parts.headers), async {
         if call.requires_leader() && !call.store().leader_and_version().0 {
             return Err(Status::NO_LEADER);
         }
-        // Another member may have enabled it a moment ago.
+        // Before refusing, catch up with the leader, because another member may have just enabled the v3 API.
         if !call.store().is_v3_enabled()
             && call.store().latest_v3_view().await.or(Err(Status::NO_LEADER))?.is_none()
         {
             return Err(Status::NOT_ENABLED);
         }
-        serve(Exchange { call, encoding, body: std::mem::take(body), waits: false }).await
+        serve(IncomingCall { call, encoding, body: std::mem::take(body), waits: false }).await
     });
     answer.await.unwrap_or_else(|mut status| {
         status.message = context.name_settings(&status.message).into();

@@ -2,7 +2,7 @@
 
 use super::wire::{Code, Status};
 
-/// Name of a method in gRPC, its path below `/v3/`, and the way out.
+/// For each unsupported method: its gRPC name, its JSON path below `/v3/`, and advice on what to do instead.
 #[rustfmt::skip]
 const REFUSED: &[(&str, &str, &str)] = &[
     ("Auth/AuthEnable", "auth/enable", "use `spinney auth enable`"),
@@ -32,7 +32,8 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("KV/RangeStream", "kv/rangestream", "use Range with a limit"),
 ];
 
-/// Returns the error for the method at `path`, in gRPC or JSON, if it is one of etcd's that are not served.
+/// If `path` (gRPC or JSON) names an etcd method that Spinney does not support, returns an error that
+/// suggests an alternative.
 pub(super) fn refusal(path: &str) -> Option<Status> {
     let path =
         ["/etcdserverpb.", "/v3/", "/v3beta/"].into_iter().find_map(|prefix| path.strip_prefix(prefix))?;

@@ -1,9 +1,10 @@
-//! The served methods of the services Maintenance and Cluster. Like `/v2/members`, those that read are open to all.
+//! The supported methods of etcd's `Maintenance` and `Cluster` services. Like `/v2/members`, the read-only
+//! methods require no credentials.
 
 use super::Call;
 use super::auth::Rights;
 use super::header::{current_header, header};
-use super::kv::latest;
+use super::kv::latest_root;
 use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::base::model::ids::MemberId;
@@ -11,15 +12,25 @@ use crate::base::problem::ProblemKind::{DiskFull, OnlyDeletes, TreeFull};
 use crate::http::v2::members::Membership;
 use crate::store::Store;
 
-/// Version of etcd that `Status` reports. Go's clients can refuse an older one.
+/// The etcd version that the `Status` method reports. Go clients can reject a server that reports an older
+/// one.
 const VERSION: &str = "3.6.0";
 
 pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Status> {
-    let (context, store) = (&call.context, call.store());
-    let (leader, applied) = (Membership::of(context).leader, store.position().0.get());
-    let no_leader = leader.is_none().then(|| Status::NO_LEADER.message.into_owned());
-    let no_space = no_space(&call).await.map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id));
-    // etcdctl divides by the size.
+    let context = &call.context;
+    let store = call.store();
+    let leader = Membership::of(context).leader;
+    let applied = store.position().0.get();
+
+    let mut errors = Vec::new();
+    if leader.is_none() {
+        errors.push(Status::NO_LEADER.message.into_owned());
+    }
+    if let Some(alarm) = no_space_alarm(&call).await {
+        errors.push(format!("memberID:{} alarm:NOSPACE ", alarm.member_id));
+    }
+
+    // Report a size of at least 1, because etcdctl divides by it.
     let db_size = i64::try_from(context.status().await.tree_bytes).unwrap_or(i64::MAX).max(1);
     Ok(StatusResponse {
         header: current_header(context),
@@ -30,7 +41,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
         raft_index: applied,
         raft_applied_index: applied,
         raft_term: store.term().get(),
-        errors: no_leader.into_iter().chain(no_space).collect(),
+        errors,
         is_learner: learners(store).contains(&context.member_id()),
     })
 }
@@ -40,19 +51,25 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
         let message = "an alarm begins and ends with its cause: see `spinney cluster-health`";
         return Err(Status::new(Code::Unimplemented, message));
     }
-    let alarms = no_space(&call).await.filter(|_| request.alarm != AlarmType::Corrupt).into_iter().collect();
+
+    let mut alarms = Vec::new();
+    if let Some(alarm) = no_space_alarm(&call).await
+        && request.alarm != AlarmType::Corrupt
+    {
+        alarms.push(alarm);
+    }
     Ok(AlarmResponse { header: current_header(&call.context), alarms })
 }
 
-/// Does nothing: snapshots free the space of the log.
+/// Succeeds without doing anything. Spinney needs no defragmentation, because snapshots free the log's space.
 pub(super) async fn defragment(call: Call, _: Empty) -> Result<HeaderResponse, Status> {
-    Rights::of(&call).await?.check_all()?;
+    Rights::of(&call).await?.check_write_all()?;
     Ok(HeaderResponse { header: current_header(&call.context) })
 }
 
 pub(super) async fn members(call: Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
     if request.linearizable {
-        latest(&call).await?;
+        latest_root(&call).await?;
     }
     let learners = learners(call.store());
     let members = Membership::of(&call.context).members.into_iter().map(|member| Member {
@@ -66,12 +83,12 @@ pub(super) async fn members(call: Call, request: MemberListRequest) -> Result<Me
     Ok(MemberListResponse { header: header(&call.context, 0), members: members.collect() })
 }
 
-/// Returns the alarm of this member while its log or its tree is full, or its leader refuses data.
-async fn no_space(call: &Call) -> Option<AlarmMember> {
+/// Returns a `NOSPACE` alarm if this member's disk or tree is full, or if its leader accepts only deletions.
+async fn no_space_alarm(call: &Call) -> Option<AlarmMember> {
     let (_, problems) = call.context.read_state(|store| store.engine().log_status()).await;
     let refuses = problems.iter().any(|problem| matches!(problem.kind, DiskFull | OnlyDeletes | TreeFull));
     let alarm = AlarmMember { member_id: call.context.member_id().get(), alarm: AlarmType::NoSpace };
-    (refuses || call.store().why_full().is_some()).then_some(alarm)
+    if refuses || call.store().why_full().is_some() { Some(alarm) } else { None }
 }
 
 #[cfg(feature = "cluster")]

@@ -1,4 +1,7 @@
-//! The service Auth, and the rights of a call. Users and roles are those of the v2 API.
+//! etcd's `Auth` service, and the permission checks for v3 calls.
+//!
+//! The v3 API shares its users and roles with the v2 API. A role grants path patterns such as `/app/*`, which
+//! `patterns.rs` translates into ranges of v3 keys. Handlers check their requests through [`Rights`].
 //!
 //! ```text
 //!   token, password or certificate ─► Caller ─► roles ─► patterns ─► Rights: ranges of keys
@@ -22,7 +25,8 @@ pub(super) async fn authenticate(
     call: Call,
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Status> {
-    // Another member may just have accepted the user, or its new password.
+    // Catch up with the leader, because the user or its password may have just been set through another
+    // member.
     call.store().latest_v3_view().await?;
     if !token::is_enabled(&call.context) {
         return Err(Status::AUTH_NOT_ENABLED);
@@ -33,12 +37,14 @@ pub(super) async fn authenticate(
 
 pub(super) async fn status(call: Call, _: Empty) -> Result<AuthStatusResponse, Status> {
     call.store().latest_v3_view().await?;
-    let (header, enabled) = (current_header(&call.context), token::is_enabled(&call.context));
-    // Tokens do not depend on a revision of the users, so it keeps etcd's first value.
+    let header = current_header(&call.context);
+    let enabled = token::is_enabled(&call.context);
+    // etcd numbers the versions of its user database. Spinney's tokens do not depend on such a number, so
+    // always report etcd's initial value.
     Ok(AuthStatusResponse { header, enabled, auth_revision: 1 })
 }
 
-/// Verified sender of a stream.
+/// An authenticated client. A stream keeps this, so that it can reload the client's rights for each request.
 #[derive(Clone)]
 pub(super) struct Caller(Login);
 
@@ -46,7 +52,8 @@ impl Caller {
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, Status> {
         let login = Login::of(context, parts).await;
         let Err(BadCredentials::Token) = login else { return Ok(Self(login?)) };
-        // Another member may have issued the token, for a user or a password that this one has yet to apply.
+        // Another member may have issued the token for a new user or password that this member has not
+        // applied yet. Catch up with the leader, and try again.
         context.store().latest_v3_view().await?;
         Ok(Self(Login::of(context, parts).await?))
     }
@@ -57,7 +64,7 @@ impl Caller {
     }
 }
 
-/// Use of a key.
+/// The kind of access to a key that a request requires.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
@@ -72,7 +79,7 @@ impl Rights {
         if !token::is_enabled(&call.context) {
             return Ok(Self(None));
         }
-        // The box keeps the verification of a password out of the future of each call.
+        // Box the future that verifies passwords, so that it does not enlarge the future of every call.
         Box::pin(Caller::of(&call.context, &call.parts)).await?.rights(&call.context)
     }
 
@@ -81,12 +88,15 @@ impl Rights {
         self.0.is_none()
     }
 
-    /// Checks that `range` lies within one pattern.
+    /// Checks that the caller has `access` to all of `range`. A single role pattern must cover the whole
+    /// range.
     pub(super) fn check(&self, access: Access, range: &KeyRange) -> Result<(), Status> {
-        self.require(self.ranges(access).is_none_or(|allowed| allowed.iter().any(|all| all.covers(range))))
+        let Some(allowed) = self.ranges(access) else { return Ok(()) };
+        self.require(allowed.iter().any(|granted| granted.covers(range)))
     }
 
-    /// Checks each key that `keys` returns. It is not called if all keys are allowed.
+    /// Checks that the caller has `access` to every key that `keys` returns. `keys` is not called if the
+    /// caller may access all keys.
     pub(super) fn check_keys(
         &self,
         access: Access,
@@ -96,40 +106,44 @@ impl Rights {
         self.require(keys().iter().all(|key| allowed.iter().any(|range| range.contains(key))))
     }
 
-    /// Checks that the caller is a user, or a guest with a right to any key.
+    /// Checks that the caller is an authenticated user, or a guest who may read or write at least one key.
     pub(super) fn check_user(&self) -> Result<(), Status> {
-        let is_known =
-            |rights: &KeyRights| rights.user().is_some() || rights.patterns(false).next().is_some();
-        self.require(self.0.as_ref().is_none_or(is_known)).or_else(|_| self.check_writer())
+        let Some(rights) = &self.0 else { return Ok(()) };
+        let may_read = rights.patterns(false).next().is_some();
+        self.require(rights.user().is_some() || may_read || rights.may_write())
     }
 
-    /// Checks that the caller may write any key at all.
+    /// Checks that the caller may write at least one key.
     pub(super) fn check_writer(&self) -> Result<(), Status> {
         self.require(self.0.as_ref().is_none_or(KeyRights::may_write))
     }
 
     /// Checks that the caller may write all keys.
-    pub(super) fn check_all(&self) -> Result<(), Status> {
+    pub(super) fn check_write_all(&self) -> Result<(), Status> {
         self.require(self.ranges(Access::Write).is_none())
     }
 
-    /// Returns the ranges to which the caller has `access`, or `None` for all keys.
+    /// Returns the key ranges to which the caller has `access`, or `None` if the access is unrestricted.
     pub(super) fn ranges(&self, access: Access) -> Option<Vec<KeyRange>> {
         let patterns = self.0.as_ref()?.patterns(access == Access::Write);
         let ranges: Vec<_> = patterns.flat_map(patterns::ranges_of).collect();
-        (!ranges.contains(&KeyRange::prefix([]))).then_some(ranges)
+        let all_keys = KeyRange::prefix([]);
+        if ranges.contains(&all_keys) { None } else { Some(ranges) }
     }
 
-    /// The user, as the author of edits.
+    /// Returns the authenticated user, if any, to be recorded as the author of the call's writes.
     pub(super) fn author(&self) -> Option<Author> {
         self.0.as_ref()?.user().cloned()
     }
 
     fn require(&self, is_allowed: bool) -> Result<(), Status> {
+        if is_allowed {
+            return Ok(());
+        }
         match self.0.as_ref().and_then(KeyRights::user) {
-            _ if is_allowed => Ok(()),
             Some(_) => Err(Status::PERMISSION_DENIED),
-            // By this error, etcd's clients notice that authentication has been enabled, and log in.
+            // This particular error tells etcd's clients that authentication has been enabled, so that they
+            // log in.
             None => Err(Status::USER_EMPTY),
         }
     }

@@ -1,11 +1,13 @@
-//! The keys that a pattern of a role stands for. This file is pure.
+//! Translates a role's path patterns into the ranges of v3 keys that they grant.
 //!
 //! ```text
 //!   /app/port   that key                  /~/app/port   the key app/port
 //!   /app/*      the prefix /app/          /~/app/*      the prefix app/
 //!   /*          all keys                  /~/*          all keys that do not begin with a slash
 //! ```
-//! A pattern is compared with keys, not with the paths of their files, so the escapes of odd parts give no right.
+//!
+//! Unusual parts of a v3 key are escaped in the path of the file that stores it. Patterns are matched against
+//! the key itself, so a pattern that spells out the escaped path grants no access to that key.
 
 use crate::state::tree::v3::KeyRange;
 
@@ -14,6 +16,8 @@ const RELATIVE: &str = "/~/";
 
 /// Returns the ranges of the keys that `pattern` stands for.
 pub(super) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
+    // All keys that sort before or after those starting with `/`. `0` is the character after `/`, and a zero
+    // byte as the end of a range means that there is no upper bound.
     let all_relative = || vec![KeyRange::new([0], "/"), KeyRange::new("0", [0])];
     let range = |key: &str| match key.strip_suffix('*') {
         Some(prefix) => KeyRange::prefix(prefix),
@@ -25,7 +29,8 @@ pub(super) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
         (_, Some("*")) => all_relative(),
         (_, Some(key)) if !key.starts_with('/') => vec![range(key)],
         (_, None) if pattern.starts_with('/') => vec![range(pattern)],
-        // Such a pattern gives no right in the v2 API either.
+        // The remaining patterns lack a leading slash or start with `/~//`. They grant nothing in the v2 API
+        // either.
         _ => Vec::new(),
     }
 }

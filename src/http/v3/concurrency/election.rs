@@ -1,4 +1,5 @@
-//! The service Election. Its errors have the texts and the code of etcd's.
+//! etcd's `Election` service, with which clients elect a leader among themselves. This is unrelated to Raft's
+//! elections. Errors use the same messages and status code as in etcd.
 
 use std::sync::Arc;
 
@@ -13,14 +14,18 @@ use crate::http::v3::wire::{Code, Requests, Responses, Status};
 use crate::http::v3::{Call, kv};
 use crate::state::replica::HistoryError;
 
+/// Enters the election `request.name`, and waits until the caller is its leader.
 pub(in crate::http::v3) async fn campaign(
     call: Call,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    let (rights, CampaignRequest { name, lease, value }) = (Arc::new(Rights::of(&call).await?), request);
+    let rights = Arc::new(Rights::of(&call).await?);
+    let CampaignRequest { name, lease, value } = request;
     let mut contender = Contender::join(&call, &rights, name.clone(), lease, value.clone()).await?;
     let own = &contender.own;
     let leader = LeaderKey { name, key: own.key.clone(), rev: own.create_revision, lease: own.lease };
+
+    // If this lease was already a candidate, its key still holds the value from the earlier campaign.
     if own.value != value {
         set_value(&call, &rights, &leader, value).await?;
     }
@@ -50,14 +55,14 @@ pub(in crate::http::v3) async fn leader(
     call: Call,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, Status> {
-    let mut response = kv::txn(call, kv::only(queue::first(&request.name))).await?;
+    let mut response = kv::txn(call, kv::single_op_txn(queue::first(&request.name))).await?;
     let kv =
         queue::pop_key(&mut response).ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
     Ok(LeaderResponse { header: response.header, kv })
 }
 
-/// Sends the leader, and then each of its values and each successor. Leaders that come and go while the client reads
-/// nothing can be missing.
+/// Streams the current leader of an election, followed by every change of its value and every new leader. A
+/// leader that comes and goes while the client is not reading may be skipped.
 pub(in crate::http::v3) async fn observe(
     call: Call,
     mut requests: Requests<LeaderRequest>,
@@ -65,20 +70,24 @@ pub(in crate::http::v3) async fn observe(
 ) -> Result<(), Status> {
     let caller = Caller::of(&call.context, &call.parts).await?;
     let name = requests.next().await?.unwrap_or_default().name;
-    // The stream keeps the name, in memory that is not reserved.
+    // Limit the length of the name, because the stream keeps it indefinitely without reserving memory for it.
     if name.len() > SMALL_BYTES_MAX {
         return Err(Status::REQUEST_TOO_LARGE);
     }
+
     let range = queue::range_of(&name);
     loop {
+        // Look up the current leader, and watch the candidates from that revision on.
         let mut response =
-            queue::run(&call, &caller.rights(&call.context)?, kv::only(queue::first(&name))).await?;
+            queue::run(&call, &caller.rights(&call.context)?, kv::single_op_txn(queue::first(&name))).await?;
         let mut cursor = call.store().cursor(range.clone(), response.header.revision + 1);
         let mut leader = None;
         if let Some(kv) = queue::pop_key(&mut response) {
             leader = Some(kv.key.clone());
             responses.send(&LeaderResponse { header: response.header, kv }).await;
         }
+
+        // Follow this leader until its key is deleted or events were missed. Then look up the leader again.
         'term: loop {
             let events = match cursor.next().await {
                 Err(HistoryError::Compacted { .. }) => break,
@@ -86,8 +95,9 @@ pub(in crate::http::v3) async fn observe(
             };
             caller.rights(&call.context)?.check(Access::Read, &range)?;
             for (revision, event) in events {
-                // In an empty queue, the first key that appears leads.
-                if *leader.get_or_insert_with(|| event.key().into_owned().into()) == *event.key() {
+                // If there were no candidates, the first key to be created becomes the leader.
+                let leader_key = leader.get_or_insert_with(|| event.key().into_owned().into());
+                if *leader_key == *event.key() {
                     let Some(file) = &event.file else { break 'term };
                     let header = header(&call.context, revision);
                     responses.send(&LeaderResponse { header, kv: kv::key_value(file) }).await;
@@ -97,14 +107,16 @@ pub(in crate::http::v3) async fn observe(
     }
 }
 
+/// Updates the value of a candidate's key. Fails if the key has been deleted or recreated since `leader.rev`.
 async fn set_value(
     call: &Call,
     rights: &Rights,
     leader: &LeaderKey,
     value: Bytes,
 ) -> Result<HeaderResponse, Status> {
-    // Without a lease in the request, the key keeps its own: it must not become permanent.
-    let (key, lease) = (leader.key.clone(), leader.lease);
+    // If the request names no lease, keep the key's current lease. Otherwise the key would never expire.
+    let key = leader.key.clone();
+    let lease = leader.lease;
     let put =
         RequestOp::Put(PutRequest { key, value, lease, ignore_lease: lease == 0, ..PutRequest::default() });
     let response = kv::run(call, rights, queue::if_created(&leader.key, leader.rev, vec![put])).await?;

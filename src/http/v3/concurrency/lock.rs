@@ -1,4 +1,5 @@
-//! The service Lock.
+//! etcd's `Lock` service. Locking waits until the client's key is first in the queue, and unlocking deletes
+//! it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The queue of the contenders for a name, in the order of their create revisions.
+//! The queue of clients that compete for a lock or an election, ordered by when their keys were created.
 
 use std::sync::Arc;
 
@@ -12,22 +12,25 @@ use crate::http::v3::{Call, kv, lease};
 use crate::state::tree::v3::{self, Action, KeyRange, Op, Relation, Revision, Target, Txn};
 use crate::store::Store;
 
-/// TTL of the lease for a contender that names none, as in etcd.
+/// If a lock or campaign request names no lease, one is created with this TTL, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
-/// Key in a queue. Dropping it removes the key, unless that is the first by then.
+/// A client's place in the queue for a lock or an election, represented by a key. Dropping the contender
+/// deletes the key, unless the key has reached the front of the queue by then.
 pub(super) struct Contender {
-    /// The key, with the value and the lease that it had when it joined.
+    /// This contender's key, with its value and lease at the time of joining the queue.
     pub(super) own: KeyValue,
-    /// Header of the transaction by which it joined.
+    /// The response header of the transaction with which this contender joined the queue.
     pub(super) header: ResponseHeader,
     name: Bytes,
-    /// Store and author for the removal. `None` once the key is the first.
+    /// The store and the author that `drop` needs to delete the key. `None` once the key is first in the
+    /// queue.
     waiting: Option<(Store, Option<Author>)>,
 }
 
 impl Contender {
-    /// Adds the key of `lease` to the queue of `name`. If the key exists, it keeps its place and its value.
+    /// Joins the queue for `name` by creating the key `name/lease`. If that key already exists, it keeps its
+    /// place and its value. If `lease` is 0, a new lease is granted first.
     pub(super) async fn join(
         call: &Call,
         rights: &Arc<Rights>,
@@ -40,6 +43,9 @@ impl Contender {
             lease =
                 lease::create(call, rights, LeaseGrantRequest { ttl: DEFAULT_TTL_SECONDS, id: 0 }).await?.id;
         }
+
+        // Create the key if it is missing. In either case, read it back along with the first key in the
+        // queue.
         let id = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([&*name, id.as_bytes()].concat());
         let reads =
@@ -47,23 +53,29 @@ impl Contender {
         let put = RequestOp::Put(PutRequest { key: key.clone(), value, lease, ..PutRequest::default() });
         let success = [put].into_iter().chain(reads.clone()).collect();
         let request = TxnRequest { failure: reads.into(), ..if_created(&key, 0, success) };
-        let (call, rights) = (call.clone(), Arc::clone(rights));
-        // A task outlives the call. If the client leaves during the write, the task drops the contender after it.
+
+        let call = call.clone();
+        let rights = Arc::clone(rights);
+        // Write in a separate task, which survives if the client disconnects. The task then drops the
+        // contender after the write, which takes the key out of the queue again.
         let joining = tokio::spawn(async move {
             let mut response = run(&call, &rights, request).await?;
-            let (first, own) = (pop_key(&mut response), pop_key(&mut response));
+            let first = pop_key(&mut response);
+            let own = pop_key(&mut response);
             let own = own.expect("the key existed, or the transaction has created it");
             let is_first = first.is_none_or(|first| first.create_revision == own.create_revision);
-            let waiting = (!is_first).then(|| (call.store().clone(), rights.author()));
+            let waiting = if is_first { None } else { Some((call.store().clone(), rights.author())) };
             Ok(Self { own, header: response.header, name, waiting })
         });
         joining.await.unwrap_or(Err(Status::STOPPED))
     }
 
-    /// Waits until all earlier contenders have left. Returns the header of the read that has shown this.
+    /// Waits until this contender is first in the queue. Returns the header of the read that confirmed it.
     pub(super) async fn wait(&mut self, call: &Call, rights: &Rights) -> Result<ResponseHeader, Status> {
-        let (KeyValue { key, create_revision, .. }, mut header) = (&self.own, self.header.clone());
+        let KeyValue { key, create_revision, .. } = &self.own;
+        let mut header = self.header.clone();
         while self.waiting.is_some() {
+            // Find the contender directly ahead, provided that our own key still exists.
             let last_before = RangeRequest {
                 keys_only: true,
                 sort_order: SortOrder::Descend,
@@ -73,14 +85,18 @@ impl Contender {
             let request = if_created(key, *create_revision, vec![RequestOp::Range(last_before)]);
             let mut response = run(call, rights, request).await?;
             if !response.succeeded {
-                // The text is that of etcd 3.5. Version 3.4 gives the lock to a contender without a key.
+                // Our key was deleted while we waited. Fail with the message of etcd 3.5. (etcd 3.4 would
+                // grant the lock anyway.)
                 return Err(Status::new(Code::Unknown, "mutex: session is expired"));
             }
             header = response.header.clone();
             let Some(ahead) = pop_key(&mut response) else { break };
-            let [mut ahead, mut own] = [&ahead.key, key]
-                .map(|key| call.store().cursor(KeyRange::single(&**key), header.revision + 1));
-            // After an event or an error of a cursor, the next read tells what has happened.
+
+            let watch = |key: &[u8]| call.store().cursor(KeyRange::single(key), header.revision + 1);
+            let mut ahead = watch(&ahead.key);
+            let mut own = watch(key);
+            // Wait until either key changes. The event or error is ignored, because the loop reads the queue
+            // again.
             tokio::select! {
                 _ = ahead.next() => {}
                 _ = own.next() => {}
@@ -94,51 +110,62 @@ impl Contender {
 impl Drop for Contender {
     fn drop(&mut self) {
         let Some((store, author)) = self.waiting.take() else { return };
-        let (own, created) = (KeyRange::single(&*self.own.key), self.own.create_revision);
+        let own = KeyRange::single(&*self.own.key);
+        let created = self.own.create_revision;
         let compare = |range, relation, revision| {
             vec![v3::Compare { range, relation, target: Target::Create(revision) }]
         };
-        // The first key stays: the client may have repeated its call at another member, and got the lock there.
+
+        // Keep the key if it is first in the queue, because the client may have retried its call on another
+        // member and acquired the lock there.
         let is_first = compare(range_of(&self.name), Relation::Greater, created - 1);
         let unless_first =
             Txn { compares: is_first, success: Vec::new(), failure: vec![Op::Delete(own.clone())] };
         let is_same = compare(own, Relation::Equal, created);
         let txn = Txn { compares: is_same, success: vec![Op::Txn(unless_first)], failure: Vec::new() };
-        // If this write fails, the key ends with its lease.
+        // Do not wait for the result. If the deletion fails, the key is removed when its lease expires.
         drop(store.submit_v3(Action::Txn(txn), author));
     }
 }
 
-/// Runs a transaction whose response is not that of the call, so that its memory is not reserved while the call lasts.
+/// Runs a transaction as an intermediate step of a long-running call. Unlike [`kv::run`], it releases the
+/// memory reserved for the response right away, instead of holding it until the call ends.
 pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Result<TxnResponse, Status> {
     kv::run(&Call { prepaid: Default::default(), ..call.clone() }, rights, request).await
 }
 
-/// Returns the keys of the contenders for `name`.
+/// Returns the key range `name/`, which contains the keys of all clients that compete for `name`.
 pub(super) fn range_of(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat())
 }
 
-/// Returns the read of the first contender for `name`.
+/// Builds an operation that reads the oldest key under `name/`, which belongs to the lock holder or leader.
 pub(super) fn first(name: &[u8]) -> RequestOp {
     RequestOp::Range(by_creation(name))
 }
 
 fn by_creation(name: &[u8]) -> RangeRequest {
     let KeyRange { key, end } = range_of(name);
-    let (key, range_end, sort_order, sort_target) =
-        (key.into(), end.into(), SortOrder::Ascend, SortTarget::Create);
-    RangeRequest { key, range_end, limit: 1, sort_order, sort_target, ..RangeRequest::default() }
+    RangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        limit: 1,
+        sort_order: SortOrder::Ascend,
+        sort_target: SortTarget::Create,
+        ..RangeRequest::default()
+    }
 }
 
-/// Returns the transaction that runs `success` if `key` has this create revision.
+/// Builds a transaction that runs `success` if `key` was created at `create_revision`. A revision of 0 means
+/// that the key must not exist.
 pub(super) fn if_created(key: &Bytes, create_revision: Revision, success: Vec<RequestOp>) -> TxnRequest {
     let compare =
         Compare { key: key.clone(), target: CompareTarget::Create, create_revision, ..Compare::default() };
     TxnRequest { compare: vec![compare], success, failure: Vec::new() }
 }
 
-/// Removes the last operation from `response`, and returns the key that it has read.
+/// Removes the last operation's result from `response`. Returns the key that it read, or `None` if the
+/// operation found no key or was not a read.
 pub(super) fn pop_key(response: &mut TxnResponse) -> Option<KeyValue> {
     let ResponseOp::Range(mut range) = response.responses.pop()? else { return None };
     range.kvs.pop()

@@ -1,10 +1,15 @@
-//! The service KV. A range, a put and a deletion are each a transaction with one operation.
+//! etcd's `KV` service, which reads and writes keys.
+//!
+//! `Range`, `Put` and `DeleteRange` are each executed as a transaction with a single operation, so start
+//! reading at [`run`].
 //!
 //! ```text
 //!   request ─► checks, rights ─┬─► it writes: the log ──┬─► Reply ─► selection ─► reserve memory ─► response
 //!                              └─► it reads: a view ────┘
 //! ```
-//! A reply has views and nodes, and no copies. Work for many keys runs on a thread of its own.
+//!
+//! The tree's [`Reply`] refers to views and nodes without copying them, so memory can be reserved before the
+//! response is built. Work that visits many keys runs on a separate thread.
 
 mod request;
 mod response;
@@ -12,7 +17,7 @@ mod selection;
 
 use std::sync::Arc;
 
-use self::response::Draft;
+use self::response::ResponseDraft;
 pub(super) use self::response::key_value;
 use super::Call;
 use super::auth::Rights;
@@ -24,22 +29,25 @@ use crate::http::context::ApiContext;
 use crate::http::transport::busy_poll::Load;
 use crate::state::tree::v3::{self, Action, Reply};
 
-/// Maximum number of keys that a call visits on the thread of its connection. They take about as long as the start of
-/// a few threads.
+/// A call that visits more keys than this moves the work off its connection's thread. Visiting this many keys
+/// takes about as long as starting a few threads.
 const INLINE_KEYS_MAX: usize = 1_024;
 
 pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
-    let TxnResponse { header, mut responses, .. } = txn(call, only(RequestOp::Range(request))).await?;
+    let TxnResponse { header, mut responses, .. } =
+        txn(call, single_op_txn(RequestOp::Range(request))).await?;
     let Some(ResponseOp::Range(response)) = responses.pop() else { unreachable!("a range has its response") };
     Ok(RangeResponse { header, ..response })
 }
 
 pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse, Status> {
-    let (rights, lease) = (Rights::of(&call).await?, request.lease);
-    let result = run(&call, &rights, only(RequestOp::Put(request))).await;
-    // Outside of a transaction, etcd looks for the lease before the key.
+    let rights = Rights::of(&call).await?;
+    let lease = request.lease;
+    let result = run(&call, &rights, single_op_txn(RequestOp::Put(request))).await;
+    // If both the lease and the key are missing, etcd reports the missing lease for a plain `Put`. The
+    // transaction above reports the key first, so check the lease here.
     if lease != 0 && result == Err(Status::KEY_NOT_FOUND) {
-        v3::lease(&latest(&call).await?, lease).ok_or(Status::LEASE_NOT_FOUND)?;
+        v3::lease(&latest_root(&call).await?, lease).ok_or(Status::LEASE_NOT_FOUND)?;
     }
     let TxnResponse { header, mut responses, .. } = result?;
     let Some(ResponseOp::Put(response)) = responses.pop() else { unreachable!("a put has its response") };
@@ -50,7 +58,8 @@ pub(super) async fn delete_range(
     call: Call,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Status> {
-    let TxnResponse { header, mut responses, .. } = txn(call, only(RequestOp::DeleteRange(request))).await?;
+    let TxnResponse { header, mut responses, .. } =
+        txn(call, single_op_txn(RequestOp::DeleteRange(request))).await?;
     let Some(ResponseOp::DeleteRange(response)) = responses.pop() else {
         unreachable!("a deletion has its response")
     };
@@ -63,48 +72,67 @@ pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, 
 
 pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderResponse, Status> {
     let rights = Rights::of(&call).await?;
-    // A compaction takes the past of all keys.
-    rights.check_all()?;
+    // A compaction discards the history of all keys, so it requires write access to all of them.
+    rights.check_write_all()?;
     let reply = submit(&call, &rights, Action::Compact { revision: request.revision }).await?;
     Ok(HeaderResponse { header: header(&call.context, reply.revision) })
 }
 
-/// Returns the transaction that has only `op`.
-pub(super) fn only(op: RequestOp) -> TxnRequest {
+/// Builds a transaction that consists of the single operation `op`.
+pub(super) fn single_op_txn(op: RequestOp) -> TxnRequest {
     TxnRequest { success: vec![op], ..TxnRequest::default() }
 }
 
-/// Checks a transaction and the rights to it, and runs it.
+/// Validates a transaction, checks that `rights` allow it, executes it, and builds its response.
 pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Result<TxnResponse, Status> {
     let txn = request::admit(&request, rights, call.store())?;
     let is_long = request::keys_left(&request, call.store(), INLINE_KEYS_MAX).is_none();
     let writes = txn.writes().next().is_some();
+
+    // A transaction that may write goes through the log. A read-only one is evaluated on a view.
     let draft = if writes {
         let reply = submit(call, rights, Action::Txn(txn)).await?;
-        work(call, is_long, move |context| Draft::new(context, &request, reply)).await
+        run_or_offload(call, is_long, move |context| ResponseDraft::new(context, &request, reply)).await
     } else {
-        let local = request::is_serializable(&request).then(|| call.store().v3_view()).flatten();
-        let root = if let Some(view) = local { view.root } else { latest(call).await? };
-        work(call, is_long, move |context| Draft::new(context, &request, v3::evaluate(&root, &txn)?)).await
+        let local = if request::is_serializable(&request) { call.store().v3_view() } else { None };
+        let root = if let Some(view) = local { view.root } else { latest_root(call).await? };
+        run_or_offload(call, is_long, move |context| {
+            ResponseDraft::new(context, &request, v3::evaluate(&root, &txn)?)
+        })
+        .await
     };
-    let response = async {
-        let draft = draft?;
-        // The client of a write gets its response even without buffers, unless that is larger than any request.
-        let is_owed = writes && draft.bytes() <= call.context.limits().body_bytes;
-        call.reserve_response(draft.bytes()).await.or_else(|full| is_owed.then_some(()).ok_or(full))?;
-        work(call, draft.keys() > INLINE_KEYS_MAX, move |_| Ok(draft.complete())).await
+
+    let response = match draft {
+        Ok(draft) => complete_response(call, draft, writes).await,
+        Err(status) => Err(status),
     };
-    let response = response.await.map_err(|Status { code, message }| match writes {
-        true => Status::new(
+    match response {
+        Ok(response) => {
+            Ok(TxnResponse { header: header(&call.context, response.header.revision), ..response })
+        }
+        Err(Status { code, message }) if writes => Err(Status::new(
             code,
             format_args!("the transaction was applied, but its response is lost: {message}"),
-        ),
-        false => Status { code, message },
-    })?;
-    Ok(TxnResponse { header: header(&call.context, response.header.revision), ..response })
+        )),
+        Err(status) => Err(status),
+    }
 }
 
-/// Writes `action` in the name of the caller. Its rights must be checked before.
+/// Reserves memory for the response to a transaction, and then fills in its keys and values.
+async fn complete_response(call: &Call, draft: ResponseDraft, is_write: bool) -> Result<TxnResponse, Status> {
+    // A write has already been applied, so its response is sent even if no memory can be reserved, unless the
+    // response exceeds the size limit for requests.
+    let must_respond = is_write && draft.bytes() <= call.context.limits().body_bytes;
+    if let Err(full) = call.reserve_response(draft.bytes()).await
+        && !must_respond
+    {
+        return Err(full.into());
+    }
+    run_or_offload(call, draft.keys() > INLINE_KEYS_MAX, move |_| Ok(draft.complete())).await
+}
+
+/// Submits `action` with the client as its author, and waits until it is applied. This checks no permissions,
+/// so the handler must have done that already.
 pub(super) async fn submit(call: &Call, rights: &Rights, action: Action) -> Result<Reply, Status> {
     let pending = match call.load {
         Load::SingleClient => call.store().write_or_submit_v3(action, rights.author()),
@@ -113,13 +141,14 @@ pub(super) async fn submit(call: &Call, rights: &Rights, action: Action) -> Resu
     Ok(pending.await??)
 }
 
-/// Returns the root of a view for a linearizable read.
-pub(super) async fn latest(call: &Call) -> Result<Node, Status> {
+/// Performs a linearizable read: returns the tree's root once it includes all writes committed before the
+/// call.
+pub(super) async fn latest_root(call: &Call) -> Result<Node, Status> {
     Ok(call.store().latest_v3_view().await?.ok_or(Status::NOT_ENABLED)?.root)
 }
 
-/// Runs `task`, on another thread if it `is_long`.
-pub(super) async fn work<T: Send + 'static>(
+/// Runs `task` on another thread if `is_long` is set, and otherwise on the current one.
+pub(super) async fn run_or_offload<T: Send + 'static>(
     call: &Call,
     is_long: bool,
     task: impl FnOnce(&ApiContext) -> Result<T, Status> + Send + 'static,

@@ -1,4 +1,4 @@
-//! What a transaction asks for: whether it is valid, which rights it needs, and how much it reads.
+//! Inspects a transaction before it runs: validates it, checks the client's rights, and estimates its cost.
 
 use std::collections::BTreeSet;
 
@@ -9,30 +9,36 @@ use crate::state::tree::Value;
 use crate::state::tree::v3::{self, KeyRange, OPS_MAX, Op, Relation, Target, Txn, Write};
 use crate::store::Store;
 
-/// Maximum number of ranges in a request, at all depths. Each can visit all keys, and a transaction without nesting
-/// can have so many.
+/// Maximum number of key ranges in a request, including nested transactions. The limit exists because each
+/// range can scan all keys. It equals what a flat transaction can hold in its comparisons and two branches.
 const RANGES_MAX: usize = 3 * OPS_MAX;
 
-/// Checks `request` and the rights to it, and returns the tree's transaction. Errors come in etcd's order.
+/// Validates `request`, checks that `rights` allow it, and converts it into the tree's transaction type. If
+/// several things are wrong, the checks generally report the same error as etcd would.
 pub(super) fn admit(request: &TxnRequest, rights: &Rights, store: &Store) -> Result<Txn, Status> {
     let txn = parse_txn(request, OPS_MAX)?;
     if count_ranges(request) > RANGES_MAX {
         return Err(Status::TOO_MANY_OPS);
     }
+
     if !rights.is_unlimited() {
         authorize(request, rights)?;
-        // A key on the lease of another user would keep that user from revoking it.
+        // Attaching a key to a lease requires write access to the lease's other keys. Otherwise a client
+        // could attach a key that the lease's owner may not delete, and so keep the owner from revoking it.
         let leases =
             txn.writes().filter_map(|write| if let Write::Put(put) = write { put.lease } else { None });
         for lease in BTreeSet::from_iter(leases) {
             rights.check_keys(Access::Write, || store.v3_lease_keys(lease))?;
         }
     }
-    // The search for duplicates is expensive, so it comes after the rights, unlike in etcd.
+
+    // Searching for duplicate keys is expensive, so unlike etcd, do it only after checking the rights.
     txn.validate()?;
     Ok(txn)
 }
 
+/// Converts a transaction whose three lists may each contain up to `ops_max` items. Nested transactions are
+/// limited to what the longest list leaves of that budget.
 fn parse_txn(request: &TxnRequest, ops_max: usize) -> Result<Txn, Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = ops_max.checked_sub(longest).ok_or(Status::TOO_MANY_OPS)?;
@@ -82,8 +88,10 @@ fn parse_put(put: &PutRequest) -> Result<v3::Put, Status> {
     if put.ignore_lease && put.lease != 0 {
         return Err(Status::LEASE_PROVIDED);
     }
-    let value = (!put.ignore_value).then(|| Value::new(&*put.value));
-    Ok(v3::Put { key, value, lease: (!put.ignore_lease).then_some(put.lease) })
+
+    let value = if put.ignore_value { None } else { Some(Value::new(&*put.value)) };
+    let lease = if put.ignore_lease { None } else { Some(put.lease) };
+    Ok(v3::Put { key, value, lease })
 }
 
 fn required(key: &[u8]) -> Result<&[u8], Status> {
@@ -101,48 +109,60 @@ fn count_ranges(request: &TxnRequest) -> usize {
     in_compares + ops(request).map(in_op).sum::<usize>()
 }
 
-/// Checks the rights to all comparisons, and to the operations of both branches.
+/// Checks that `rights` allow every comparison, and every operation in the success and failure branches.
 fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Status> {
     let read = |key: &[u8], range_end: &[u8]| rights.check(Access::Read, &KeyRange::new(key, range_end));
     let write = |key: &[u8], range_end: &[u8], prev_kv| {
         rights.check(Access::Write, &KeyRange::new(key, range_end))?;
         if prev_kv { read(key, range_end) } else { Ok(()) }
     };
-    request.compare.iter().try_for_each(|compare| read(&compare.key, &compare.range_end))?;
-    ops(request).try_for_each(|op| match op {
-        RequestOp::Empty => Ok(()),
-        RequestOp::Range(range) => read(&range.key, &range.range_end),
-        RequestOp::Put(put) => write(&put.key, &[], put.prev_kv),
-        RequestOp::DeleteRange(delete) => write(&delete.key, &delete.range_end, delete.prev_kv),
-        RequestOp::Txn(nested) => authorize(nested, rights),
-    })
+
+    for compare in &request.compare {
+        read(&compare.key, &compare.range_end)?;
+    }
+    for op in ops(request) {
+        match op {
+            RequestOp::Empty => {}
+            RequestOp::Range(range) => read(&range.key, &range.range_end)?,
+            RequestOp::Put(put) => write(&put.key, &[], put.prev_kv)?,
+            RequestOp::DeleteRange(delete) => write(&delete.key, &delete.range_end, delete.prev_kv)?,
+            RequestOp::Txn(nested) => authorize(nested, rights)?,
+        }
+    }
+    Ok(())
 }
 
-/// Whether the transaction has reads, and each of them accepts the state of this member.
+/// Returns true if the transaction consists of one or more reads that are all marked `serializable`. It can
+/// then be answered from this member's possibly stale state, without asking the leader.
 pub(super) fn is_serializable(request: &TxnRequest) -> bool {
     let accepts = |op: &RequestOp| matches!(op, RequestOp::Range(range) if range.serializable);
     ops(request).next().is_some() && ops(request).all(accepts)
 }
 
-/// Subtracts the keys that `request` may visit from `left`, and visits no more than that itself. Returns `None` if they
-/// are more. A read of the past can visit the whole history.
+/// Subtracts the number of keys that `request` may visit from the budget `left`, and returns the remainder.
+/// Stops counting and returns `None` as soon as the budget is exceeded. A read at a past revision always
+/// exceeds it, because such a read can scan the whole history.
 pub(super) fn keys_left(request: &TxnRequest, store: &Store, mut left: usize) -> Option<usize> {
     let visit = |left: usize, key: &[u8], end: &[u8]| match end {
         [] => Some(1),
         _ => Some(v3::range(&store.v3_view()?.root, &KeyRange::new(key, end)).take(left + 1).count()),
     };
+
     for compare in &request.compare {
         left = left.checked_sub(visit(left, &compare.key, &compare.range_end)?)?;
     }
-    ops(request).try_fold(left, |left, op| match op {
-        RequestOp::Range(range) if range.revision > 0 => None,
-        RequestOp::Range(RangeRequest { key, range_end, .. })
-        | RequestOp::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv: true }) => {
-            left.checked_sub(visit(left, key, range_end)?)
+    for op in ops(request) {
+        match op {
+            RequestOp::Range(range) if range.revision > 0 => return None,
+            RequestOp::Range(RangeRequest { key, range_end, .. })
+            | RequestOp::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv: true }) => {
+                left = left.checked_sub(visit(left, key, range_end)?)?;
+            }
+            RequestOp::Txn(nested) => left = keys_left(nested, store, left)?,
+            RequestOp::Empty | RequestOp::Put(_) | RequestOp::DeleteRange(_) => {}
         }
-        RequestOp::Txn(nested) => keys_left(nested, store, left),
-        RequestOp::Empty | RequestOp::Put(_) | RequestOp::DeleteRange(_) => Some(left),
-    })
+    }
+    Some(left)
 }
 
 /// Iterates over the operations of both branches.

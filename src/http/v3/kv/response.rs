@@ -1,4 +1,5 @@
-//! The response to a transaction, in two steps, so that its memory can be reserved between them.
+//! Builds the response to a transaction in two steps. The first collects the tree nodes to return and
+//! measures them. The second converts them into messages. In between, the caller reserves the memory.
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,37 +11,41 @@ use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::state::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
 
-/// Maximum size of a value that a message copies. Sharing costs an allocation, too.
+/// Values up to this size are copied into the response. Larger ones are shared with the tree, which does not
+/// pay off for small values because sharing also costs an allocation.
 const COPIED_BYTES_MAX: usize = 256;
 
-/// Response whose lists of keys are still lists of nodes, which cost one pointer for each key.
-pub(super) struct Draft {
+/// A transaction's response before its keys and values are filled in. Until then it refers to the tree's
+/// nodes, which costs only one pointer for each key.
+pub(super) struct ResponseDraft {
     response: TxnResponse,
-    lists: Lists,
+    lists: NodeLists,
 }
 
+/// Collects the nodes that a transaction's operations return, and adds up the size of the response.
 #[derive(Default)]
-struct Lists {
+struct NodeLists {
     /// One list for each range and each deletion, in the order of the operations.
-    lists: Vec<(Vec<Node>, Shown)>,
+    lists: Vec<(Vec<Node>, KeyDetail)>,
     /// Approximate memory of the complete response.
     bytes: usize,
-    /// Revision after the operations so far.
+    /// The highest revision among the operations that have been processed so far.
     revision: Revision,
 }
 
-/// Parts of its files that a list shows.
+/// What the response includes for each key in a list: nothing, the key without its value, or both.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shown {
+enum KeyDetail {
     Nothing,
     Keys,
     All,
 }
 
-impl Draft {
-    /// Reads the ranges of `request` from the views in `reply`. The header has only the revision.
+impl ResponseDraft {
+    /// Selects the keys that `request` reads, from the views of the tree in `reply`. In the response's
+    /// header, only the revision is set.
     pub(super) fn new(context: &ApiContext, request: &TxnRequest, reply: Reply) -> Result<Self, Status> {
-        let mut lists = Lists::default();
+        let mut lists = NodeLists::default();
         let response = lists.txn(context, request, reply.succeeded, reply.results)?;
         Ok(Self { response: TxnResponse { header: inner_header(reply.revision), ..response }, lists })
     }
@@ -50,11 +55,12 @@ impl Draft {
         self.lists.bytes
     }
 
-    /// Number of nodes that [`Draft::complete`] converts or frees.
+    /// Number of nodes that [`ResponseDraft::complete`] converts or frees.
     pub(super) fn keys(&self) -> usize {
         self.lists.lists.iter().map(|(files, _)| files.len()).sum()
     }
 
+    /// Converts the collected nodes into key-value messages, and returns the finished response.
     pub(super) fn complete(mut self) -> TxnResponse {
         let mut lists = self.lists.lists.into_iter().map(|(files, shown)| key_values(&files, shown));
         fill(&mut self.response, &mut lists);
@@ -62,7 +68,7 @@ impl Draft {
     }
 }
 
-impl Lists {
+impl NodeLists {
     fn txn(
         &mut self,
         context: &ApiContext,
@@ -86,14 +92,15 @@ impl Lists {
                 ResponseOp::Range(self.range(context, request, &root)?)
             }
             (RequestOp::Put(request), OpResult::Put { previous, revision }) => {
-                let previous = previous.filter(|_| request.prev_kv);
-                self.count(previous.as_slice(), Shown::All);
+                let previous = if request.prev_kv { previous } else { None };
+                self.count(previous.as_slice(), KeyDetail::All);
                 let prev_kv = previous.as_ref().map(key_value);
                 ResponseOp::Put(PutResponse { header: self.header(revision), prev_kv })
             }
             (RequestOp::DeleteRange(request), OpResult::Delete { deleted: files, revision }) => {
-                let (header, deleted) = (self.header(revision), files.len() as i64);
-                self.push(files, if request.prev_kv { Shown::All } else { Shown::Nothing });
+                let header = self.header(revision);
+                let deleted = files.len() as i64;
+                self.push(files, if request.prev_kv { KeyDetail::All } else { KeyDetail::Nothing });
                 ResponseOp::DeleteRange(DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() })
             }
             (RequestOp::Txn(nested), OpResult::Txn { succeeded, results }) => {
@@ -109,37 +116,42 @@ impl Lists {
         request: &RangeRequest,
         root: &Node,
     ) -> Result<RangeResponse, Status> {
-        // One range is at most as large as the store. Without this limit, a transaction could ask for 128 times that.
+        // A single range is at most as large as the store, but a transaction could request it 128 times. Stop
+        // once the ranges read so far exceed the server's buffers.
         if self.bytes > context.limits().buffer_bytes {
             let message = "the ranges of the transaction are too large together: read them one by one, or raise setting \
                            `buffer_bytes`";
             return Err(Status::new(Code::ResourceExhausted, message));
         }
-        let (range, revision) = (KeyRange::new(&*request.key, &*request.range_end), v3::revision(root));
+
+        let range = KeyRange::new(&*request.key, &*request.range_end);
+        let revision = v3::revision(root);
         let Selection { files, count, more } = if (1..revision).contains(&request.revision) {
             select(context.store().range_at(root, &range, request.revision)?, request)
         } else {
             select(v3::range(root, &range), request)
         };
-        self.push(files, if request.keys_only { Shown::Keys } else { Shown::All });
+        self.push(files, if request.keys_only { KeyDetail::Keys } else { KeyDetail::All });
         Ok(RangeResponse { header: self.header(revision), kvs: Vec::new(), more, count })
     }
 
-    fn push(&mut self, files: Vec<Node>, shown: Shown) {
+    fn push(&mut self, files: Vec<Node>, shown: KeyDetail) {
         self.count(&files, shown);
         self.lists.push((files, shown));
     }
 
-    fn count(&mut self, files: &[Node], shown: Shown) {
+    /// Adds the memory that `files` will take in the response to the running total.
+    fn count(&mut self, files: &[Node], shown: KeyDetail) {
         let bytes = |file: &Node| match shown {
-            Shown::Nothing => 0,
-            Shown::Keys => size_of::<KeyValue>() + copied_bytes(file),
-            Shown::All => size_of::<KeyValue>() + file.key().len() + file.value().len(),
+            KeyDetail::Nothing => 0,
+            KeyDetail::Keys => size_of::<KeyValue>() + copied_bytes(file),
+            KeyDetail::All => size_of::<KeyValue>() + file.key().len() + file.value().len(),
         };
         self.bytes = files.iter().map(bytes).fold(self.bytes, usize::saturating_add);
     }
 
-    /// Returns the header of an operation. After a write, each has the new revision, even if it reads the old one.
+    /// Returns the header for the next operation's response. Once the transaction has written, all later
+    /// operations report the new revision, even if they read an older one.
     fn header(&mut self, revision: Revision) -> ResponseHeader {
         self.revision = self.revision.max(revision);
         inner_header(self.revision)
@@ -164,14 +176,18 @@ fn fill(response: &mut TxnResponse, lists: &mut impl Iterator<Item = Vec<KeyValu
     }
 }
 
-/// Returns the message for the file of a key.
+/// Converts the tree node that stores a v3 key into a `KeyValue` message.
 pub(in crate::http::v3) fn key_value(file: &Node) -> KeyValue {
-    message(file, Shown::All, &mut BytesMut::with_capacity(copied_bytes(file)))
+    message(file, KeyDetail::All, &mut BytesMut::with_capacity(copied_bytes(file)))
 }
 
-/// Returns the messages of a list. Several of them are loaded together, and share an allocation.
-fn key_values(files: &[Node], shown: Shown) -> Vec<KeyValue> {
-    let files = if shown == Shown::Nothing { &[] } else { files };
+/// Converts tree nodes into `KeyValue` messages. For speed, it works in chunks: the nodes of a chunk are
+/// prefetched into the CPU cache together, and their messages share one allocation.
+fn key_values(files: &[Node], shown: KeyDetail) -> Vec<KeyValue> {
+    if shown == KeyDetail::Nothing {
+        return Vec::new();
+    }
+
     let mut messages = Vec::with_capacity(files.len());
     for files in files.chunks(PREFETCHED) {
         files.iter().for_each(Node::prefetch);
@@ -181,19 +197,19 @@ fn key_values(files: &[Node], shown: Shown) -> Vec<KeyValue> {
     messages
 }
 
-/// Returns the approximate number of bytes that the message of `file` copies.
+/// Estimates how many bytes of key and value are copied when `file` is converted into a message.
 fn copied_bytes(file: &Node) -> usize {
     file.key().len() + file.value().len().min(COPIED_BYTES_MAX)
 }
 
-fn message(file: &Node, shown: Shown, buffer: &mut BytesMut) -> KeyValue {
+fn message(file: &Node, shown: KeyDetail, buffer: &mut BytesMut) -> KeyValue {
     let mut copy = |bytes: &[u8]| {
         buffer.extend_from_slice(bytes);
         buffer.split().freeze()
     };
     let key = copy(&v3::key_of(file.key()).unwrap_or_default());
     let value = match file.value() {
-        _ if shown != Shown::All => Bytes::new(),
+        _ if shown != KeyDetail::All => Bytes::new(),
         value if value.len() <= COPIED_BYTES_MAX => copy(value),
         _ => Bytes::from_owner(SharedValue(file.clone())),
     };
@@ -201,7 +217,7 @@ fn message(file: &Node, shown: Shown, buffer: &mut BytesMut) -> KeyValue {
     KeyValue { key, create_revision, mod_revision, version, value, lease }
 }
 
-/// Owner of the bytes of a value.
+/// Keeps a node alive, so that a `Bytes` can refer to the node's value without copying it.
 struct SharedValue(Node);
 
 impl AsRef<[u8]> for SharedValue {

@@ -1,4 +1,5 @@
-//! The options of a range: filters, then the order, then the limit. This file is pure.
+//! Applies the options of a `Range` request to the keys in its range: filters them, sorts them, and cuts them
+//! off at the limit.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -6,12 +7,13 @@ use std::cmp::Ordering;
 use crate::base::node::Node;
 use crate::http::v3::wire::messages::{RangeRequest, SortOrder, SortTarget};
 
-/// Files that a range returns.
+/// The result of a `Range` request after filtering, sorting and limiting. Each file is the tree node of one
+/// key.
 pub(super) struct Selection {
     pub(super) files: Vec<Node>,
     /// Number of keys in the range, before filters and limit.
     pub(super) count: i64,
-    /// Whether the limit has cut off a file.
+    /// Whether more keys matched than the request's limit allows.
     pub(super) more: bool,
 }
 
@@ -22,14 +24,21 @@ pub(super) fn select<N: Borrow<Node>>(
 ) -> Selection {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let candidates_max = candidates_max(request, limit);
-    let (mut candidates, mut count, is_filtered) = (Vec::new(), 0, is_filtered(request));
+
+    // Collect only as many files as the sort needs, but count all of them.
+    let mut candidates = Vec::new();
+    let mut count = 0;
+    let is_filtered = is_filtered(request);
     while candidates.len() < candidates_max
         && let Some(file) = files.next()
     {
         count += 1;
-        candidates.extend((!is_filtered || passes_filters(file.borrow(), request)).then_some(file));
+        if !is_filtered || passes_filters(file.borrow(), request) {
+            candidates.push(file);
+        }
     }
     count += files.count() as i64;
+
     // The sort is stable, so equal files stay in the order of their keys.
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::Descend) => candidates.reverse(),
@@ -37,16 +46,19 @@ pub(super) fn select<N: Borrow<Node>>(
         (target, SortOrder::Descend) => candidates.sort_by(|a, b| compare(b.borrow(), a.borrow(), target)),
         (target, _) => candidates.sort_by(|a, b| compare(a.borrow(), b.borrow(), target)),
     }
+
     let files = candidates.iter().take(limit).map(|file| file.borrow().clone()).collect();
     Selection { files, count, more: candidates.len() > limit }
 }
 
-/// Returns the number of files that have to be sorted. One more than the limit shows whether there are more.
+/// Returns how many matching keys have to be collected before sorting. Where the first `limit` keys suffice,
+/// one extra is collected to find out whether the result is truncated.
 fn candidates_max(request: &RangeRequest, limit: usize) -> usize {
     match (request.sort_target, request.sort_order) {
         _ if request.count_only => 0,
         (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => limit.saturating_add(1),
-        // With a target but without an order or a filter, etcd sorts only the first keys.
+        // Imitate etcd: given a sort target but no sort order or filter, it sorts only the first `limit + 1`
+        // keys.
         (_, SortOrder::None) if !is_filtered(request) => limit.saturating_add(1),
         _ => usize::MAX,
     }

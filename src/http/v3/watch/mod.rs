@@ -1,13 +1,18 @@
-//! The service Watch: a stream on which a client creates and cancels watches, and gets their events.
+//! etcd's `Watch` service: a stream on which a client creates and cancels watches, and receives their events.
+//!
+//! Each watch is a *cursor*, a read position in the store's history of recent revisions.
 //!
 //! ```text
-//!   requests, timer ─► Session ─► responses
-//!                       │   ▲
-//!                  read ▼   │ wake
+//!   requests, timer ─► WatchSession ─► responses
+//!                         │   ▲
+//!                    read ▼   │ wake
 //!                     a Cursor for each watch
 //! ```
-//! The [`Session`] decides, without a socket or a clock. It reads events only when the client can take them, so a slow
-//! client has no queue and delays no other. If it falls behind the history, its watch is canceled as compacted.
+//!
+//! This file does the I/O. Start reading at [`WatchSession`], which contains the logic and uses no socket or
+//! clock. It reads events only when the client is ready for them, so a slow client needs no queue and delays
+//! nobody else. If a watch falls so far behind that the history has dropped its next event, it is canceled
+//! with etcd's "compacted" error.
 
 mod ready;
 mod session;
@@ -22,7 +27,7 @@ use std::time::Duration;
 
 use tokio::time::{self, MissedTickBehavior};
 
-use self::session::{Admitted, Session};
+use self::session::{Admitted, WatchSession};
 use super::Call;
 use super::auth::{Access, Caller};
 use super::header::header;
@@ -30,25 +35,29 @@ use super::wire::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use super::wire::{Requests, Responses, Status};
 use crate::state::tree::v3::KeyRange;
 
-/// Interval between the notifications of a watch with `progress_notify` and no events. The value is etcd's.
+/// How often an idle watch is told the current revision, if it was created with `progress_notify`. etcd uses
+/// the same interval.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// Size of a watch's keys that counts as one more watch towards `Limits::waits`, which so bounds their memory.
+/// A watch takes one extra permit from `Limits::waits` for each block of this size in its key and range end.
+/// The limit on the number of watches thereby also bounds their memory.
 const KEY_BYTES_PER_PERMIT: usize = 8 << 10;
 
-/// Serves a stream until the client leaves. That the client closes its own side does not end it.
+/// Serves a watch stream until the client disconnects. Events keep flowing if the client only closes its
+/// sending side.
 pub(super) async fn watch(
     call: Call,
     mut requests: Requests<WatchRequest>,
     responses: Responses<WatchResponse>,
 ) -> Result<(), Status> {
     let caller = Caller::of(&call.context, &call.parts).await;
-    let mut session = Session::new(Arc::clone(call.store().revisions()));
+    let mut session = WatchSession::new(Arc::clone(call.store().revisions()));
     let mut timer = time::interval_at(time::Instant::now() + NOTIFY_INTERVAL, NOTIFY_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let batch = poll_fn(|context| {
-            while session.takes_input() {
+            while session.accepts_input() {
                 if timer.poll_tick(context).is_ready() {
                     session.notify_progress();
                 } else if let Poll::Ready(Some(request)) = requests.poll_next(context)? {
@@ -60,7 +69,10 @@ pub(super) async fn watch(
             }
             session.poll_responses(context)
         });
-        let (batch, header) = (batch.await?, header(&call.context, 0));
+
+        // The session sets only the revision in each header, so fill in the other fields here.
+        let batch = batch.await?;
+        let header = header(&call.context, 0);
         for mut response in batch {
             response.header = ResponseHeader { revision: response.header.revision, ..header };
             responses.send(&response).await;
@@ -68,14 +80,17 @@ pub(super) async fn watch(
     }
 }
 
-/// Decides whether the client may watch `range`. The first watch uses the permit of the stream.
+/// Checks that the client may watch `range`, and takes the permits that limit the number of watches. The
+/// stream itself already holds one permit, which covers its first watch (`is_first`).
 fn admit(
     call: &Call,
     caller: &Result<Caller, Status>,
     range: &KeyRange,
     is_first: bool,
 ) -> Result<Admitted, Status> {
-    caller.as_ref().map_err(Status::clone)?.rights(&call.context)?.check(Access::Read, range)?;
+    let caller = caller.as_ref().map_err(Status::clone)?;
+    caller.rights(&call.context)?.check(Access::Read, range)?;
+
     let count = usize::from(!is_first) + (range.key.len() + range.end.len()) / KEY_BYTES_PER_PERMIT;
     let permit = call.context.further_watch_permits(count).ok_or(Status::TOO_MANY_REQUESTS)?;
     Ok(Admitted { compacted: call.store().compacted(), _permit: Some(permit) })

@@ -1,39 +1,50 @@
-//! Ids of the watches of a stream that have something to read. With them, the stream need not poll all its watches.
+//! Tracks which watches of a stream have new events, so that the stream does not have to poll all of them.
 
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 
 use parking_lot::Mutex;
 
-/// Ids that were woken, and the task that waits for the first of them.
+/// Collects the ids of the watches that have been woken, and wakes the task that serves their stream.
 #[derive(Default)]
-pub(super) struct Ready(Mutex<(Vec<i64>, Option<Waker>)>);
+pub(super) struct ReadyWatches(Mutex<Woken>);
 
-impl Ready {
-    /// Returns a waker that adds `id`.
+#[derive(Default)]
+struct Woken {
+    ids: Vec<i64>,
+    /// The stream's task, while it is waiting for a watch to become ready.
+    task: Option<Waker>,
+}
+
+impl ReadyWatches {
+    /// Returns a waker that marks the watch `id` as ready.
     pub(super) fn waker(self: &Arc<Self>, id: i64) -> Waker {
         Arc::new(WatchWaker { ready: Arc::clone(self), id }).into()
     }
 
-    /// Takes all ids. If there are none, the next one wakes `task`.
+    /// Removes and returns the ids of all ready watches. If there are none, `task` is woken as soon as a
+    /// watch becomes ready.
     pub(super) fn take(&self, task: &Waker) -> Vec<i64> {
-        let (ids, waiting) = &mut *self.0.lock();
-        *waiting = ids.is_empty().then(|| task.clone());
-        std::mem::take(ids)
+        let mut woken = self.0.lock();
+        woken.task = if woken.ids.is_empty() { Some(task.clone()) } else { None };
+        std::mem::take(&mut woken.ids)
     }
 }
 
 struct WatchWaker {
-    ready: Arc<Ready>,
+    ready: Arc<ReadyWatches>,
     id: i64,
 }
 
 impl Wake for WatchWaker {
     fn wake(self: Arc<Self>) {
-        let mut ready = self.ready.0.lock();
-        ready.0.push(self.id);
-        let task = ready.1.take();
-        drop(ready);
-        task.into_iter().for_each(Waker::wake);
+        let mut woken = self.ready.0.lock();
+        woken.ids.push(self.id);
+        let task = woken.task.take();
+        drop(woken);
+
+        if let Some(task) = task {
+            task.wake();
+        }
     }
 }

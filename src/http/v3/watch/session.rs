@@ -1,79 +1,97 @@
-//! State machine of one stream: requests and revisions go in, responses come out.
+//! The state machine of one watch stream. It turns client requests and new revisions into responses.
 //!
-//! Watches that have something to read take turns, one batch each. A report of progress is a *barrier* at the newest
-//! revision: no watch reads beyond it and no request is taken, until all watches have reached it. So the report
-//! neither overtakes an event nor follows a later one. Clients resume after the revision that they have seen last,
-//! and would miss events or get them twice.
+//! Watches with pending events take turns in *rounds*, in which each reads one batch.
+//!
+//! A *progress report* tells the client that it has received all events up to a revision. After a reconnect,
+//! a client resumes from the last revision it has seen. So it would miss events if a report overtook them,
+//! and would receive events twice if an older report followed them. A pending report therefore acts as a
+//! *barrier*: until the watches have reached its revision, none reads beyond it and no request is accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use super::ready::Ready;
-use super::watcher::{Options, Watcher, response};
+use super::ready::ReadyWatches;
+use super::watcher::{Watcher, WatcherOptions, response};
 use crate::http::context::WatchPermit;
 use crate::http::v3::wire::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::http::v3::wire::{Code, Status};
 use crate::state::replica::{Cursor, HistoryError, Revisions};
 use crate::state::tree::v3::{KeyRange, Revision};
 
-/// Maximum number of watches on a stream. Go's client puts all its watches on one.
+/// Maximum number of watches on a stream. It is high because etcd's Go client puts all its watches on one
+/// stream.
 pub(super) const WATCHES_MAX: usize = 10_000;
 
-/// Maximum size of the keys and range ends of these watches together.
+/// Maximum total size of the keys and range ends of all watches on a stream.
 pub(super) const KEY_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum number of reads before other tasks of the thread get their turn. A read checks up to a thousand revisions.
+/// After this many reads from its watches, a stream yields to the other tasks on its thread. Each read scans
+/// up to a thousand revisions.
 const READS_PER_POLL_MAX: usize = 64;
 
-/// Id in a response that is for all watches, or for none.
+/// The watch id in a response that concerns no particular watch: a progress report for the whole stream, or
+/// the refusal to create a watch.
 const NO_WATCH: i64 = -1;
 
-/// Consent of the server to a new watch.
+/// The result of a new watch passing the server's checks of rights and limits.
 pub(super) struct Admitted {
-    /// Revision of the last compaction. Later ones do not concern the watch.
+    /// The revision up to which the history was compacted when the watch was created. Later compactions do
+    /// not affect the watch.
     pub(super) compacted: Revision,
     pub(super) _permit: Option<WatchPermit>,
 }
 
-/// Report of progress that waits for the watches.
+/// A progress report that is held back until the watches have sent all their events up to `revision`.
 struct Barrier {
     revision: Revision,
-    /// Watches that get a report each. `None` for one report to the whole stream.
+    /// The ids of the watches that each receive a progress report, or `None` to send one for the whole
+    /// stream.
     notified: Option<Vec<i64>>,
 }
 
-pub(super) struct Session {
+/// The watches of one stream, and the responses that are waiting to be sent.
+pub(super) struct WatchSession {
     revisions: Arc<Revisions>,
     watchers: BTreeMap<i64, Watcher>,
     /// Sum of the `key_bytes` of the watchers.
     key_bytes: usize,
-    /// Next id for a client that chooses none, unless it is in use.
+    /// Where the search for a free watch id starts when the client does not choose an id.
     next_id: i64,
-    /// Watches that have yet to read in this round.
+    /// Watches take turns reading events. These are the ids that still have a turn in the current round.
     round: BTreeSet<i64>,
-    /// Watches for the next round. Each watch is parked, or in one of the two.
-    ready: Arc<Ready>,
+    /// The watches that will read events in the next round. A watch that is neither here nor in `round` has
+    /// read everything, and is waiting for a new event.
+    ready: Arc<ReadyWatches>,
     barrier: Option<Barrier>,
     responses: Vec<WatchResponse>,
 }
 
-impl Session {
+impl WatchSession {
     pub(super) fn new(revisions: Arc<Revisions>) -> Self {
-        let (watchers, round, ready, responses) = Default::default();
-        Self { revisions, watchers, key_bytes: 0, next_id: 0, round, ready, barrier: None, responses }
+        Self {
+            revisions,
+            watchers: BTreeMap::new(),
+            key_bytes: 0,
+            next_id: 0,
+            round: BTreeSet::new(),
+            ready: Arc::default(),
+            barrier: None,
+            responses: Vec::new(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.watchers.is_empty()
     }
 
-    /// Whether [`Session::handle`] or [`Session::notify_progress`] may be called.
-    pub(super) fn takes_input(&self) -> bool {
+    /// Whether [`WatchSession::handle`] or [`WatchSession::notify_progress`] may be called.
+    pub(super) fn accepts_input(&self) -> bool {
         self.responses.is_empty() && self.barrier.is_none()
     }
 
-    /// Handles a request. `admit` decides on a new watch.
+    /// Handles a client's request. If it creates a watch, `admit` decides whether the key range may be
+    /// watched.
     pub(super) fn handle(
         &mut self,
         request: WatchRequest,
@@ -102,24 +120,30 @@ impl Session {
         }
     }
 
-    /// Reports progress to the watches that have asked for it, unless they have had events since the last call.
+    /// Schedules a progress report for each watch that was created with `progress_notify` and has sent no
+    /// events since the previous call.
     pub(super) fn notify_progress(&mut self) {
-        let is_due = |watcher: &mut Watcher| {
-            (!std::mem::take(&mut watcher.had_events) && watcher.options.progress_notify)
-                .then_some(watcher.id)
-        };
-        let notified: Vec<i64> = self.watchers.values_mut().filter_map(is_due).collect();
+        let mut notified = Vec::new();
+        for watcher in self.watchers.values_mut() {
+            if watcher.options.progress_notify && !watcher.had_events {
+                notified.push(watcher.id);
+            }
+            watcher.had_events = false;
+        }
+
         self.round.extend(&notified);
         self.barrier = Some(Barrier { revision: self.revisions.last(), notified: Some(notified) });
     }
 
-    /// Returns the next responses, whose headers have only their revisions. There are none if the session only takes
-    /// input again. Fails if the store is closed.
+    /// Returns the next responses to send. In their headers, only the revision is set. An empty list means
+    /// that there is nothing to send, but that the session accepts requests again. Fails if the store is
+    /// closed.
     pub(super) fn poll_responses(
         &mut self,
         context: &Context<'_>,
     ) -> Poll<Result<Vec<WatchResponse>, Status>> {
         for _ in 0..READS_PER_POLL_MAX {
+            // When a round ends, its watches have reached the pending progress report, if there is one.
             if self.round.is_empty() {
                 if let Some(barrier) = self.barrier.take() {
                     self.report(barrier);
@@ -127,8 +151,11 @@ impl Session {
                 }
                 self.round.extend(self.ready.take(context.waker()));
             }
+
             let id = self.round.pop_first();
-            id.map_or(Ok(()), |id| self.read(id))?;
+            if let Some(id) = id {
+                self.read(id)?;
+            }
             if !self.responses.is_empty() {
                 return Poll::Ready(Ok(std::mem::take(&mut self.responses)));
             }
@@ -136,21 +163,25 @@ impl Session {
                 return Poll::Pending;
             }
         }
+
+        // There may be more to read, but let the thread's other tasks run first.
         context.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Adds a watch, or returns the reason for its refusal, in etcd's words if etcd has such a refusal.
+    /// Creates a watch. If it is refused, returns the reason, using etcd's text where etcd has the same
+    /// error.
     fn create(
         &mut self,
         request: &WatchCreateRequest,
         now: Revision,
         admit: impl FnOnce(&KeyRange) -> Result<Admitted, Status>,
     ) -> Result<(), String> {
-        // No key is empty, so a zero byte is the least one.
+        // Keys are never empty, so treat an empty start key as the smallest possible key, a single zero byte.
         let range =
             KeyRange::new(if request.key.is_empty() { &[0] } else { &request.key[..] }, &*request.range_end);
         let key_bytes = range.key.len() + range.end.len();
+
         let admitted = admit(&range).map_err(as_go_error)?;
         if !range.contains(&range.key) {
             return Err("mvcc: watcher range is empty".to_owned());
@@ -164,17 +195,22 @@ impl Session {
                 format_args!("{limits}: open another stream"),
             )));
         }
+
         let id =
             self.free_id(request.watch_id).ok_or("mvcc: duplicate watch ID provided on the WatchStream")?;
         self.responses.push(WatchResponse { created: true, ..response(id, now) });
+
+        // If the start revision is no longer available, the watch is canceled right after it was confirmed.
         let start = if request.start_revision == 0 { now + 1 } else { request.start_revision };
         let floor = admitted.compacted.max(self.revisions.first());
         if request.start_revision != 0 && start < floor {
             self.responses.push(WatchResponse { canceled: true, compact_revision: floor, ..response(id, 0) });
             return Ok(());
         }
-        let (cursor, waker) = (Cursor::new(&self.revisions, range, start), self.ready.waker(id));
-        let options = Options::of(request);
+
+        let cursor = Cursor::new(&self.revisions, range, start);
+        let waker = self.ready.waker(id);
+        let options = WatcherOptions::of(request);
         self.watchers.insert(
             id,
             Watcher { id, cursor, waker, admitted, start, key_bytes, options, had_events: false },
@@ -184,17 +220,19 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the id that the client has chosen, unless it is in use. For 0, returns the next free one.
+    /// Picks the id of a new watch: `chosen`, or the next free id if `chosen` is 0. Returns `None` if the
+    /// chosen id is already in use.
     fn free_id(&mut self, chosen: i64) -> Option<i64> {
         if chosen != 0 {
-            return (!self.watchers.contains_key(&chosen)).then_some(chosen);
+            return if self.watchers.contains_key(&chosen) { None } else { Some(chosen) };
         }
         let id = (self.next_id..).find(|id| !self.watchers.contains_key(id))?;
         self.next_id = id + 1;
         Some(id)
     }
 
-    /// Ends the watch of `last`, with this response. As in etcd, an unknown watch gets none.
+    /// Removes the watch `last.watch_id`, and queues `last` as its final response. As in etcd, nothing is
+    /// sent if there is no such watch.
     fn cancel(&mut self, last: WatchResponse) {
         if let Some(watcher) = self.watchers.remove(&last.watch_id) {
             self.key_bytes -= watcher.key_bytes;
@@ -202,15 +240,18 @@ impl Session {
         }
     }
 
-    /// Lets a watch read one batch, and schedules its next turn.
+    /// Reads one batch of events for the watch `id`, and schedules another turn if more remain.
     fn read(&mut self, id: i64) -> Result<(), Status> {
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let barrier = self.barrier.as_ref().map(|barrier| barrier.revision);
         match watcher.read(barrier.unwrap_or(Revision::MAX), &mut self.responses) {
+            // The watch has read everything. Its next event will wake it.
             Ok(()) if watcher.cursor.is_parked() => {}
+            // A progress report is waiting for this watch, so it stays in the current round.
             Ok(()) if barrier.is_some_and(|barrier| watcher.cursor.position() < barrier) => {
-                _ = self.round.insert(id)
+                self.round.insert(id);
             }
+            // The watch continues reading in the next round.
             Ok(()) => watcher.waker.wake_by_ref(),
             Err(HistoryError::Compacted { floor }) => {
                 self.cancel(WatchResponse { compact_revision: floor, ..response(id, 0) })
@@ -220,19 +261,25 @@ impl Session {
         Ok(())
     }
 
-    /// Reports the revision of a barrier that the watches have reached.
+    /// Queues the progress reports that were held back until the watches had reached `revision`.
     fn report(&mut self, Barrier { revision, notified }: Barrier) {
-        // A watch may come from a member that is ahead. The report would make its client go back.
+        // A watch can start at a future revision, if its client comes from a member that is ahead of this
+        // one. Do not report to such a watch, because the client would move its resume point backwards.
         let has_begun = |watcher: &Watcher| watcher.start <= revision + 1;
-        let ids = match notified {
-            Some(ids) => ids.into_iter().filter(|id| self.watchers.get(id).is_some_and(has_begun)).collect(),
-            None => Vec::from_iter(self.watchers.values().all(has_begun).then_some(NO_WATCH)),
-        };
-        self.responses.extend(ids.into_iter().map(|id| response(id, revision)));
+        if let Some(ids) = notified {
+            for id in ids {
+                if self.watchers.get(&id).is_some_and(has_begun) {
+                    self.responses.push(response(id, revision));
+                }
+            }
+        } else if self.watchers.values().all(has_begun) {
+            self.responses.push(response(NO_WATCH, revision));
+        }
     }
 }
 
-/// Returns the text of a status in Go. etcd's client compares it, to decide whether it should get a new token.
+/// Formats `status` as Go's gRPC library would. etcd's client compares this text to decide whether to request
+/// a new token.
 fn as_go_error(status: Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code, status.message)
 }

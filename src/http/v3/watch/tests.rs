@@ -1,12 +1,13 @@
-//! A seeded model of a stream. Writes of v3 and of the library, requests, timers, late recording, snapshots and polls
-//! come in any order. The expected events are the differences between the tree's views, so they owe nothing to effects.
+//! A randomized test of a watch stream. A seed interleaves v3 writes, library writes, client requests,
+//! timers, delayed updates of the history, snapshots and polls. The expected events are computed by comparing
+//! the tree's content at successive revisions, independently of the effects that the tree reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::session::{Admitted, KEY_BYTES_MAX, Session, WATCHES_MAX};
+use super::session::{Admitted, KEY_BYTES_MAX, WATCHES_MAX, WatchSession};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::http::v3::kv::key_value;
@@ -50,7 +51,8 @@ impl Random {
         }
     }
 
-    /// Two large values exceed a batch.
+    /// Returns a random value. Occasionally it is so large that two such values do not fit into one batch of
+    /// events.
     fn value(&mut self) -> Value {
         let length = if self.one_in(25) { BATCH_BYTES_MAX / 2 } else { 1 };
         Value::new(vec![self.below(256) as u8; length])
@@ -77,7 +79,9 @@ impl Random {
             if self.one_in(3) {
                 return Operation::Delete(Delete { key, dir: true, recursive: true, condition: None });
             }
-            let (ttl_ms, dir, refresh) = (self.one_in(3).then_some(5), self.one_in(8), self.one_in(6));
+            let ttl_ms = self.one_in(3).then_some(5);
+            let dir = self.one_in(8);
+            let refresh = self.one_in(6);
             Operation::Put(Put { key, mode: PutMode::Set, value: self.value(), ttl_ms, dir, refresh })
         };
         Command::Transaction(Transaction {
@@ -104,7 +108,7 @@ struct Watch {
     seen: Revision,
     compacted: Revision,
     fragments: Vec<Event>,
-    /// Revision of the log when the stream last had nothing to do, unless a snapshot has come since.
+    /// The newest revision at the time the stream was last idle. Installing a snapshot resets this to `None`.
     idle_at: Option<Revision>,
 }
 
@@ -115,22 +119,23 @@ struct Model {
     time: u64,
     /// Keys at each revision.
     views: Vec<BTreeMap<Vec<u8>, KeyValue>>,
-    /// Effects that the tree has applied, and the log does not have.
+    /// Changes that the tree has applied, but that have not been recorded in `revisions` yet.
     unrecorded: Vec<Effect>,
     revisions: Arc<Revisions>,
-    session: Session,
+    session: WatchSession,
     task: Arc<Task>,
     watches: BTreeMap<i64, Watch>,
-    /// Request for a watch that has no answer yet.
+    /// An unanswered request to create a watch, and the store's compacted revision when it was sent.
     creating: Option<(WatchCreateRequest, Revision)>,
-    /// Revision of the log at a request for progress that has no answer yet.
+    /// While a progress request is unanswered: the newest revision at the time it was sent.
     progress_asked_at: Option<Revision>,
     counts: BTreeMap<&'static str, usize>,
 }
 
 impl Model {
     fn new(seed: u64) -> Self {
-        let (mut random, mut tree) = (Random(seed), Tree::new());
+        let mut random = Random(seed);
+        let mut tree = Tree::new();
         let limits = HistoryLimits { revisions: random.pick(&[0, 4, 20, 1_000]), ..HistoryLimits::default() };
         tree.apply_v3(Timestamp::default(), Action::Enable.into(), &mut Vec::new()).unwrap();
         let revisions = Arc::<Revisions>::default();
@@ -142,7 +147,7 @@ impl Model {
             time: 0,
             views: vec![BTreeMap::new(); 2],
             unrecorded: Vec::new(),
-            session: Session::new(Arc::clone(&revisions)),
+            session: WatchSession::new(Arc::clone(&revisions)),
             revisions,
             task: Arc::new(Task(AtomicBool::new(true))),
             watches: BTreeMap::new(),
@@ -163,13 +168,13 @@ impl Model {
                 let revision = self.tree.revision() - self.random.below(5) as Revision;
                 self.apply(|_| Command::V3(Box::new(Action::Compact { revision }.into())));
             }
-            23..28 if self.session.takes_input() => self.give_input(),
+            23..28 if self.session.accepts_input() => self.give_input(),
             28 => self.settle(),
             _ => self.poll(),
         }
     }
 
-    /// Applies a command. Each expiry before it is a revision of its own.
+    /// Advances the time and applies a command. Keys that are due expire first, each in its own revision.
     fn apply(&mut self, command: impl FnOnce(&mut Random) -> Command) {
         self.time += 1;
         let time = Timestamp::new(self.time);
@@ -199,7 +204,9 @@ impl Model {
     }
 
     fn check_undo(&mut self) {
-        let (range, first, last) = (self.random.range(), self.revisions.first(), self.revisions.last());
+        let range = self.random.range();
+        let first = self.revisions.first();
+        let last = self.revisions.last();
         let at = first + self.random.below((last - first + 1) as usize) as Revision;
         let mut keys = self.views[last as usize].clone();
         for (key, file) in self.revisions.undo(&range, at, last).unwrap() {
@@ -211,7 +218,8 @@ impl Model {
     }
 
     fn give_input(&mut self) {
-        let (random, compacted) = (&mut self.random, self.tree.compacted());
+        let random = &mut self.random;
+        let compacted = self.tree.compacted();
         let request = match random.below(8) {
             0 => WatchRequest::Cancel(WatchCancelRequest { watch_id: random.below(8) as i64 }),
             1 | 2 => WatchRequest::Progress(Empty {}),
@@ -258,11 +266,13 @@ impl Model {
         }
     }
 
-    /// Polls until the session waits. The client must then have all that the log has.
+    /// Polls until the session is idle, and checks that the client has then received every recorded event.
     fn settle(&mut self) {
-        (0..10_000).for_each(|_| self.poll());
+        for _ in 0..10_000 {
+            self.poll();
+        }
         assert!(
-            !self.task.0.load(Ordering::Relaxed) && self.session.takes_input(),
+            !self.task.0.load(Ordering::Relaxed) && self.session.accepts_input(),
             "the session does not rest"
         );
         assert!(self.creating.is_none() && self.progress_asked_at.is_none(), "a request has no answer");
@@ -274,7 +284,8 @@ impl Model {
     }
 
     fn receive(&mut self, response: WatchResponse) {
-        let (id, revision) = (response.watch_id, response.header.revision);
+        let id = response.watch_id;
+        let revision = response.header.revision;
         let kind = if response.created {
             self.receive_created(&response)
         } else if response.canceled {
@@ -336,7 +347,7 @@ impl Watch {
         kind
     }
 
-    /// Checks that `events` are all that the watch has not seen up to `revision`.
+    /// Checks that `events` are exactly the watch's unseen events up to `revision`, and marks them as seen.
     fn advance(&mut self, views: &Views, revision: Revision, mut events: Vec<Event>) {
         assert!(revision >= self.seen, "the client would go back, and get events twice");
         assert!(self.request.start_revision == 0 || self.request.start_revision >= self.compacted);
@@ -353,7 +364,8 @@ impl Watch {
         self.seen = revision;
     }
 
-    /// Checks the reason for which the watch has ended.
+    /// Checks that a watch that was canceled as compacted (`floor` is not 0) had really fallen behind the
+    /// history. Returns a label for the test's statistics.
     fn check_end(&self, views: &Views, floor: Revision) -> &'static str {
         if floor == 0 {
             return "canceled";
@@ -373,7 +385,8 @@ impl Watch {
         let range = KeyRange::new(&**key, &**range_end);
         let mut events = Vec::new();
         for revision in self.seen.max(1) + 1..=until {
-            let (before, after) = (&views[revision as usize - 1], &views[revision as usize]);
+            let before = &views[revision as usize - 1];
+            let after = &views[revision as usize];
             let keys: std::collections::BTreeSet<_> = before.keys().chain(after.keys()).collect();
             for key in
                 keys.into_iter().filter(|key| range.contains(key) && before.get(*key) != after.get(*key))
@@ -384,15 +397,18 @@ impl Watch {
                     Some(kv) => (EventType::Put, FilterType::NoPut, kv.clone()),
                     None => (EventType::Delete, FilterType::NoDelete, deleted),
                 };
-                let prev_kv = before.get(key).filter(|_| *prev_kv && revision > self.compacted).cloned();
-                events.extend((!filters.contains(&filter)).then_some(Event { kind, kv, prev_kv }));
+                let shows_previous = *prev_kv && revision > self.compacted;
+                let prev_kv = if shows_previous { before.get(key).cloned() } else { None };
+                if !filters.contains(&filter) {
+                    events.push(Event { kind, kv, prev_kv });
+                }
             }
         }
         events
     }
 }
 
-/// Names the seed of a run that panics.
+/// Prints the random seed if the test panics, so that the run can be repeated.
 struct Seed(u64);
 
 impl Drop for Seed {
@@ -407,22 +423,26 @@ fn a_watch_gets_each_revision_once_whole_and_in_order(seeds: u64) {
     let mut counts = BTreeMap::<_, usize>::new();
     for seed in (0..seeds).map(Seed) {
         let mut model = Model::new(seed.0);
-        (0..400).for_each(|_| model.step());
+        for _ in 0..400 {
+            model.step();
+        }
         model.settle();
-        model.counts.iter().for_each(|(kind, count)| *counts.entry(*kind).or_default() += count);
+        for (kind, count) in &model.counts {
+            *counts.entry(*kind).or_default() += count;
+        }
     }
     assert_eq!(counts.len(), 8, "a kind of response never came: {counts:?}");
 }
 
 quick_and_long!(a_watch_gets_each_revision_once_whole_and_in_order, 40, 3_000);
 
-/// Creates a watch of `key`, and returns the reason if it is refused.
-fn create(session: &mut Session, key: &[u8]) -> String {
+/// Creates a watch on `key`. Returns the reason if it is refused, and an empty string otherwise.
+fn create(session: &mut WatchSession, key: &[u8]) -> String {
     let request = WatchCreateRequest { key: key.to_vec().into(), ..WatchCreateRequest::default() };
     answer(session, WatchRequest::Create(request)).cancel_reason
 }
 
-fn answer(session: &mut Session, request: WatchRequest) -> WatchResponse {
+fn answer(session: &mut WatchSession, request: WatchRequest) -> WatchResponse {
     session.handle(request, |_| Ok(Admitted { compacted: -1, _permit: None }));
     let Poll::Ready(responses) = session.poll_responses(&Context::from_waker(Waker::noop())) else {
         panic!("a request is answered at once");

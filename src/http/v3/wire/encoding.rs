@@ -1,9 +1,10 @@
-//! The two forms of a call.
+//! How messages and errors are framed in the two encodings of the v3 API, gRPC and JSON.
 //!
 //! ```text
 //!            message                                         error
 //!   gRPC     │ compressed u8 │ length u32 │ protobuf │       trailers `grpc-status` and `grpc-message`
-//!   JSON     an object; in a stream, `{"result":…}` a line   an object and a status; in a stream, `{"error":…}`
+//!   JSON     an object                                       an object, and an HTTP status
+//!   (stream) one line `{"result":…}` for each message        a last line `{"error":…}`
 //! ```
 //! The length is big-endian. Compressed messages are refused.
 
@@ -21,12 +22,12 @@ use super::{json, protobuf};
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::response::{self, ApiResponse};
 
-/// Size of the flag and the length before each message of gRPC.
+/// Size of the prefix before each gRPC message: a compression flag of 1 byte and a length of 4 bytes.
 const PREFIX_BYTES: usize = 5;
 
 const GRPC: &str = "application/grpc";
 
-/// Form of the messages and errors of a call.
+/// The wire format in which a call's messages and errors are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Grpc,
@@ -42,7 +43,7 @@ impl Encoding {
         }
     }
 
-    /// Returns the memory per byte of a request.
+    /// Returns how many bytes of memory to reserve for each byte of a request, to decode and execute it.
     pub(crate) fn expansion(self) -> usize {
         if self == Self::Grpc { FORM_EXPANSION } else { JSON_EXPANSION }
     }
@@ -61,15 +62,18 @@ impl Encoding {
         if self == Self::Json {
             return json::encode(message, out);
         }
+
+        // Leave room for the prefix, and fill in the length once it is known.
         out.extend_from_slice(&[0; PREFIX_BYTES]);
         let start = out.len();
         protobuf::encode(message, out);
-        // A client refuses the greatest length, and ends the call.
+        // If the length does not fit into 32 bits, send the maximum. The client rejects that and ends the
+        // call.
         let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
         (&mut out[start - 4..]).put_u32(length);
     }
 
-    /// Returns a response that has messages in `body`.
+    /// Wraps `body`, which contains encoded messages, in a 200 response with the matching `Content-Type`.
     pub(crate) fn response(self, body: Body) -> ApiResponse {
         let mut response = response::json(StatusCode::OK, body);
         if self == Self::Grpc {
@@ -78,27 +82,30 @@ impl Encoding {
         response
     }
 
-    /// Returns a response that has only an error.
+    /// Builds the HTTP response for a call that has failed before sending any message.
     pub(crate) fn refusal(self, status: &Status) -> ApiResponse {
         if self == Self::Grpc {
             let mut response = self.response(Body::empty());
             response.headers_mut().extend(trailers(Some(status)));
             return response;
         }
-        let (code, message) = (status.code as u8, Json::from(&*status.message));
+        let code = status.code as u8;
+        let message = Json::from(&*status.message);
         let body = format!(r#"{{"error":{message},"message":{message},"code":{code}}}"#);
         response::json(status.code.http_status(), body)
     }
 }
 
-/// Returns the trailers that end a call by gRPC.
+/// Returns the HTTP trailers that end a gRPC call. They report `error`, or success if it is `None`.
 pub(super) fn trailers(error: Option<&Status>) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     let Some(Status { code, message }) = error else {
         trailers.insert("grpc-status", HeaderValue::from_static("0"));
         return trailers;
     };
-    // Clients limit the size of trailers, and a message may quote a key.
+
+    // Percent-encode the message. Truncate it too, because it may quote a long key and clients limit the size
+    // of trailers.
     let escaped = message.bytes().take(1024).map(|byte| match byte {
         b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),
@@ -111,23 +118,34 @@ pub(super) fn trailers(error: Option<&Status>) -> HeaderMap {
 
 /// Returns the line that ends a stream of JSON with an error.
 pub(super) fn error_line(status: &Status) -> String {
-    let (code, http, message) = (status.code as u8, status.code.http_status(), Json::from(&*status.message));
-    let (number, reason) = (http.as_u16(), http.canonical_reason().unwrap_or_default());
+    let code = status.code as u8;
+    let http = status.code.http_status();
+    let message = Json::from(&*status.message);
+    let number = http.as_u16();
+    let reason = http.canonical_reason().unwrap_or_default();
     let fields =
         format!(r#""grpc_code":{code},"http_code":{number},"message":{message},"http_status":"{reason}""#);
     format!("{{\"error\":{{{fields}}}}}\n")
 }
 
-/// Returns the time that the client allows a call, from its header `grpc-timeout`. An invalid one counts as none.
+/// Parses the client's timeout from the `grpc-timeout` header. Returns `None` if it is missing or invalid.
 pub(crate) fn timeout(headers: &HeaderMap) -> Option<Duration> {
     let (unit, count) = headers.get("grpc-timeout")?.as_bytes().split_last()?;
-    let units = [(b'H', 3_600_000_000_000), (b'M', 60_000_000_000), (b'S', 1_000_000_000), (b'm', 1_000_000)];
-    let (_, nanoseconds) =
-        units.into_iter().chain([(b'u', 1000), (b'n', 1)]).find(|(name, _)| name == unit)?;
-    Duration::from_nanos(nanoseconds).checked_mul(str::from_utf8(count).ok()?.parse().ok()?)
+    let unit = match unit {
+        b'H' => Duration::from_secs(3600),
+        b'M' => Duration::from_secs(60),
+        b'S' => Duration::from_secs(1),
+        b'm' => Duration::from_millis(1),
+        b'u' => Duration::from_micros(1),
+        b'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    let count = str::from_utf8(count).ok()?.parse().ok()?;
+    unit.checked_mul(count)
 }
 
-/// Returns the size of the first message of gRPC with its prefix, or `None` if the prefix is incomplete.
+/// Returns the size of the first gRPC message in `input`, including its prefix, or `None` if the prefix is
+/// incomplete.
 fn framed_length(mut input: &[u8]) -> Result<Option<usize>, Status> {
     match input.try_get_u8() {
         Ok(1..) => Err(Status::new(
@@ -138,24 +156,28 @@ fn framed_length(mut input: &[u8]) -> Result<Option<usize>, Status> {
     }
 }
 
-/// Finds the ends of the messages of a stream. It examines each byte once, in whatever pieces they arrive.
+/// Finds the boundaries between messages in a request stream. It keeps its state between calls, so each byte
+/// of JSON is scanned only once, however the input is split into chunks.
 #[derive(Debug, Default)]
-pub(crate) struct Splitter {
+pub(crate) struct MessageSplitter {
     examined: usize,
-    /// Number of open brackets of JSON.
+    /// Number of JSON objects and arrays that are currently open.
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
-impl Splitter {
-    /// Returns the size of the first message of `input`, once that is known. With gRPC, it may exceed the input.
+impl MessageSplitter {
+    /// Returns the size of the first message in `input`, or `None` if more input is needed to tell. With
+    /// gRPC, the size comes from the message's prefix, so it can exceed `input.len()`.
     ///
     /// Until the caller has removed that message, each `input` must begin with the previous one.
     pub(crate) fn length(&mut self, encoding: Encoding, input: &[u8]) -> Result<Option<usize>, Status> {
         if encoding == Encoding::Grpc {
             return framed_length(input);
         }
+
+        // A JSON message ends where its outermost bracket closes. Brackets inside strings do not count.
         for byte in &input[self.examined..] {
             self.examined += 1;
             match (self.is_in_string, byte) {

@@ -1,7 +1,7 @@
-//! JSON, as etcd's gateway writes and reads messages.
+//! Encodes and decodes messages as JSON, in the format of etcd's gRPC gateway.
 //!
-//! Bytes are in base64, numbers in quotes, and fields with default values are omitted. The decoder also accepts names in
-//! camel case, numbers without quotes, enumerations by number, `null`, and unknown fields.
+//! Bytes are in base64, numbers in quotes, and fields with default values are omitted. The decoder also
+//! accepts names in camel case, numbers without quotes, enumerations by number, `null`, and unknown fields.
 
 use std::io::Write as _;
 
@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 use super::schema::{DEPTH_MAX, ITEMS_MAX, Malformed, Message, Slot, Value, append};
 
-/// Maximum number of values in a request: enough for the fields of its items.
+/// Maximum number of JSON values in a request. It allows eight fields for each permitted list item.
 const VALUES_MAX: usize = 8 * ITEMS_MAX;
 
 /// Appends `message` to `out`.
@@ -21,16 +21,20 @@ pub(crate) fn encode(message: &dyn Message, out: &mut Vec<u8>) {
     message.visit(&mut |_, name, value| {
         if !value.is_default() {
             let open = if out.len() == start { "\"" } else { ",\"" };
-            [open, name, "\":"].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+            out.extend_from_slice(open.as_bytes());
+            out.extend_from_slice(name.as_bytes());
+            out.extend_from_slice(b"\":");
             write_value(value, out);
         }
     });
     out.push(b'}');
 }
 
-/// Sets the fields of `message` that `input` has. An empty input has none.
+/// Decodes `input` into `message`. Fields that `input` omits are left unchanged, and an empty input is valid.
 pub(crate) fn decode(message: &mut dyn Message, input: &[u8]) -> Result<(), Malformed> {
-    // The parser builds unknown fields, too, and takes up to 700 bytes for an object. No base64 has these bytes.
+    // Limit the number of values before parsing, because the parser allocates up to 700 bytes for each
+    // object, even in unknown fields. Counting brackets and commas works because base64 data contains
+    // neither.
     if input.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count() > VALUES_MAX {
         return Err(Malformed::TooManyItems);
     }
@@ -53,7 +57,7 @@ fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
         Value::Text(text) => _ = serde_json::to_writer(out, text),
         Value::Message(message) => encode(message, out),
         Value::List(list) => {
-            for (position, item) in (0..).map_while(|position| list.item(position)).enumerate() {
+            for (position, item) in list.items().enumerate() {
                 out.push(if position == 0 { b'[' } else { b',' });
                 write_value(item, out);
             }
@@ -62,6 +66,8 @@ fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
     }
 }
 
+/// Decodes `json` into `slot`. `name` is the field's name for errors, `depth` is the current nesting of
+/// messages, and `items` counts the list items in the whole request.
 fn read_field(
     slot: Slot<'_>,
     name: &'static str,

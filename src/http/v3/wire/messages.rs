@@ -1,5 +1,5 @@
-//! The messages of the served methods, with the names and tags of etcd's `rpc.proto`, `kv.proto`, `v3lock.proto` and
-//! `v3election.proto`. Those files document the fields.
+//! The messages of the served methods, with the names and tags of etcd's `rpc.proto`, `kv.proto`,
+//! `v3lock.proto` and `v3election.proto`. Those files document the fields.
 
 use bytes::Bytes;
 
@@ -32,9 +32,9 @@ choices! {
 }
 
 messages! {
-    /// Each request without fields.
+    /// Stands in for every etcd request type without fields.
     Empty {}
-    /// Each response that has only a header.
+    /// Stands in for every etcd response type that contains only a header.
     HeaderResponse { 1 header: ResponseHeader }
     ResponseHeader { 1 cluster_id: u64, 2 member_id: u64, 3 revision: i64, 4 raft_term: u64 }
     KeyValue {
@@ -54,7 +54,8 @@ messages! {
     PutResponse { 1 header: ResponseHeader, 2 prev_kv: Option<KeyValue> }
     DeleteRangeRequest { 1 key: Bytes, 2 range_end: Bytes, 3 prev_kv: bool }
     DeleteRangeResponse { 1 header: ResponseHeader, 2 deleted: i64, 3 prev_kvs: Vec<KeyValue> }
-    /// Of the fields 4 to 8, only the one that `target` names counts.
+    /// A condition of a transaction. `target` selects which of the fields 4 to 8 is compared, and the rest of
+    /// those fields are ignored.
     Compare {
         1 result: CompareResult, 2 target: CompareTarget, 3 key: Bytes, 4 version: i64, 5 create_revision: i64,
         6 mod_revision: i64, 7 value: Bytes, 8 lease: i64, 64 range_end: Bytes,
@@ -78,7 +79,8 @@ messages! {
     // Lease
     LeaseGrantRequest { 1 ttl "TTL": i64, 2 id "ID": i64 }
     LeaseGrantResponse { 1 header: ResponseHeader, 2 id "ID": i64, 3 ttl "TTL": i64 }
-    /// `LeaseRevokeRequest`, `LeaseKeepAliveRequest` and `LeaseStatus`.
+    /// Stands in for etcd's `LeaseRevokeRequest`, `LeaseKeepAliveRequest` and `LeaseStatus`, which all
+    /// contain only a lease id.
     LeaseId { 1 id "ID": i64 }
     LeaseKeepAliveResponse { 1 header: ResponseHeader, 2 id "ID": i64, 3 ttl "TTL": i64 }
     LeaseTimeToLiveRequest { 1 id "ID": i64, 2 keys: bool }

@@ -1,4 +1,8 @@
-//! Messages and errors as bytes, for gRPC and for JSON. Nothing here knows a store.
+//! Converts the messages and errors of the v3 API to and from bytes. Nothing here depends on the store.
+//!
+//! Start reading in `messages.rs`, which declares each message once, using the macros in `schema.rs`.
+//! `protobuf.rs` and `json.rs` can encode any message declared that way. `encoding.rs` adds the framing, and
+//! `streams.rs` connects handlers to HTTP bodies.
 //!
 //! ```text
 //!   streams ─► encoding ─┬─► protobuf ─┬─► schema ◄─ messages

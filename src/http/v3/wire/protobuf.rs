@@ -4,23 +4,27 @@
 //!   field    │ tag << 3 | 0 │ number │                 A number has 7 bits per byte, the lowest first.
 //!            │ tag << 3 | 2 │ length │ bytes │         The bytes are a text, a message, or packed numbers.
 //! ```
-//! Unknown fields are skipped. Decoded bytes share the buffer of the input. The crate `prost` is not used, because it
-//! cannot limit the items of a request, and so its memory: see [`ITEMS_MAX`](super::schema::ITEMS_MAX).
+//!
+//! Unknown fields are skipped, and decoded byte fields share the input's buffer. The decoder is written by
+//! hand because the crate `prost` cannot limit the number of list items in a request, which is necessary to
+//! bound its memory: see [`ITEMS_MAX`](super::schema::ITEMS_MAX).
 
 use bytes::{Buf as _, Bytes};
 
 use super::schema::{DEPTH_MAX, Malformed, Message, Slot, Value, append};
 
+// Protobuf's wire types, which are stored in the low three bits of a field's key.
 const NUMBER: u64 = 0;
 const FIXED_64: u64 = 1;
 const DELIMITED: u64 = 2;
 const FIXED_32: u64 = 5;
 
-/// Content of a field in the input.
-enum Raw {
+/// A field's value as read from the input, before it is converted to the field's declared type.
+enum RawField {
     Number(u64),
     Delimited(Bytes),
-    /// No known field has a fixed size.
+    /// A fixed-width value of 32 or 64 bits. Its content is discarded, because no supported field uses this
+    /// type.
     Fixed,
 }
 
@@ -33,7 +37,7 @@ pub(crate) fn encode(message: &dyn Message, out: &mut Vec<u8>) {
     });
 }
 
-/// Sets the fields of `message` that `input` has.
+/// Decodes `input` into `message`. Fields that `input` omits are left unchanged.
 pub(crate) fn decode(message: &mut dyn Message, input: Bytes) -> Result<(), Malformed> {
     read_message(message, input, 1, &mut 0)
 }
@@ -53,9 +57,14 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
         Value::Unsigned(&number) | Value::Enum(number, _) => write(NUMBER, number, &[]),
         Value::Bytes(bytes) => write(DELIMITED, bytes.len() as u64, bytes),
         Value::Text(text) => write(DELIMITED, text.len() as u64, text.as_bytes()),
-        Value::List(list) => (0..).map_while(|at| list.item(at)).for_each(|item| write_field(tag, item, out)),
+        Value::List(list) => {
+            for item in list.items() {
+                write_field(tag, item, out);
+            }
+        }
         Value::Message(message) => {
-            // The length is known only afterwards, and most lengths fit in one byte.
+            // The length precedes a nested message, but is known only after encoding it. Reserve one byte,
+            // which is enough for most lengths.
             write(DELIMITED, 0, &[]);
             let start = out.len();
             encode(message, out);
@@ -64,6 +73,9 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
                 out[start - 1] = length;
                 return;
             }
+
+            // The length needs several bytes. Append them, move the first into the reserved byte, and rotate
+            // the others to the front of the message.
             write_number((end - start) as u64, out);
             let more = out.len() - end - 1;
             out[start - 1] = out.remove(end);
@@ -72,6 +84,8 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends `number` as a varint: 7 bits in each byte, lowest first, with the top bit set if more bytes
+/// follow.
 fn write_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -100,27 +114,29 @@ fn read_message(
     Ok(())
 }
 
+/// Stores `raw` in `slot`. `name` is the field's name for errors, `depth` is the current nesting of messages,
+/// and `items` counts the list items in the whole request.
 fn read_field(
     slot: Slot<'_>,
     name: &'static str,
-    raw: Raw,
+    raw: RawField,
     depth: usize,
     items: &mut usize,
 ) -> Result<(), Malformed> {
     let invalid = Malformed::Field(name);
     match (slot, raw) {
-        (Slot::Bool(field), Raw::Number(number)) => *field = number != 0,
-        (Slot::Signed(field), Raw::Number(number)) => *field = number.cast_signed(),
-        (Slot::Unsigned(field), Raw::Number(number)) => *field = number,
-        (Slot::Enum(field), Raw::Number(number)) => field.select(number).ok_or(invalid)?,
-        (Slot::Bytes(field), Raw::Delimited(bytes)) => *field = bytes,
-        (Slot::Text(field), Raw::Delimited(bytes)) => {
+        (Slot::Bool(field), RawField::Number(number)) => *field = number != 0,
+        (Slot::Signed(field), RawField::Number(number)) => *field = number.cast_signed(),
+        (Slot::Unsigned(field), RawField::Number(number)) => *field = number,
+        (Slot::Enum(field), RawField::Number(number)) => field.select(number).ok_or(invalid)?,
+        (Slot::Bytes(field), RawField::Delimited(bytes)) => *field = bytes,
+        (Slot::Text(field), RawField::Delimited(bytes)) => {
             *field = String::from_utf8(bytes.into()).or(Err(invalid))?
         }
-        (Slot::Message(field), Raw::Delimited(bytes)) => read_message(field, bytes, depth + 1, items)?,
-        (Slot::List(list), Raw::Delimited(mut packed)) if list.has_numbers() => {
+        (Slot::Message(field), RawField::Delimited(bytes)) => read_message(field, bytes, depth + 1, items)?,
+        (Slot::List(list), RawField::Delimited(mut packed)) if list.has_numbers() => {
             while !packed.is_empty() {
-                let number = Raw::Number(read_number(&mut packed).ok_or(invalid)?);
+                let number = RawField::Number(read_number(&mut packed).ok_or(invalid)?);
                 read_field(append(list, items)?, name, number, depth, items)?;
             }
         }
@@ -130,22 +146,27 @@ fn read_field(
     Ok(())
 }
 
-/// Reads the tag and the content of the next field.
-fn read_raw(input: &mut Bytes) -> Option<(u32, Raw)> {
+/// Reads the tag and the value of the next field. Returns `None` if the input is truncated or invalid.
+fn read_raw(input: &mut Bytes) -> Option<(u32, RawField)> {
     let key = read_number(input)?;
     let raw = match key & 7 {
-        NUMBER => Raw::Number(read_number(input)?),
+        NUMBER => RawField::Number(read_number(input)?),
         DELIMITED => {
-            let length = usize::try_from(read_number(input)?).ok().filter(|length| *length <= input.len())?;
-            Raw::Delimited(input.split_to(length))
+            let length = usize::try_from(read_number(input)?).ok()?;
+            if length > input.len() {
+                return None;
+            }
+            RawField::Delimited(input.split_to(length))
         }
-        FIXED_64 => input.try_get_u64_le().ok().map(|_| Raw::Fixed)?,
-        FIXED_32 => input.try_get_u32_le().ok().map(|_| Raw::Fixed)?,
+        FIXED_64 => input.try_get_u64_le().ok().map(|_| RawField::Fixed)?,
+        FIXED_32 => input.try_get_u32_le().ok().map(|_| RawField::Fixed)?,
         _ => return None,
     };
-    Some((u32::try_from(key >> 3).ok().filter(|tag| *tag > 0)?, raw))
+    let tag = u32::try_from(key >> 3).ok()?;
+    if tag == 0 { None } else { Some((tag, raw)) }
 }
 
+/// Reads a varint. Returns `None` if it is truncated or longer than 10 bytes.
 fn read_number(input: &mut Bytes) -> Option<u64> {
     let last = input.iter().take(10).position(|byte| *byte < 0x80)?;
     let number = input[..=last].iter().rfold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));

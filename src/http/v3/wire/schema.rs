@@ -1,5 +1,7 @@
-//! Messages as lists of typed fields. [`protobuf`](super::protobuf) and [`json`](super::json) read and write them
-//! through this view, so a message is declared once, and neither encoding has code for each message.
+//! A small reflection layer that presents any message as a list of typed fields.
+//!
+//! [`protobuf`](super::protobuf) and [`json`](super::json) read and write messages only through the traits in
+//! this file. Each message is therefore declared once, and neither encoding needs code for specific messages.
 
 use std::fmt;
 
@@ -8,8 +10,8 @@ use bytes::Bytes;
 /// Maximum depth of messages within a message. A nested transaction takes two levels.
 pub(crate) const DEPTH_MAX: usize = 66;
 
-/// Maximum number of items in all lists of a request. Two bytes can become an operation of 150 bytes, so the size of
-/// a request does not bound its memory.
+/// Maximum total number of list items in a request. Limiting the request's size is not enough to bound its
+/// memory, because two bytes of input can decode to an operation that occupies 150 bytes.
 pub(crate) const ITEMS_MAX: usize = 16_384;
 
 /// A message of etcd's API.
@@ -22,13 +24,14 @@ pub(crate) trait Message: Send + Sync {
     fn field(&mut self, tag: u32) -> Option<Slot<'_>>;
 }
 
-/// Type of a field.
+/// A Rust type that can be a field of a message. Encoders read it through `value`, and decoders write it
+/// through `slot`.
 pub(crate) trait Field: Default {
     fn value(&self) -> Value<'_>;
     fn slot(&mut self) -> Slot<'_>;
 }
 
-/// Content of a field, for an encoder.
+/// A typed reference to the value of a field, which an encoder reads.
 #[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     Absent,
@@ -42,7 +45,7 @@ pub(crate) enum Value<'a> {
     List(&'a dyn List),
 }
 
-/// Place of a field, for a decoder.
+/// A typed mutable reference to a field, into which a decoder writes.
 pub(crate) enum Slot<'a> {
     Bool(&'a mut bool),
     Signed(&'a mut i64),
@@ -54,10 +57,10 @@ pub(crate) enum Slot<'a> {
     List(&'a mut dyn List),
 }
 
-/// An enumeration whose numbers count from 0.
+/// A protobuf enum whose variants are numbered consecutively from 0.
 pub(crate) trait Enum {
     fn names(&self) -> &'static [&'static str];
-    /// Selects the variant with this number. Returns `None` if there is none.
+    /// Sets `self` to the variant with this number. Returns `None` if there is no such variant.
     fn select(&mut self, number: u64) -> Option<()>;
 }
 
@@ -68,6 +71,12 @@ pub(crate) trait List {
     fn append(&mut self) -> Slot<'_>;
     /// Whether the items are numbers, which protobuf may pack into one field.
     fn has_numbers(&self) -> bool;
+}
+
+impl dyn List + '_ {
+    pub(crate) fn items(&self) -> impl Iterator<Item = Value<'_>> {
+        (0..).map_while(|position| self.item(position))
+    }
 }
 
 impl Value<'_> {
@@ -83,29 +92,36 @@ impl Value<'_> {
     }
 }
 
-/// Returns the size of a message in protobuf without encoding it, or a little less.
+/// Estimates the size of `message` in protobuf without encoding it. The estimate can be slightly too low.
 pub(crate) fn estimated_bytes(message: &dyn Message) -> usize {
-    fn of(value: Value<'_>) -> usize {
-        2 + match value {
-            Value::Signed(number) => number.cast_unsigned().max(1).ilog2() as usize / 7,
-            Value::Unsigned(number) => number.max(&1).ilog2() as usize / 7,
-            Value::Bytes(bytes) => bytes.len(),
-            Value::Text(text) => text.len(),
-            Value::Message(message) => estimated_bytes(message),
-            Value::List(list) => return (0..).map_while(|position| list.item(position)).map(of).sum(),
-            Value::Absent | Value::Bool(_) | Value::Enum(..) => 0,
-        }
-    }
     let mut bytes = 0;
-    message.visit(&mut |_, _, value| bytes += if value.is_default() { 0 } else { of(value) });
+    message.visit(&mut |_, _, value| {
+        if !value.is_default() {
+            bytes += estimated_field_bytes(value);
+        }
+    });
     bytes
 }
 
-/// Reason why a request is no message.
+fn estimated_field_bytes(value: Value<'_>) -> usize {
+    let further_bytes = match value {
+        Value::Signed(number) => number.cast_unsigned().max(1).ilog2() as usize / 7,
+        Value::Unsigned(number) => number.max(&1).ilog2() as usize / 7,
+        Value::Bytes(bytes) => bytes.len(),
+        Value::Text(text) => text.len(),
+        Value::Message(message) => estimated_bytes(message),
+        Value::List(list) => return list.items().map(estimated_field_bytes).sum(),
+        Value::Absent | Value::Bool(_) | Value::Enum(..) => 0,
+    };
+    // Every field starts with one byte for its tag, and the first byte of its number or length.
+    2 + further_bytes
+}
+
+/// The reason why a request could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Malformed {
     Syntax,
-    /// The field with this name has a value of another type, or an unknown one.
+    /// The value of the named field has the wrong type or is invalid, such as an unknown enum variant.
     Field(&'static str),
     TooDeep,
     TooManyItems,
@@ -122,7 +138,8 @@ impl fmt::Display for Malformed {
     }
 }
 
-/// Appends an item to `list`, and adds it to the `items` of the whole request.
+/// Appends a default item to `list`, and returns it for the decoder to fill in. `items` counts the list items
+/// in the whole request, and the call fails if that count exceeds [`ITEMS_MAX`].
 pub(crate) fn append<'a>(list: &'a mut dyn List, items: &mut usize) -> Result<Slot<'a>, Malformed> {
     *items += 1;
     if *items > ITEMS_MAX { Err(Malformed::TooManyItems) } else { Ok(list.append()) }
@@ -154,7 +171,7 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
-/// Implements [`Field`] for types that a variant of [`Value`] and [`Slot`] holds as they are.
+/// Implements [`Field`] for types that map directly to one variant of [`Value`] and [`Slot`].
 macro_rules! fields {
     ($($variant:ident$(<$item:ident>)?($type:ty)),*) => {$(
         impl$(<$item: Field>)? Field for $type {
@@ -171,7 +188,8 @@ macro_rules! fields {
 
 fields!(Bool(bool), Signed(i64), Unsigned(u64), Bytes(Bytes), Text(String), List<T>(Vec<T>));
 
-/// Declares structs. A field is its tag, its name, its JSON name if that differs, and its type.
+/// Declares message structs. A field is written as `tag name: Type`, or as `tag name "jsonName": Type` if its
+/// JSON name differs.
 macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident { $($tag:literal $field:ident $($json:literal)?: $type:ty),* $(,)? })*) => {$(
         $(#[$doc])*
@@ -185,6 +203,7 @@ macro_rules! messages {
         #[allow(unused_variables, reason = "a message may have no fields")]
         impl Message for $name {
             fn names(&self) -> &'static [(u32, &'static str)] {
+                // `[..][0]` picks the explicit JSON name if there is one, and otherwise the field's name.
                 const { &[$(($tag, [$($json,)? stringify!($field)][0])),*] }
             }
 
@@ -202,7 +221,8 @@ macro_rules! messages {
     )*};
 }
 
-/// Declares messages of which one field is set, as enums. `Empty` is the message without any.
+/// Declares messages that consist of a protobuf `oneof`, as Rust enums. The variant `Empty` means that no
+/// field is set.
 macro_rules! choices {
     ($($name:ident { $($tag:literal $json:literal $variant:ident($type:ty)),* $(,)? })*) => {$(
         #[derive(Clone, Debug, Default, PartialEq)]
@@ -240,7 +260,7 @@ macro_rules! choices {
     )*};
 }
 
-/// Declares enumerations. Each variant has its JSON name, and its position is its number.
+/// Declares protobuf enums. Each variant is followed by its JSON name, and is numbered by its position.
 macro_rules! enums {
     ($($name:ident { $($variant:ident $json:literal),* })*) => {$(
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! Errors of calls: gRPC's codes, and etcd's texts. Clients compare the texts, so they must not change.
+//! The errors of the v3 API: gRPC status codes with etcd's messages. Clients recognize errors by their
+//! messages, so the texts must not change.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,7 +8,7 @@ use axum::http::StatusCode;
 
 use super::schema::Malformed;
 
-/// gRPC's code of an error.
+/// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     Unknown = 2,
@@ -25,7 +26,7 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    /// Returns the status by which etcd's gateway reports this code.
+    /// Returns the HTTP status that etcd's JSON gateway uses for this gRPC code.
     pub(crate) fn http_status(self) -> StatusCode {
         match self {
             Self::Unknown | Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
@@ -42,7 +43,7 @@ impl Code {
     }
 }
 
-/// Error of a call.
+/// The error with which a v3 call fails: a gRPC status code and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) code: Code,

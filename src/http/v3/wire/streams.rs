@@ -1,10 +1,12 @@
-//! Streams of messages, as a handler sees them.
+//! Connects the handler of a streaming method to the bodies of its HTTP request and response.
 //!
 //! ```text
 //!   request body ─► Requests ─► handler ─► Responses ─► buffer ─► response body
 //! ```
-//! The response body polls the handler, and sends what it has written as one frame. So a stream needs no task and no
-//! queue, a slow client pauses its handler, and the handler is dropped when the client leaves.
+//!
+//! Polling the response body polls the handler, and whatever the handler has written is sent as one frame. A
+//! stream therefore needs no task or queue of its own. A slow client pauses its handler, and the handler is
+//! dropped when the client disconnects.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -20,35 +22,44 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use parking_lot::Mutex;
 
-use super::encoding::{Encoding, Splitter, error_line, trailers};
+use super::encoding::{Encoding, MessageSplitter, error_line, trailers};
 use super::schema::{Malformed, Message, estimated_bytes};
 use super::status::{Code, Status};
 use crate::http::transport::http2::PIECE_BYTES;
 use crate::http::transport::memory::{Holding, MemoryBudget, Reservation, SMALL_BYTES_MAX};
 
-/// Size of the unsent responses from which a handler waits. Larger frames would save no system calls.
+/// Once this many response bytes are buffered, the handler waits until they are sent. Buffering more would
+/// not save any system calls.
 const UNSENT_BYTES_MAX: usize = PIECE_BYTES / 4;
 
-/// Interval between attempts to reserve memory. In the queue of the pool, a stream that is not polled would block others.
+/// How often a stream retries reserving memory for a large response. It does not wait in the memory pool's
+/// queue, because the stream of a stalled client is not polled and would block everyone behind it.
 const RESERVE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The messages that a client sends. They have to be small, because a reservation could be held for any time.
+/// The stream of messages that a client sends. Each must be small enough to need no memory reservation,
+/// because a stream could hold a reservation indefinitely.
 pub(crate) struct Requests<M> {
     encoding: Encoding,
-    /// `None` after its end.
+    /// The HTTP request body, or `None` once it has ended.
     body: Option<Body>,
     received: BytesMut,
-    splitter: Splitter,
+    splitter: MessageSplitter,
     message: PhantomData<M>,
 }
 
 impl<M: Message + Default> Requests<M> {
     pub(crate) fn new(encoding: Encoding, body: Body) -> Self {
-        let (received, splitter, message) = Default::default();
-        Self { encoding, body: Some(body), received, splitter, message }
+        Self {
+            encoding,
+            body: Some(body),
+            received: BytesMut::new(),
+            splitter: MessageSplitter::default(),
+            message: PhantomData,
+        }
     }
 
-    /// Returns the next message, or `None` once the client has closed its side. Cancelling the call loses nothing.
+    /// Returns the next message, or `None` once the client has closed its side of the stream. This is cancel
+    /// safe: dropping the future loses no message.
     pub(crate) async fn next(&mut self) -> Result<Option<M>, Status> {
         poll_fn(|context| self.poll_next(context)).await
     }
@@ -59,12 +70,17 @@ impl<M: Message + Default> Requests<M> {
             if length.unwrap_or(self.received.len()) > SMALL_BYTES_MAX {
                 return Poll::Ready(Err(Status::REQUEST_TOO_LARGE));
             }
-            if let Some(length) = length.filter(|length| *length <= self.received.len()) {
-                // A watch keeps its key, which must not keep the whole buffer.
-                let (input, mut message) =
-                    (Bytes::copy_from_slice(&self.received.split_to(length)), M::default());
+            if let Some(length) = length
+                && length <= self.received.len()
+            {
+                // Copy the message out of the buffer. Decoded fields share their input, so the key of a
+                // long-lived watch would otherwise keep the whole buffer alive.
+                let input = Bytes::copy_from_slice(&self.received.split_to(length));
+                let mut message = M::default();
                 return Poll::Ready(self.encoding.decode(&mut message, input).map(|()| Some(message)));
             }
+
+            // No complete message is buffered, so read more of the body.
             let Some(body) = &mut self.body else {
                 let is_whole = self.received.trim_ascii().is_empty();
                 return Poll::Ready(if is_whole { Ok(None) } else { Err(Malformed::Syntax.into()) });
@@ -78,7 +94,7 @@ impl<M: Message + Default> Requests<M> {
     }
 }
 
-/// The messages that a client gets.
+/// The handle through which a streaming handler sends messages to its client.
 pub(crate) struct Responses<M> {
     encoding: Encoding,
     unsent: Arc<Mutex<Unsent>>,
@@ -86,45 +102,60 @@ pub(crate) struct Responses<M> {
     message: PhantomData<M>,
 }
 
-/// The next frame of a response.
+/// Encoded messages that will be sent as the next frame of the HTTP response body.
 #[derive(Default)]
 struct Unsent {
     bytes: Vec<u8>,
-    /// Memory of a large message among the bytes.
+    /// The memory reserved for a large message in `bytes`, if there is one.
     reservation: Option<Reservation>,
 }
 
 impl<M: Message> Responses<M> {
-    /// Sends a message. Waits first if the client has yet to read many earlier ones, or a large one finds no memory.
+    /// Buffers `message` for sending. Waits first if the buffer is full because the client reads slowly, or
+    /// if no memory is available for a large message.
     pub(crate) async fn send(&self, message: &M) {
-        // No waker is needed: the body returns a frame, so it is polled again.
+        // Returning `Pending` without a waker is safe here. The response body, which polls this future, goes
+        // on to return the full buffer as a frame, and is then polled again.
         let is_full = || self.unsent.lock().bytes.len() >= UNSENT_BYTES_MAX;
         poll_fn(|_| if is_full() { Poll::Pending } else { Poll::Ready(()) }).await;
-        let (bytes, mut reservation) = (estimated_bytes(message), None);
-        while bytes > PIECE_BYTES && reservation.insert(self.memory.reserve_response(2 * bytes)).is_err() {
-            tokio::time::sleep(RESERVE_INTERVAL).await;
-        }
+
+        let bytes = estimated_bytes(message);
+        let reservation = if bytes > PIECE_BYTES { Some(self.reserve(2 * bytes).await) } else { None };
+
         let (open, close) = if self.encoding == Encoding::Json { ("{\"result\":", "}\n") } else { ("", "") };
         let mut unsent = self.unsent.lock();
-        unsent.reservation = reservation.and_then(Result::ok);
+        unsent.reservation = reservation;
         unsent.bytes.reserve(bytes + 16);
         unsent.bytes.extend_from_slice(open.as_bytes());
         self.encoding.encode(message, &mut unsent.bytes);
         unsent.bytes.extend_from_slice(close.as_bytes());
     }
+
+    /// Reserves `bytes` of memory for a response, retrying until enough is free.
+    async fn reserve(&self, bytes: usize) -> Reservation {
+        loop {
+            if let Ok(reservation) = self.memory.reserve_response(bytes) {
+                return reservation;
+            }
+            tokio::time::sleep(RESERVE_INTERVAL).await;
+        }
+    }
 }
 
-/// Returns the body of a call that has one response.
+/// Builds an HTTP body that contains the single response `message`. `capacity` is the initial buffer size.
 pub(crate) fn response_body(encoding: Encoding, message: &dyn Message, capacity: usize) -> Body {
     let mut bytes = Vec::with_capacity(capacity);
     encoding.encode(message, &mut bytes);
     let unsent = Arc::new(Mutex::new(Unsent { bytes, reservation: None }));
-    let trailers = (encoding == Encoding::Grpc).then(|| trailers(None));
+    let trailers = if encoding == Encoding::Grpc { Some(trailers(None)) } else { None };
     Body::new(ResponseBody { encoding, handler: None, unsent, trailers })
 }
 
-/// Returns the body of a call whose responses `handler` sends. With JSON, it waits for the first one, so that an earlier
-/// error has its own HTTP status, as in etcd. `half_closed` ends that wait: only a body finds out if the client is gone.
+/// Builds an HTTP body that runs `handler` and streams the messages that it sends.
+///
+/// With JSON, this first waits for the handler's first message, so that an earlier error can be reported with
+/// its own HTTP status, as in etcd. The wait also ends when `half_closed` reports that the client has closed
+/// its sending side, because only sending a body reveals whether that client is gone.
 pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send + 'static>(
     encoding: Encoding,
     memory: MemoryBudget,
@@ -134,14 +165,16 @@ pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send
     let unsent = Arc::<Mutex<Unsent>>::default();
     let responses = Responses { encoding, unsent: Arc::clone(&unsent), memory, message: PhantomData };
     let mut handler: Handler = Box::pin(handler(responses));
+
     let can_begin = || encoding == Encoding::Grpc || !unsent.lock().bytes.is_empty();
     tokio::select! {
         biased;
         result = &mut handler => match result {
             Err(status) if !can_begin() => return Err(status),
+            // A finished future must not be polled again, so hand the body one that repeats the result.
             result => handler = Box::pin(async { result }),
         },
-        // No waker is needed: only the handler sends, and it has just been polled.
+        // This needs no waker, because only the handler fills the buffer, and it has just been polled above.
         () = poll_fn(|_| if can_begin() { Poll::Ready(()) } else { Poll::Pending }) => {}
         () = half_closed => {}
     }
@@ -152,7 +185,7 @@ type Handler = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
 
 struct ResponseBody {
     encoding: Encoding,
-    /// `None` after its end.
+    /// The future that produces further messages, or `None` once it has finished.
     handler: Option<Handler>,
     unsent: Arc<Mutex<Unsent>>,
     trailers: Option<HeaderMap>,
@@ -166,7 +199,8 @@ impl HttpBody for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if let Some(Poll::Ready(result)) = self.handler.as_mut().map(|handler| handler.as_mut().poll(context))
+        if let Some(handler) = &mut self.handler
+            && let Poll::Ready(result) = handler.as_mut().poll(context)
         {
             self.handler = None;
             match (self.encoding, result.err()) {
@@ -175,15 +209,17 @@ impl HttpBody for ResponseBody {
                 (Encoding::Json, None) => {}
             }
         }
+
+        // Send the buffered messages first, and the trailers once the handler has finished.
         let Unsent { bytes, reservation } = std::mem::take(&mut *self.unsent.lock());
-        match self.handler {
-            _ if !bytes.is_empty() => {
-                let data = Bytes::from_owner(Holding { data: bytes.into(), _held: reservation });
-                Poll::Ready(Some(Ok(Frame::data(data))))
-            }
-            Some(_) => Poll::Pending,
-            None => Poll::Ready(self.trailers.take().map(Frame::trailers).map(Ok)),
+        if !bytes.is_empty() {
+            let data = Bytes::from_owner(Holding { data: bytes.into(), _held: reservation });
+            return Poll::Ready(Some(Ok(Frame::data(data))));
         }
+        if self.handler.is_some() {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 
     fn size_hint(&self) -> SizeHint {
