@@ -1,17 +1,19 @@
-//! The leader's choice of the next change of the voters. The first rule that applies wins:
+//! How the leader chooses the next membership change. The first rule that applies wins:
 //!
 //! | if | then |
 //! | --- | --- |
-//! | there are too many voters | the least useful one stands by |
-//! | a voter is absent or wants no vote, and a standby is ready | they swap, in one change |
-//! | there are too few voters, and a standby is ready | it votes |
-//! | a voter leaves, and no standby is on its way | it stands by, with absent voters that would block the others |
-//! | the number of voters is even, and one has been absent for too long | it stands by |
-//! | a standby has been absent for too long, or too many are absent | the one that is absent longest is removed |
+//! | there are too many voters | demote the least useful voter |
+//! | a voter is absent or wants no vote, and a standby is ready | swap their roles in one change |
+//! | there are too few voters, and a standby is ready | promote the standby |
+//! | a voter is leaving for good, and no standby is catching up | demote it, and absent voters too if they would prevent a majority |
+//! | the number of voters is even, and one has been absent for too long | demote that voter |
+//! | a standby has been absent for too long, or too many are absent | remove the standby that has been absent longest |
 //!
-//! Otherwise a voter that is absent or closes keeps its vote until a standby takes it, however long that lasts. If one
-//! of three voters were removed, the other two would both be needed: when one of them fails, the third could return,
-//! but not help. Going from four voters to three is harmless, because any three of the four include two of the three.
+//! In all other cases, a voter that is absent or shutting down keeps its vote until a standby can replace it,
+//! however long that takes. Demoting it would make the cluster more fragile. If three voters became two, both
+//! would be required for a majority, and when one of them failed, the third member could not help by
+//! returning. Going from four voters to three is harmless, because any majority of the four contains a
+//! majority of the three.
 
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
@@ -20,89 +22,128 @@ use super::{Intent, VotersConfig};
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{Change, Request};
 
-/// Maximum number of absent standbys. Frequent replacements would otherwise fill the membership within a day.
+/// If more standbys than this are absent, the leader removes some without waiting for
+/// [`VotersConfig::forget_ticks`]. Otherwise, a cluster whose servers are replaced often would reach its
+/// maximum number of members within a day.
 pub const ABSENT_STANDBYS_MAX: usize = 16;
 
-/// A member, as the leader sees it.
+/// What the leader knows about one member when it chooses the voters.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Member {
+pub(super) struct MemberFacts {
     pub(super) id: MemberId,
     pub(super) is_voter: bool,
     pub(super) intent: Intent,
     pub(super) is_connected: bool,
-    /// Ticks since it has answered on a connection that is open. 0 for the leader.
+    /// For how many ticks the member has been disconnected or unresponsive. Always 0 for the leader itself.
     pub(super) absent_ticks: u64,
-    /// Whether it has caught up, and has space in its log.
+    /// True if the member has caught up with the leader's log and has space for more entries.
     pub(super) is_ready: bool,
 }
 
-impl Member {
+impl MemberFacts {
     fn is_present(&self) -> bool {
         self.absent_ticks == 0
     }
 
-    fn takes_vote(&self) -> bool {
+    /// Returns true if the member is responding and is willing to be a voter.
+    fn wants_vote(&self) -> bool {
         self.is_present() && self.intent == Intent::Vote
     }
 }
 
-/// All that the choice depends on.
-pub(super) struct Choice<'a> {
+/// The inputs from which the leader chooses the next membership change.
+pub(super) struct VoterChoice<'a> {
     pub(super) config: VotersConfig,
-    /// Acceptable numbers of voters.
+    /// The acceptable numbers of voters. This is a range because members may be configured with different
+    /// numbers.
     pub(super) counts: RangeInclusive<usize>,
     pub(super) leader: MemberId,
-    /// All members of a membership that is not joint, sorted by id.
-    pub(super) members: &'a [Member],
+    /// All members, sorted by id. No membership change may be in progress.
+    pub(super) members: &'a [MemberFacts],
 }
 
-impl Choice<'_> {
-    /// Returns the next request, if any is needed. `membership` is the log index of the members.
+impl VoterChoice<'_> {
+    /// Returns the request that the leader should pass to Raft next, or `None` if nothing needs to change.
+    ///
+    /// `membership` is the log index of the current membership. Raft rejects the change if that index is
+    /// outdated.
     pub(super) fn request(&self, membership: LogIndex) -> Option<Request> {
-        let changes = self
-            .change_of_voters()
-            .or_else(|| Some(vec![Change::Demote(self.dispensable_voter()?)]))
-            .or_else(|| Some(vec![Change::Remove(self.forgotten_standby()?)]))?;
-        // Leadership goes first, so that writes need not wait for an election.
-        let heir =
-            self.voters().filter(|voter| voter.id != self.leader && voter.takes_vote() && voter.is_ready);
-        match heir.last().filter(|_| changes.contains(&Change::Demote(self.leader))) {
-            Some(heir) => Some(Request::Transfer(Some(heir.id))),
-            None => Some(Request::Change { changes, expected: Some(membership) }),
+        let changes = if let Some(changes) = self.change_of_voters() {
+            changes
+        } else if let Some(voter) = self.dispensable_voter() {
+            vec![Change::Demote(voter)]
+        } else {
+            vec![Change::Remove(self.standby_to_forget()?)]
+        };
+
+        // A leader that is about to demote itself transfers the leadership first, so that writes need not
+        // wait for an election.
+        if changes.contains(&Change::Demote(self.leader)) {
+            let successors =
+                self.voters().filter(|voter| voter.id != self.leader && voter.wants_vote() && voter.is_ready);
+            if let Some(successor) = successors.last() {
+                return Some(Request::Transfer(Some(successor.id)));
+            }
         }
+        Some(Request::Change { changes, expected: Some(membership) })
     }
 
+    /// Returns the changes that correct the number of voters or replace one voter. Returns `None` if no such
+    /// change is needed or possible.
     fn change_of_voters(&self) -> Option<Vec<Change>> {
         let count = self.voters().count();
-        let usefulness =
-            |voter: &&Member| (voter.absent_ticks, voter.intent, voter.id != self.leader, Reverse(voter.id));
+
+        // Voters are demoted in this order: longest absent, most eager to give up the vote, followers before
+        // the leader, oldest first.
+        let demotion_priority = |voter: &&MemberFacts| {
+            (voter.absent_ticks, voter.intent, voter.id != self.leader, Reverse(voter.id))
+        };
         if count > *self.counts.end() {
-            return Some(vec![Change::Demote(self.voters().max_by_key(usefulness)?.id)]);
+            return Some(vec![Change::Demote(self.voters().max_by_key(demotion_priority)?.id)]);
         }
-        // A member that closes is waiting, so it goes before one that may return.
-        let outgoing = self.voters().filter(|voter| voter.intent != Intent::Vote || self.is_absent(voter));
-        let outgoing = outgoing.max_by_key(|voter| (voter.intent != Intent::Vote, usefulness(voter)));
-        let standbys = || self.members.iter().filter(|member| !member.is_voter && member.takes_vote());
-        // In a rolling replacement, the newest member stays longest.
-        match (outgoing, standbys().rfind(|standby| standby.is_ready)) {
+
+        // Pick the voter to replace. One that is shutting down is waiting for its replacement, so it comes
+        // before one that is merely absent and may return.
+        let outgoing = self
+            .voters()
+            .filter(|voter| voter.intent != Intent::Vote || self.is_absent(voter))
+            .max_by_key(|voter| (voter.intent != Intent::Vote, demotion_priority(voter)));
+
+        // Pick the newest standby that is ready. When servers are replaced one by one, the newest stays
+        // longest.
+        let standbys = || self.members.iter().filter(|member| !member.is_voter && member.wants_vote());
+        let incoming = standbys().rfind(|standby| standby.is_ready);
+
+        match (outgoing, incoming) {
             (Some(voter), Some(standby)) => Some(vec![Change::Demote(voter.id), Change::Promote(standby.id)]),
             (None, Some(standby)) if count < *self.counts.start() => Some(vec![Change::Promote(standby.id)]),
             (Some(voter), None) if voter.intent == Intent::Leave && standbys().next().is_none() => {
-                self.without_successor(voter.id)
+                self.demote_without_successor(voter.id)
             }
             _ => None,
         }
     }
 
-    /// Demotes a voter that leaves. If the voters that are present would be no majority then, it demotes the others, too.
-    fn without_successor(&self, leaving: MemberId) -> Option<Vec<Change>> {
-        let (present, absent): (Vec<&Member>, Vec<&Member>) =
+    /// Returns the changes that demote the voter `leaving` when no standby can replace it. Returns `None` if
+    /// no other voter is responding.
+    fn demote_without_successor(&self, leaving: MemberId) -> Option<Vec<Change>> {
+        let (present, absent): (Vec<&MemberFacts>, Vec<&MemberFacts>) =
             self.voters().filter(|voter| voter.id != leaving).partition(|voter| voter.is_present());
-        let blocking = absent.iter().map(|voter| voter.id).filter(|_| present.len() <= absent.len());
-        (!present.is_empty()).then(|| blocking.chain([leaving]).map(Change::Demote).collect())
+        if present.is_empty() {
+            return None;
+        }
+
+        // If the voters that respond would no longer be a majority, demote the absent voters too.
+        let mut changes = Vec::new();
+        if present.len() <= absent.len() {
+            changes.extend(absent.iter().map(|voter| Change::Demote(voter.id)));
+        }
+        changes.push(Change::Demote(leaving));
+        Some(changes)
     }
 
-    /// Returns a voter that is due to be forgotten, if the cluster tolerates as many failures without it.
+    /// Returns a voter that has been absent long enough to be removed, but only if the number of voters is
+    /// even. With one voter fewer, the cluster then still tolerates the same number of failures.
     fn dispensable_voter(&self) -> Option<MemberId> {
         if !self.voters().count().is_multiple_of(2) {
             return None;
@@ -112,7 +153,9 @@ impl Choice<'_> {
         )
     }
 
-    fn forgotten_standby(&self) -> Option<MemberId> {
+    /// Returns the standby to remove from the cluster, if one has been absent for too long or too many are
+    /// absent.
+    fn standby_to_forget(&self) -> Option<MemberId> {
         let standbys = || self.gone().filter(|member| !member.is_voter);
         let is_crowded = standbys().count() > ABSENT_STANDBYS_MAX;
         longest_absent(
@@ -120,21 +163,22 @@ impl Choice<'_> {
         )
     }
 
-    /// Iterates over the members that are absent and have no connection either.
-    fn gone(&self) -> impl Iterator<Item = &Member> {
+    /// Iterates over the members that are disconnected and have been absent long enough to be replaced.
+    fn gone(&self) -> impl Iterator<Item = &MemberFacts> {
         self.members.iter().filter(|member| !member.is_connected && self.is_absent(member))
     }
 
-    fn voters(&self) -> impl Iterator<Item = &Member> {
+    fn voters(&self) -> impl Iterator<Item = &MemberFacts> {
         self.members.iter().filter(|member| member.is_voter)
     }
 
-    fn is_absent(&self, member: &Member) -> bool {
+    /// Returns true if `member` has been absent long enough for a standby to replace it.
+    fn is_absent(&self, member: &MemberFacts) -> bool {
         member.absent_ticks >= self.config.replace_ticks
     }
 }
 
-fn longest_absent<'a>(members: impl Iterator<Item = &'a Member>) -> Option<MemberId> {
+fn longest_absent<'a>(members: impl Iterator<Item = &'a MemberFacts>) -> Option<MemberId> {
     members.max_by_key(|member| (member.absent_ticks, Reverse(member.id))).map(|member| member.id)
 }
 
@@ -146,9 +190,12 @@ mod tests {
 
     const CONFIG: VotersConfig = VotersConfig { count: 3, replace_ticks: 10, forget_ticks: 100 };
 
-    /// Parses one word for each member, with ids from 1: `V` for a voter or `s` for a standby, then its ticks of absence,
-    /// or that it abstains, leaves or is behind. Member 1 leads.
-    fn members(words: &str) -> Vec<Member> {
+    /// Builds members from a description such as `V V10 s-behind`, with one word per member. Ids start at 1,
+    /// and member 1 is the leader.
+    ///
+    /// A word starts with `V` for a voter or `s` for a standby. It may continue with the number of ticks for
+    /// which the member has been absent, or with `-abstains`, `-leaves` or `-behind`.
+    fn members(words: &str) -> Vec<MemberFacts> {
         let member = |(id, word): (u64, &str)| {
             let (role, state) = word.split_at(1);
             let absent_ticks = state.parse().unwrap_or(0);
@@ -157,8 +204,9 @@ mod tests {
                 "-leaves" => Intent::Leave,
                 _ => Intent::Vote,
             };
-            let (is_connected, is_ready) = (absent_ticks == 0, absent_ticks == 0 && state != "-behind");
-            Member {
+            let is_connected = absent_ticks == 0;
+            let is_ready = absent_ticks == 0 && state != "-behind";
+            MemberFacts {
                 id: MemberId::new(id),
                 is_voter: role == "V",
                 intent,
@@ -170,8 +218,8 @@ mod tests {
         (1..).zip(words.split(' ')).map(member).collect()
     }
 
-    fn choose(counts: RangeInclusive<usize>, leader: MemberId, members: &[Member]) -> Option<Request> {
-        Choice { config: CONFIG, counts, leader, members }.request(LogIndex::default())
+    fn choose(counts: RangeInclusive<usize>, leader: MemberId, members: &[MemberFacts]) -> Option<Request> {
+        VoterChoice { config: CONFIG, counts, leader, members }.request(LogIndex::default())
     }
 
     fn shown(counts: RangeInclusive<usize>, words: &str) -> String {
@@ -238,20 +286,22 @@ mod tests {
         assert_eq!(shown(3..=3, &format!("{full} s10")), "remove 4");
     }
 
-    fn has_majority(members: &[Member]) -> bool {
+    fn has_majority(members: &[MemberFacts]) -> bool {
         let voters = || members.iter().filter(|member| member.is_voter);
         voters().filter(|voter| voter.is_present()).count() * 2 > voters().count()
     }
 
-    fn tolerated_failures(members: &[Member]) -> usize {
+    fn tolerated_failures(members: &[MemberFacts]) -> usize {
         (members.iter().filter(|member| member.is_voter).count() - 1) / 2
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
-        /// From any cluster with a leader, the choices keep a majority present, and end with as many voters as wanted.
-        /// Unless a voter leaves, the cluster tolerates as many failures as before, up to what `count` allows.
+        /// Starts from a random cluster with a leader, and applies the leader's choices until it has none
+        /// left. A majority of the voters must be present after each change, and the cluster must end with
+        /// the wanted number of voters if it has enough standbys. Unless a voter leaves, the cluster must
+        /// tolerate as many failures as before, up to what `count` allows.
         #[test]
         fn choices_keep_a_majority_and_come_to_an_end(
             count in prop::sample::select(vec![1, 3, 5]),
@@ -262,7 +312,8 @@ mod tests {
             if !has_majority(&members) {
                 return Ok(());
             }
-            let (mut leader, mut steps) = (MemberId::new(1), 0);
+            let mut leader = MemberId::new(1);
+            let mut steps = 0;
             let tolerated = tolerated_failures(&members).min(count / 2);
             let is_any_leaving = members.iter().any(|member| member.is_voter && member.intent == Intent::Leave);
             while let Some(request) = choose(count..=count, leader, &members) {
@@ -281,7 +332,7 @@ mod tests {
                     let member = &mut members[at];
                     match change {
                         Change::Promote(_) => {
-                            prop_assert!(!member.is_voter && member.is_ready && member.takes_vote());
+                            prop_assert!(!member.is_voter && member.is_ready && member.wants_vote());
                             member.is_voter = true;
                         }
                         Change::Demote(_) => prop_assert!(std::mem::take(&mut member.is_voter)),
@@ -290,12 +341,12 @@ mod tests {
                 }
                 prop_assert!(has_majority(&members), "{members:?}");
                 prop_assert!(is_any_leaving || tolerated_failures(&members) >= tolerated, "{members:?}");
-                let can_lead = |member: &&Member| member.is_voter && member.is_present();
+                let can_lead = |member: &&MemberFacts| member.is_voter && member.is_present();
                 leader = members.iter().filter(can_lead).max_by_key(|member| member.id == leader).unwrap().id;
             }
             let voters = || members.iter().filter(|member| member.is_voter);
-            let is_useful = |voter: &&Member| voter.intent == Intent::Vote && voter.absent_ticks < CONFIG.replace_ticks;
-            let has_standby = members.iter().any(|member| !member.is_voter && member.is_ready && member.takes_vote());
+            let is_useful = |voter: &&MemberFacts| voter.intent == Intent::Vote && voter.absent_ticks < CONFIG.replace_ticks;
+            let has_standby = members.iter().any(|member| !member.is_voter && member.is_ready && member.wants_vote());
             prop_assert!(voters().count() <= count && (voters().filter(is_useful).count() == count || !has_standby));
             prop_assert!(members.iter().all(|member| member.is_voter || member.absent_ticks < CONFIG.forget_ticks));
         }

@@ -1,92 +1,111 @@
-//! Automatic voters: a cluster keeps a set number of voters among its live members, and the others stand by as
-//! learners.
+//! Automatic voters: with the setting `voters`, a cluster keeps a fixed number of voters among its live
+//! members, without help from an operator.
+//!
+//! The other members are *standbys*: Raft learners that receive the log, and are promoted when a voter has to
+//! be replaced. A member is *absent* while it is disconnected or does not respond. A standby that stays
+//! absent for a long time is *forgotten*, which means that the leader removes it from the membership. Members
+//! send each other a [`Report`], which includes their [`Intent`]: whether they are willing to vote.
 //!
 //! ```text
 //!   connections, reports of peers ─► Voters ── tick, on the leader ─► choice ─► Request ─► Raft
 //!                                      └── report ─► peers
 //! ```
-//! This is a policy beside Raft, without clock or sockets. It requests the changes of membership that an operator
-//! could request, and Raft checks each of them. So a wrong choice can cost availability, but no data.
+//! This module is a policy on top of Raft, and uses no clock or socket. It only requests membership changes
+//! that an operator could also request, and Raft checks each of them. So a wrong choice can reduce
+//! availability, but cannot lose data.
 //!
-//! - Each member counts for how long the others have been absent, and a new member takes over the counts of its peers.
-//!   So they outlast leaders and rolling replacements.
-//! - Absence counts only while this member knows a leader. A cluster that was down, or a member that was cut off,
-//!   forgets no member for that.
-//! - A member is a standby only after it has reported that it wants a vote.
-//! - Members know which others were removed on request, and tell them. Only the forgotten ones join anew while they run.
+//! - Every member counts how long the others have been absent, and a new member adopts the counts of its peers.
+//!   So the counts survive a change of leader, and even the replacement of all servers one by one.
+//! - A member counts absence only while it knows a leader. So an outage of the whole cluster, or the time that
+//!   this member spent cut off from it, does not cause others to be forgotten.
+//! - A learner is promoted only after it has reported that it wants a vote.
+//! - Members remember who was removed on request, and tell those members. A running member that was forgotten
+//!   joins again by itself, but one that was removed on request stays out.
+//!
+//! Start reading at [`Voters::tick`]. The leader's rules are in `choice.rs`.
 
 mod choice;
 mod removals;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{Change, LogSpace, Raft, Request, Role};
 pub use choice::ABSENT_STANDBYS_MAX;
-use choice::{Choice, Member};
+use choice::{MemberFacts, VoterChoice};
 pub use removals::REMOVALS_MAX;
 use removals::Removals;
 
-/// Settings of automatic voters.
+/// How many voters a cluster keeps, and how long it waits for absent members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VotersConfig {
     /// Number of voters to keep.
     pub count: usize,
-    /// Ticks of absence after which a voter loses its vote to a standby.
+    /// Once a voter has been absent for this many ticks, a standby replaces it.
     pub replace_ticks: u64,
-    /// Ticks of absence after which a standby is removed. `replace_ticks` must have passed, too.
+    /// Once a standby has been absent for this many ticks, it is removed from the cluster. If `replace_ticks`
+    /// is larger, that value applies instead.
     pub forget_ticks: u64,
 }
 
-/// Part that a member wants to have in its cluster, in order of how urgently it gives up a vote.
+/// Whether a member wants to be a voter. The variants are ordered: the later one is more eager to give up a
+/// vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Intent {
-    /// It takes a vote.
+    /// The member is willing to be a voter.
     #[default]
     Vote,
-    /// It takes no vote, and gives its own to a standby: it closes, or stays a learner.
+    /// The member does not want to vote, because it is shutting down or is configured to stay a learner. If
+    /// it is a voter, it remains one until a standby can replace it.
     Abstain,
-    /// It gives up its vote even without a standby, because it leaves for good.
+    /// The member is leaving the cluster for good, and gives up its vote even if no standby can replace it.
     Leave,
 }
 
-/// Report of a member to its peers.
+/// What a member tells its peers so that whichever of them leads can choose the voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Its number of voters. `None` if it lacks the setting, and so asks for a vote by itself.
+    /// The number of voters that the sender is configured to keep. `None` if the sender runs without the
+    /// setting `voters`. The leader promotes such a member only when the member asks for it.
     pub count: Option<usize>,
-    /// Its intent.
+    /// Whether the sender wants to be a voter.
     pub intent: Intent,
-    /// Ticks for which other members have been absent.
+    /// For how many ticks each absent member has been absent, as counted by the sender.
     pub absent: BTreeMap<MemberId, u64>,
-    /// Members that were removed on request, with the log index of each removal.
+    /// The members that were removed on request rather than for being absent, with the log index of each
+    /// removal.
     pub removed: BTreeMap<MemberId, LogIndex>,
 }
 
-/// Knowledge of one member about the presence and the intents of the others.
+/// Tracks which members are present and which want to vote. Every member keeps this state, and the leader
+/// uses it to promote, demote and remove members.
 #[derive(Clone, Debug)]
 pub struct Voters {
     config: VotersConfig,
     intent: Intent,
-    /// Connected peers, with their reports once these have arrived.
+    /// The connected peers, each with its latest report. The value is `None` until the first report arrives.
     peers: BTreeMap<MemberId, Option<Report>>,
     absences: BTreeMap<MemberId, Absence>,
     removals: Removals,
 }
 
+/// How long another member has been absent, and what was known about it before.
 #[derive(Clone, Copy, Debug, Default)]
 struct Absence {
     ticks: u64,
-    /// Whether the member was ever present for this one. Until then, the counts of peers are better.
+    /// True once we have seen the member present ourselves. Until then, we adopt the absence counts that
+    /// peers report, because they may have been counting for longer.
     was_seen: bool,
-    /// Whether it wanted no vote when its last connection ended. A standby need not wait for its return.
+    /// True if the member had announced that it wants no vote when its last connection ended, as in a clean
+    /// shutdown. A standby can then replace it at once, without waiting for it to return.
     has_closed: bool,
 }
 
 impl Voters {
-    /// Creates the state of a member without connections.
+    /// Creates the state for a member that is not connected to any peer yet.
     #[must_use]
     pub fn new(config: VotersConfig, intent: Intent) -> Self {
         Self {
@@ -98,55 +117,61 @@ impl Voters {
         }
     }
 
-    /// Notes a new connection. The owner sends the peer a [`report`](Self::report).
+    /// Records that `peer` has connected. The caller must then send it a [`report`](Self::report).
     pub fn connected(&mut self, peer: MemberId) {
         self.peers.insert(peer, None);
         self.absences.entry(peer).and_modify(|absence| absence.has_closed = false);
     }
 
-    /// Notes that a peer has no connection any more.
+    /// Records that the connection to `peer` has ended.
     pub fn disconnected(&mut self, peer: MemberId) {
         if let Some(Some(report)) = self.peers.remove(&peer) {
             self.absences.entry(peer).or_default().has_closed = report.intent != Intent::Vote;
         }
     }
 
-    /// Notes the report of a connected peer. Its counts are taken over at once: it may close before the next tick.
+    /// Stores the report that a connected peer has sent.
     pub fn receive(&mut self, peer: MemberId, report: Report) {
+        // Adopt the peer's absence counts right away, because it may disconnect before the next tick.
         for (&member, &ticks) in report.absent.iter().filter(|(member, _)| **member != peer) {
             let absence = self.absences.entry(member).or_default();
             if !absence.was_seen {
                 absence.ticks = absence.ticks.max(ticks);
             }
         }
+
         self.removals.add(report.removed.clone());
         self.peers.entry(peer).and_modify(|known| *known = Some(report));
     }
 
-    /// Notes the membership after a step of `raft`. Returns whether the owner has to send all peers a
-    /// [`report`](Self::report), before the messages of that step.
+    /// Looks for members that were just removed. Call this after each step of `raft`.
+    ///
+    /// Returns true if there are new removals to announce. The caller must then send all peers a
+    /// [`report`](Self::report) before it sends the Raft messages of that step.
     pub fn note_membership(&mut self, raft: &Raft) -> bool {
         self.removals.note_membership(raft)
     }
 
-    /// Returns the log index at which `member` was removed, if that is known to have been requested.
+    /// If `member` is known to have been removed on request, rather than for being absent, returns the log
+    /// index of the removal.
     #[must_use]
     pub fn requested_removal(&self, member: MemberId) -> Option<LogIndex> {
         self.removals.requested.get(&member).copied()
     }
 
-    /// Returns the intent of this member.
+    /// Returns whether this member wants to vote, to abstain, or to leave the cluster.
     #[must_use]
     pub fn intent(&self) -> Intent {
         self.intent
     }
 
-    /// Changes the intent of this member. The owner sends all peers a [`report`](Self::report).
+    /// Sets whether this member wants to be a voter. The caller must then send all peers a
+    /// [`report`](Self::report).
     pub fn set_intent(&mut self, intent: Intent) {
         self.intent = intent;
     }
 
-    /// Returns the report of this member.
+    /// Builds the report that this member sends to its peers.
     #[must_use]
     pub fn report(&self) -> Report {
         let absent = self.absences.iter().map(|(member, absence)| (*member, absence.ticks));
@@ -155,28 +180,27 @@ impl Voters {
         Report { count: Some(self.config.count), intent: self.intent, absent, removed }
     }
 
-    /// Handles a tick, which has taken the time of `elapsed` ticks. Returns the next request if this member leads, and the
-    /// membership should change.
+    /// Advances the absence counts by `elapsed` ticks, and by at least one. `elapsed` is larger if the timer
+    /// was late.
+    ///
+    /// If this member is the leader and the membership should change, returns the request to pass to Raft.
     pub fn tick(&mut self, raft: &Raft, elapsed: u64) -> Option<Request> {
         self.removals.forgetting = None;
         self.removals.drop_overwritten(raft);
+
+        // Without a leader, do not count absence: this member may be the one that is cut off.
         raft.leader()?;
         self.count_absences(raft, elapsed.max(1));
         if raft.role() != Role::Leader || is_changing(raft) {
             return None;
         }
-        // While members disagree, the voters grow to the number that most of them want, and shrink only to one that all
-        // accept. So no leader undoes the changes of the one before.
-        let reported = self.reports().map(|(_, report)| report.count);
-        let mut counts: Vec<_> = reported.chain([Some(self.config.count)]).collect();
-        let most = counts.iter().map(|count| count.unwrap_or(usize::MAX)).max()?;
-        counts.retain(Option::is_some);
-        counts.sort_unstable();
-        let fewest = counts[(counts.len() - 1) / 2]?;
+
+        let counts = self.acceptable_voter_counts();
         let members: Vec<_> = raft.membership().contacts.keys().map(|id| self.member(raft, *id)).collect();
-        let choice =
-            Choice { config: self.config, counts: fewest..=most, leader: raft.id(), members: &members };
+        let choice = VoterChoice { config: self.config, counts, leader: raft.id(), members: &members };
         let request = choice.request(raft.membership_index())?;
+
+        // Remember that this removal is automatic, so that it is not reported as a requested one.
         if let Request::Change { changes, .. } = &request
             && let [Change::Remove(member)] = changes[..]
         {
@@ -185,12 +209,40 @@ impl Voters {
         Some(request)
     }
 
+    /// Returns the range within which the leader leaves the number of voters as it is.
+    ///
+    /// Members may be configured with different numbers. The cluster then grows to the number that a majority
+    /// of them want, and shrinks only to a number that all of them accept. That way, a new leader does not
+    /// undo the changes of the previous one.
+    fn acceptable_voter_counts(&self) -> RangeInclusive<usize> {
+        let mut counts = vec![self.config.count];
+        let mut most = self.config.count;
+        for (_, report) in self.reports() {
+            match report.count {
+                Some(count) => {
+                    counts.push(count);
+                    most = most.max(count);
+                }
+                // A member without the setting asks for its own vote, so there is no upper limit.
+                None => most = usize::MAX,
+            }
+        }
+
+        counts.sort_unstable();
+        let median = counts[(counts.len() - 1) / 2];
+        median..=most
+    }
+
     fn count_absences(&mut self, raft: &Raft, elapsed: u64) {
         let members = &raft.membership().contacts;
-        // A member that catches up has counts for members that its log has yet to add.
+
+        // Keep the counts of members that we do not know yet. While we catch up, peers report on members that
+        // a later log entry will add.
         self.absences.retain(|member, _| *member != raft.id() && !raft.is_removed(*member));
+
         for &member in members.keys().filter(|member| **member != raft.id()) {
-            // A process that is frozen keeps its connections for a while. Only the leader notices that.
+            // A frozen process keeps its connections open for a while. Only the leader can detect that,
+            // because its messages go unanswered.
             let is_present = self.peers.contains_key(&member)
                 && (raft.role() != Role::Leader || raft.is_answered_by(member));
             let absence = self.absences.entry(member).or_default();
@@ -199,16 +251,18 @@ impl Voters {
         }
     }
 
-    fn member(&self, raft: &Raft, id: MemberId) -> Member {
+    /// Collects what is known about the member `id`, as input for the leader's choice of voters.
+    fn member(&self, raft: &Raft, id: MemberId) -> MemberFacts {
         let is_voter = raft.membership().voters.contains(&id);
         let absence = self.absences.get(&id).copied().unwrap_or_default();
         let intent = match self.peers.get(&id) {
             _ if id == raft.id() => self.intent,
             Some(Some(Report { count: Some(_), intent, .. })) => *intent,
+            // Without a reported intent, assume that the member wants to keep its current role.
             _ if is_voter && !absence.has_closed => Intent::Vote,
             _ => Intent::Abstain,
         };
-        Member {
+        MemberFacts {
             id,
             is_voter,
             intent,
@@ -222,42 +276,51 @@ impl Voters {
         self.peers.iter().filter_map(|(peer, report)| Some((*peer, report.as_ref()?)))
     }
 
-    /// Whether the leader is known to lack the setting, so that it assigns no votes.
+    /// Returns true if the leader has reported that it runs without the setting `voters`. Such a leader
+    /// promotes a learner only on request.
     #[must_use]
     pub fn has_manual_leader(&self, raft: &Raft) -> bool {
         self.reports().any(|(peer, report)| report.count.is_none() && raft.leader() == Some(peer))
     }
 
-    /// Whether this member stands by, although too few of the voters are there to stay. A rolling replacement must not
-    /// stop the next member before this one has its vote.
+    /// Returns true while this standby still has to be promoted, because fewer voters than configured will
+    /// remain. When servers are replaced one by one, the next one must not be stopped until this is false.
     #[must_use]
     pub fn awaits_vote(&self, raft: &Raft) -> bool {
         let voters = &raft.membership().voters;
         if voters.contains(&raft.id()) {
+            // Our own promotion may be in the log without being complete.
             return is_changing(raft) && !raft.membership().outgoing.contains(&raft.id());
         }
+
         let staying =
             self.reports().filter(|(peer, report)| voters.contains(peer) && report.intent == Intent::Vote);
-        // A leader with a smaller number assigns no more votes than that.
-        let of_leader = self
+        // If the leader is configured with fewer voters than we are, do not expect it to promote more than
+        // that.
+        let leader_count = self
             .reports()
             .find(|(peer, _)| raft.leader() == Some(*peer))
             .and_then(|(_, report)| report.count);
-        let count = self.config.count.min(of_leader.unwrap_or(usize::MAX));
+        let count = self.config.count.min(leader_count.unwrap_or(usize::MAX));
         self.intent == Intent::Vote && (staying.count() < count || is_changing(raft))
     }
 
-    /// Whether this member wants to give up its vote, still has it, and can hope that the leader takes it.
+    /// Returns true while this member wants to give up its vote, is still a voter, and can expect the leader
+    /// to demote it. A member that shuts down waits for this to become false.
     #[must_use]
     pub fn is_handing_over(&self, raft: &Raft) -> bool {
-        let (local, membership) = (raft.id(), raft.membership());
+        let local = raft.id();
+        let membership = raft.membership();
         let has_vote = membership.is_voter(local) || raft.applied_membership().is_voter(local);
         let is_reached = |member: MemberId| member == local || self.peers.contains_key(&member);
-        let takes_vote = |(peer, report): (MemberId, &Report)| {
+
+        // The leader needs a standby to promote in our place. If we leave for good, another voter is enough.
+        let wants_vote = |(peer, report): (MemberId, &Report)| {
             report.count.is_some() && report.intent == Intent::Vote && !membership.is_voter(peer)
         };
-        let has_successor = self.reports().any(takes_vote)
+        let has_successor = self.reports().any(wants_vote)
             || self.intent == Intent::Leave && self.peers.keys().any(|peer| membership.is_voter(*peer));
+
         self.intent != Intent::Vote
             && has_vote
             && (has_successor || is_changing(raft))
