@@ -1,10 +1,11 @@
-//! Catch-up at start: a member that was away applies what the others have committed meanwhile, before the
-//! store is opened.
+//! Catching up at startup: before `open` returns, a member applies what the cluster committed while it was
+//! down.
 //!
 //! ```text
 //!   start ── linearizable read ──► leader: committed up to 120 ──► this member has applied 120 ──► caught up
 //! ```
-//! The driver starts the read, which waits for a leader. If that leader is lost, it goes to the next one.
+//! The driver starts a linearizable read, and the member has caught up when that read completes. The read
+//! waits for a leader, and is retried with the next leader if the first one fails.
 
 use std::time::Duration;
 
@@ -15,10 +16,13 @@ use crate::consensus::raft::is_initial_member;
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
 
-/// Comes before the stop reason in an [`Error::InvalidSetting`], whose text begins with the name of the setting.
+/// The start of the `reason` in an [`Error::InvalidSetting`] when a configured peer belongs to another
+/// cluster. The full message consists of the setting's name, this prefix, and the reason why the member
+/// stopped.
 pub(crate) const OTHER_CLUSTER_PREFIX: &str = "leads to another cluster: ";
 
-/// Returns the error of `open` for a member that has stopped.
+/// Converts the reason why a member stopped into the error that opening the store returns. `peers_setting`
+/// names the setting that lists the other members, if there is one.
 pub(super) fn open_error(reason: &StopReason, peers_setting: Option<&'static str>) -> Error {
     match (reason.kind(), peers_setting) {
         // Programs match on this variant to find out that a peer runs in another cluster.
@@ -30,32 +34,38 @@ pub(super) fn open_error(reason: &StopReason, peers_setting: Option<&'static str
 }
 
 impl ClusterEngine {
-    /// Waits until this member has applied all that its cluster had committed when it was opened. Gives up if
-    /// the member is stopped, or receives nothing from a leader for the timeout of a request. Then the data
-    /// may be old.
+    /// Waits until this member has applied everything that its cluster had committed when the store was
+    /// opened.
     ///
-    /// Fails with [`Error::NoDataYet`] if a new member has received nothing, because its empty store is no copy of the
-    /// cluster's, and with [`open_error`] if its data conflicts with a peer's.
+    /// Gives up if the member stops, or if it receives nothing from a leader for a whole request timeout.
+    /// This is usually not an error, but the data may then be stale. It fails with [`Error::NoDataYet`] if a
+    /// newly joined member has received nothing at all, because an empty store is not even a stale copy. It
+    /// fails with [`open_error`] if the member's data conflicts with a peer's.
     pub(crate) fn catch_up(&self) -> Result<(), Error> {
-        // Each question to a peer has a timeout of its own.
+        // Wait until the member has compared its data with its peers. This needs no timeout, because each
+        // request to a peer has its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
         self.wait_for_data()?;
-        // A rolling replacement stops the next member when this one is open.
+
+        // If the cluster needs this member as a voter, wait for the promotion. When servers are replaced one
+        // by one, the next one is stopped as soon as this one is open.
         let _ =
             self.wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote);
+
         let Some(reason) = self.status.get().stopped else { return Ok(()) };
         match reason.kind() {
-            // The data is old at worst, so the program may still read it.
+            // The data is stale at worst, so the program may still read it.
             StopKind::Removed | StopKind::LostData | StopKind::MustRejoin => Ok(()),
             _ => Err(open_error(&reason, self.peers_setting)),
         }
     }
 
-    /// Maximum time for which a standby that starts waits for a vote that its cluster lacks.
+    /// Returns how long a starting standby waits to be promoted if its cluster is short of voters.
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.replace_after.unwrap_or_default().saturating_add(self.request_timeout)
     }
 
+    /// Waits for this member to catch up, for as long as it keeps receiving data from a leader.
     fn wait_for_data(&self) -> Result<(), Error> {
         let is_over = |status: &ClusterStatus| {
             status.is_caught_up || status.stopped.is_some() || status.failure.is_some()
@@ -71,6 +81,7 @@ impl ClusterEngine {
         Ok(())
     }
 
+    /// Fails if this member joined an existing cluster and has not applied any entry yet.
     fn check_has_data(&self) -> Result<(), Error> {
         if is_initial_member(self.shared.identity().member) || self.status.applied() != EntryId::default() {
             return Ok(());

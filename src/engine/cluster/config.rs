@@ -1,4 +1,4 @@
-//! Config of a cluster's member, besides that of every store.
+//! The options that only a member of a cluster needs, with their defaults and their validation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,19 +14,22 @@ use crate::engine::ids::random;
 use crate::error::Error;
 use crate::lineage::WaitReason;
 
-/// Resolution of all timeouts of the Raft core.
+/// The interval between two ticks of the Raft core, which measures all its timeouts in ticks.
 pub(super) const TICK: Duration = Duration::from_millis(10);
 
-/// Clock assumptions of leases: two ticks are never closer than `TICK`.
+/// What leader leases assume about clocks: two ticks are at least `TICK` apart, and clocks drift by at most
+/// 10 %.
 const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift_percent: 10 };
 
-/// Number of longest election timeouts after which an absent voter is replaced. A restart takes less time.
+/// An absent voter is replaced after this many maximum election timeouts. That leaves it enough time to
+/// restart.
 const TIMEOUTS_UNTIL_REPLACED: u32 = 5;
 
-/// Default of the setting `forget_after`.
+/// How long a member may be absent before it is removed automatically, unless `forget_after` is set.
 const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// Maximum of the setting `voters`. Each further voter slows writes down, and hardly makes them safer.
+/// The largest allowed value of the setting `voters`. More voters would slow writes down and add little
+/// safety.
 const VOTERS_MAX: usize = 9;
 
 /// Identity, addresses and timeouts of a member.
@@ -44,44 +47,49 @@ pub(crate) struct ClusterConfig {
     pub(crate) client_urls: Vec<String>,
     /// Names and addresses of the initial members, including this one. A name may have several addresses.
     pub(crate) peers: Vec<(String, String)>,
-    /// Maximum wait for the peers of a member with an empty directory. `None`: a majority begins the cluster.
+    /// The setting `wait_for_peers`: how long a member with an empty directory waits for the other initial
+    /// members. If `None`, a majority of the initial members is enough to start the cluster.
     pub(crate) peers_timeout: Option<Duration>,
     /// Names and addresses of members, besides those in `peers`. They are dialled if the stored addresses fail.
     pub(crate) known_peers: Vec<(String, String)>,
     /// Addresses of members of the cluster to join.
     pub(crate) join: Vec<String>,
-    /// Part of the cluster id. It distinguishes clusters with the same initial members.
+    /// A string that is hashed into the cluster id, to distinguish clusters with the same initial members.
     pub(crate) token: String,
     pub(crate) secret: Option<Redacted<Vec<u8>>>,
-    /// Secrets that are accepted besides `secret`, while the members change to it.
+    /// Old secrets that are still accepted while the members are being switched to `secret`.
     pub(crate) previous_secrets: Vec<Redacted<Vec<u8>>>,
     /// TLS for the connections between members.
     pub(crate) tls: Option<PeerTls>,
     pub(crate) allow_insecure: bool,
-    /// Whether a new member stays a learner.
+    /// If true, a member that joins stays a learner instead of becoming a voter.
     pub(crate) stays_learner: bool,
-    /// Number of voters that the cluster keeps by itself.
+    /// The number of voters that the cluster maintains by promoting and demoting members. `None` turns that
+    /// off.
     pub(crate) voters: Option<usize>,
-    /// Time of absence after which such a cluster removes a member. Default: [`FORGET_AFTER`].
+    /// If `voters` is set, how long a member may be absent before it is removed. Default: [`FORGET_AFTER`].
     pub(crate) forget_after: Option<Duration>,
     pub(crate) heartbeat: Duration,
     /// Minimum and maximum election timeout.
     pub(crate) election: (Duration, Duration),
-    /// Whether this member grants leases to leaders, and uses those that it gets as a leader.
+    /// Whether this member grants leader leases as a follower, and uses them as the leader. A lease lets the
+    /// leader serve linearizable reads without a round of heartbeats.
     pub(crate) leases: bool,
     /// Timeout of a write, a linearizable read and a membership change.
     pub(crate) request_timeout: Duration,
     pub(crate) clock_faults: ClockFaults,
-    /// Resolver of a test, in place of the system's.
+    /// Replaces the system's resolver for host names. Tests use this.
     pub(crate) resolver: Option<Resolver>,
     pub(crate) on_wait: Option<WaitListener>,
 }
 
-/// Learns what a member waits for while it is being opened, when it has no status yet.
+/// A callback that is told what a member is waiting for while it opens. There is no status to query at that
+/// point.
 #[derive(Clone)]
 pub(crate) struct WaitListener(pub(crate) Arc<dyn Fn(&WaitReason) + Send + Sync>);
 
-// `Builder` has always had these traits. The listener only reports, so a panic leaves nothing half changed.
+// The public `Builder` contains this type and must stay unwind safe for compatibility. That is sound because
+// the listener only reports, so a panic in it leaves nothing half changed.
 impl std::panic::UnwindSafe for WaitListener {}
 impl std::panic::RefUnwindSafe for WaitListener {}
 
@@ -123,7 +131,7 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Whether any setting asks for a cluster.
+    /// Returns true if any option is set that makes the store a member of a cluster rather than standalone.
     pub(crate) fn is_wanted(&self) -> bool {
         self.listen.is_some()
             || !self.peers.is_empty()
@@ -132,12 +140,15 @@ impl ClusterConfig {
             || self.forget_after.is_some()
     }
 
-    /// Timeout of the setting `wait_for_peers`, if there are peers to wait for.
+    /// Returns how long to wait for the other initial members. Returns `None` if `wait_for_peers` is not set,
+    /// or if `peers` lists no other member.
     pub(super) fn waits_for_peers(&self) -> Option<Duration> {
-        self.peers_timeout.filter(|_| self.peers.iter().any(|(name, _)| *name != self.name))
+        let has_other_peers = self.peers.iter().any(|(name, _)| *name != self.name);
+        if has_other_peers { self.peers_timeout } else { None }
     }
 
-    /// Name of the setting that has the addresses of other members, if there is one.
+    /// Returns the name of the setting that lists the other members, `join` or `peers`, for use in error
+    /// messages. Returns `None` if neither is set.
     pub(super) fn peers_setting(&self) -> Option<&'static str> {
         if !self.join.is_empty() {
             Some("join")
@@ -165,6 +176,7 @@ impl ClusterConfig {
     pub(crate) fn check(&self) -> Result<(), Error> {
         let refuse =
             |setting, reason: &str| Err(Error::InvalidSetting { setting, reason: reason.to_owned() });
+
         if self.name.is_empty() || self.name.len() > 256 {
             return refuse("member", "must have from 1 to 256 bytes");
         }
@@ -186,10 +198,12 @@ impl ClusterConfig {
         if self.request_timeout.is_zero() {
             return refuse("request_timeout", "must be longer than zero");
         }
+
         self.raft().check().map_err(|bad| Error::InvalidSetting {
             setting: "election_timeout",
             reason: format!("or setting `heartbeat` is out of range: {bad}"),
         })?;
+
         match (self.voters, self.forget_after) {
             (Some(count), _) if count.is_multiple_of(2) || count > VOTERS_MAX => refuse(
                 "voters",
@@ -212,19 +226,20 @@ impl ClusterConfig {
         }
     }
 
-    /// Time of absence after which a voter loses its vote to a standby.
+    /// Returns how long a voter may be absent before a standby replaces it.
     pub(super) fn replace_after(&self) -> Duration {
         self.election.1.saturating_mul(TIMEOUTS_UNTIL_REPLACED)
     }
 
-    /// Settings of automatic voters, with times in ticks.
+    /// Returns the config for choosing voters automatically, or `None` if `voters` is not set.
     pub(super) fn voters(&self) -> Option<VotersConfig> {
         let forget_ticks = ticks(self.forget_after.unwrap_or(FORGET_AFTER));
         Some(VotersConfig { count: self.voters?, replace_ticks: ticks(self.replace_after()), forget_ticks })
     }
 
-    /// Checks the addresses for the first start. Later ones do not use them, so a member with an invalid one still
-    /// starts.
+    /// Checks that the addresses of other members in `peers` and `join` include a port. This is checked only
+    /// at the first start. Later starts do not depend on these addresses, so an invalid one must not prevent
+    /// them.
     pub(super) fn check_addresses(&self) -> Result<(), Error> {
         let others = self.peers.iter().filter(|(name, _)| *name != self.name);
         let others = others.map(|(_, address)| ("peers", address));
@@ -238,7 +253,8 @@ impl ClusterConfig {
         }
     }
 
-    /// The secret, with the previous ones.
+    /// Returns the secret that authenticates members, together with the old secrets that are still accepted.
+    /// Returns `None` if no secret is configured.
     pub(super) fn net_secret(&self) -> Result<Option<Secret>, NetError> {
         let Some(secret) = &self.secret else { return Ok(None) };
         let mut secret = Secret::new(secret)?;
@@ -254,7 +270,8 @@ impl ClusterConfig {
             seed: random(),
             tls: self.tls.clone(),
             allow_insecure: self.allow_insecure,
-            // All members dial a new one before it knows any of them.
+            // All existing members connect to a new member before it has learned the membership, so it must
+            // accept that many unknown peers.
             unlisted_members_max: MEMBERS_MAX,
             resolver: self.resolver.clone().unwrap_or_default(),
             ..NetConfig::new(Clock::instant)

@@ -1,5 +1,6 @@
-//! Engine of a cluster's member: the threads, the clock and the sockets around a
-//! [`Replica`](crate::state::replica::Replica).
+//! The engine of a store that is a member of a cluster. It provides the threads, the clock and the sockets
+//! around a [`Replica`](crate::state::replica::Replica), the deterministic core that combines Raft, the log
+//! and the tree.
 //!
 //! ```text
 //!   caller ─────── write, read ─┐                             ┌─► results for callers
@@ -8,36 +9,50 @@
 //!   job threads ── job done ────┤    Replica::step, flush     ├─► job threads: new segments, snapshots
 //!   tick thread ── tick ────────┘                             └─► net: messages to other members
 //! ```
-//! The [`driver`] steps the replica with the events and executes its outputs. It has no thread of its own:
-//! the thread that pushes an event also runs the driver, unless another thread does so already
-//! ([`combiner`]). So a lone write reaches disk and peers without waking a thread. The driver never waits for
-//! a sync or a socket, so a slow sync does not delay heartbeats. The driver does write to the page cache, and reads
-//! entries and snapshots for members that are behind.
+//! The [`driver`] feeds events to the replica and executes its outputs. It has no thread of its own: the
+//! thread that pushes an event also runs the driver, unless another thread is already running it (see
+//! [`driver::combiner`]). So a single write reaches the log and the peers without a switch to another thread.
+//! The driver does not wait for syncs or sockets, so a slow sync does not delay heartbeats. It does write to
+//! the page cache, and it reads entries and snapshots for members that are behind.
 //!
-//! Imports point one way: [`open`] → [`threads`] → [`driver`] → [`join`], [`publish`] → [`discovery`] → [`local`]
-//! → [`standing`], [`status`].
+//! Start reading at [`ClusterEngine::write`], and follow the request into the driver.
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | [`config`] | the options of a member |
+//! | [`open`], [`catch_up`] | start a member, and wait until its data is current |
+//! | [`driver`] | the event loop of a running member |
+//! | [`join`] | add servers to the cluster |
+//! | [`discovery`], [`standing`] | compare this member's data with other servers, and stop it if they conflict |
+//! | [`status`] | what the driver publishes for other threads to read |
+//!
+//! # Threads
 //!
 //! | thread | runs |
 //! | --- | --- |
-//! | `spinney-core` | ticks, and the driver when another thread has run it for long ([`threads`]) |
-//! | `spinney-disk` | one sync of the log after the other |
-//! | `spinney-jobs` | two threads for new segments and snapshots |
-//! | `spinney-probe` | one question to one address, at a start and while something is in doubt ([`discovery`]) |
-//! | `spinney-join` | a request to be added to the cluster ([`join_request`]) |
-//! | `spinney-watch` | slow watchers |
+//! | `spinney-core` | ticks, and the events that other threads leave behind ([`driver::threads`]) |
+//! | `spinney-disk` | syncs of the log, one at a time |
+//! | `spinney-jobs` | two threads that create log segments and snapshots |
+//! | `spinney-probe` | one request for the profile of the server at one address ([`discovery`]) |
+//! | `spinney-join` | a request to be added to the cluster ([`join::request`]) |
+//! | `spinney-watch` | delivery of events to slow watchers |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
 //! The threads of connections are in [`net`](crate::consensus::net).
 //!
-//! Lock order: the combiner's lock comes first. The driver takes all other locks under it: status, tree, hub,
-//! net.
+//! Lock order: the combiner's lock comes first. While holding it, the driver takes the locks of the status,
+//! the tree, the watch hub and the network.
 //!
-//! Admission control: a full tree is refused by the member that is asked, and by the leader ([`forwarded`]). A full
-//! disk or log is refused by the replica of the leader (`replica/admission.rs`).
+//! # Limits
 //!
-//! Invariants:
+//! A write that would exceed the size limit of the tree is refused by the member that receives it, or else by
+//! the leader ([`driver::forwarded`]). If the disk or the log is full, the leader's replica refuses the write
+//! (`state/replica/admission.rs`).
+//!
+//! # Invariants
+//!
 //! - Writes of one caller enter the replica in the order in which they were submitted: see
-//!   [`pending_requests`].
+//!   [`driver::pending_requests`].
 //! - Each request gets one result: its own, or an error at its deadline or when the store is closed.
 //! - The deadline of a request is fixed at the call, by this member's monotonic clock. No queue extends it, and no
 //!   leader appends a write after it.
@@ -94,14 +109,16 @@ pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
 /// Pause before a membership change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Maximum time for which a standby that closes waits for its leader to take note.
+/// How long a standby that is shutting down waits for the leader to learn that it no longer wants a vote.
 const STANDBY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Engine of a cluster's member, from opening until [`ClusterEngine::close`].
+/// The handle through which a store talks to its running cluster member. The member runs until
+/// [`ClusterEngine::close`] is called.
 pub(crate) struct ClusterEngine {
     pub(super) shared: Arc<Shared>,
     event_queue: Arc<EventQueue>,
-    /// Latch for callers that wait for their write. The driver renews it with each batch.
+    /// The latch on which blocking writers wait, so that all writers of a batch wake together. The driver
+    /// replaces it whenever it starts a batch.
     next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
     endpoint: Arc<Endpoint>,
@@ -112,13 +129,14 @@ pub(crate) struct ClusterEngine {
     peer_addresses: Vec<String>,
     /// Whether the cluster existed already when this member was opened, as far as this member knows.
     cluster_existed: bool,
-    /// See [`ClusterConfig::peers_setting`].
+    /// The name of the setting that lists the other members, for error messages.
     peers_setting: Option<&'static str>,
-    /// The thread that runs the ticks comes first.
+    /// The threads to join when the store closes, with the tick thread first. Empty after that.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl ClusterEngine {
+    /// Replicates `command`, and blocks until it is applied on this member or has failed.
     pub(super) fn write(&self, command: &Command, deadline: Deadline) -> Answer {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
@@ -127,6 +145,7 @@ impl ClusterEngine {
         pending::wait(&result)
     }
 
+    /// Queues `command` without waiting for it. Returns the place where its result will arrive.
     pub(super) fn submit(&self, command: &Command, ticket: Ticket, deadline: Deadline, help: Help) -> Queued {
         let (responder, result) = Responder::new();
         self.queue_write(command, responder.holding(ticket), deadline, help).map(|()| result)
@@ -143,45 +162,54 @@ impl ClusterEngine {
         self.check_versions(command.protocol_version())?;
         let request = PendingRequest::Write { command: codec::encode_shared(command), responder };
         let request = HandleRequest::Submit { request, deadline };
+
         match help {
             Help::None => {
-                self.event_queue.post(DriverEvent::Request(request)).then_some(()).ok_or(Error::Closed)
+                // The caller's thread must not run the driver, so leave the request to the tick thread.
+                let is_open = self.event_queue.post(DriverEvent::Request(request));
+                if is_open { Ok(()) } else { Err(Error::Closed) }
             }
             _ => self.send(request),
         }
     }
 
-    /// Checks that all members know the commands of this `version` of the protocol.
+    /// Checks that all members understand the commands that were introduced in this `version` of the
+    /// protocol. Otherwise returns [`Error::NotUpgraded`] with the name of a member that may not.
     pub(crate) fn check_versions(&self, version: u16) -> Result<(), Error> {
         if version <= wire::VERSION_MIN {
             return Ok(());
         }
+
         let status = self.status.lock();
-        // The version of a voter that is down may be unknown. If the log has a signature, the voter has read it.
-        // That tells nothing about later versions.
-        let has_known = |peer: &PeerStatus| {
+        // We do not know the version of a voter that we have never been connected to. If the log already
+        // contains a signed edit, that voter must support signatures. This proves nothing about features of
+        // later versions.
+        let is_known_to_support = |peer: &PeerStatus| {
             peer.version == 0
                 && version <= VERSION_WITH_SIGNATURES
                 && status.membership.is_voter(peer.member)
                 && self.shared.state.edits().was_signed
         };
-        let older = status.peers_with_versions().find(|peer| peer.version < version && !has_known(peer));
+        let older =
+            status.peers_with_versions().find(|peer| peer.version < version && !is_known_to_support(peer));
         let Some(member) = older.map(|peer| status.name_of(peer.member)) else { return Ok(()) };
         drop(status);
-        // All members knew v3 when it was enabled, and no older one has been let in since.
+
+        // etcd's v3 API can only be enabled when all members support it, and older members are refused from
+        // then on. So if it is enabled, the unknown member supports it too.
         let is_settled = version <= VERSION_WITH_V3 && self.shared.state.tree().revision() != 0;
         if is_settled { Ok(()) } else { Err(Error::NotUpgraded { member }) }
     }
 
-    /// Starts a linearizable read. When the result is there, this member has applied all that was committed
-    /// before this call, and the caller may read the tree.
+    /// Starts a linearizable read. Once it completes, this member has applied everything that was committed
+    /// before the call, and the caller may read the local tree.
     pub(super) fn start_linearizable_read<T: Outcome>(&self, deadline: Instant) -> Pending<T> {
         let (responder, result) = Responder::new();
         let sent = self.send(HandleRequest::Submit { request: PendingRequest::Read { responder }, deadline });
         Pending::new(sent.map(|()| result), &self.shared.callbacks)
     }
 
-    /// Waits until [`ClusterEngine::start_linearizable_read`] is done.
+    /// Blocks until this member has applied everything that was committed before the call.
     pub(super) fn wait_for_linearizable_read(&self, deadline: Instant) -> Result<(), Error> {
         self.start_linearizable_read::<()>(deadline).wait_soon()
     }
@@ -208,7 +236,8 @@ impl ClusterEngine {
         if self.event_queue.push(DriverEvent::Request(request)) { Ok(()) } else { Err(Error::Closed) }
     }
 
-    /// The current log time as this member knows it. Never before the newest entry that it applied.
+    /// Returns this member's estimate of the log time, the cluster-wide clock with which leaders stamp
+    /// entries. It is never earlier than the last applied entry.
     pub(crate) fn now(&self) -> Timestamp {
         self.status.log_time(&self.shared.clock).max(self.shared.state.tree().time())
     }
@@ -228,7 +257,8 @@ impl ClusterEngine {
     }
 
     pub(crate) fn watch(&self, request: WatchRequest) -> Watch {
-        // The catch-up thread always runs in a cluster, and finds slow watchers by itself.
+        // Unlike a standalone store, a member always runs the thread that serves slow watchers, so there is
+        // no need to start it here.
         let (watch, _) = self.shared.state.begin_watch(request);
         watch
     }
@@ -244,12 +274,15 @@ impl ClusterEngine {
             syncs: cluster.syncs,
             commits: cluster.commits,
         };
+
         let mut problems = cluster.problems(self.shared.identity().member);
         problems.extend(self.shared.tree_problem());
         #[cfg(feature = "tls")]
         problems.extend(self.peer_tls().and_then(PeerTls::certificate_problem));
         let is_open = !self.threads.lock().is_empty();
-        problems.extend(cluster.stall().filter(|_| is_open));
+        if is_open {
+            problems.extend(cluster.stall());
+        }
         (Some(stats), problems)
     }
 
@@ -271,7 +304,7 @@ impl ClusterEngine {
         self.endpoint.local_addr()
     }
 
-    /// Scheme of the URLs of members.
+    /// Returns the scheme, `http` or `https`, with which peer addresses are shown as URLs.
     #[cfg(feature = "http")]
     pub(crate) fn peer_url_scheme(&self) -> &'static str {
         self.endpoint.url_scheme()
@@ -312,7 +345,7 @@ impl ClusterEngine {
         if self.status.wait_for(Clock::deadline(timeout), condition) { Ok(()) } else { Err(Error::TimedOut) }
     }
 
-    /// The instant at which a timeout that begins now is over, by this member's clock.
+    /// Returns the instant that lies `timeout` from now on this member's monotonic clock.
     pub(crate) fn deadline(&self, timeout: Duration) -> Instant {
         self.shared.clock.monotonic() + timeout.min(TIMEOUT_MAX)
     }
@@ -354,17 +387,27 @@ impl ClusterEngine {
         self.send(HandleRequest::SetIntent(intent)).is_ok()
     }
 
-    /// With the setting `voters`, gives up leadership and vote. Waits for that while there is hope, but no longer than
-    /// the cluster would take to replace an absent member.
+    /// Asks the cluster to take over this member's vote and leadership, before it shuts down or leaves. Does
+    /// nothing without the setting `voters`.
+    ///
+    /// Waits while the handover can still succeed, but no longer than the cluster would take to replace an
+    /// absent voter anyway.
     pub(crate) fn hand_over(&self, intent: Intent) {
-        let Some(timeout) = self.replace_after.filter(|_| self.set_intent(intent)) else { return };
-        let (status, deadline) = (self.status.get(), self.deadline(timeout));
+        let Some(timeout) = self.replace_after else { return };
+        if !self.set_intent(intent) {
+            return;
+        }
+
+        let status = self.status.get();
+        let deadline = self.deadline(timeout);
         let reaches_leader =
             status.peers.iter().any(|peer| peer.is_connected && status.leader == Some(peer.member));
         if reaches_leader && !status.membership.is_voter(self.identity().member) {
-            // The leader may be giving this standby a vote just now. The read follows the report, and shows that.
+            // The leader may be promoting this standby right now. A read reaches the leader after our new
+            // intent does, so once the read completes, we know about such a promotion.
             let _ = self.wait_for_linearizable_read(self.deadline(STANDBY_CLOSE_TIMEOUT));
         }
+
         let is_over = |status: &ClusterStatus| status.votes.intent >= intent && !status.votes.is_handing_over;
         let _ = self.wait_for(self.until(deadline), is_over);
     }
@@ -374,11 +417,13 @@ impl ClusterEngine {
     pub(crate) fn close(&self) {
         self.hand_over(Intent::Abstain);
         let _ = self.send(HandleRequest::Close);
+
         let mut threads = std::mem::take(&mut *self.threads.lock()).into_iter();
         // The tick thread closes the driver. After it has ended, watchers have received all events.
         if let Some(tick_thread) = threads.next() {
             let _ = tick_thread.join();
         }
+
         self.shared.state.close();
         for thread in threads {
             let _ = thread.join();
@@ -387,5 +432,5 @@ impl ClusterEngine {
     }
 }
 
-/// Reason why a wait without a timeout returns a result.
+/// The `expect` message for waiting on a result without a timeout, which cannot come back empty.
 const ALWAYS_ANSWERED: &str = "a dropped responder sends a result, too";

@@ -12,20 +12,22 @@ use crate::lineage::{
 };
 use crate::state::replica::Replica;
 
-/// What a member knows about its own place in the cluster, besides what its replica contains.
+/// Whether this member is starting, waiting, serving or stopped, and why. Together with the replica, this is
+/// the source of the [`Profile`] with which the member describes itself to other servers.
 pub(super) struct Standing {
     pub(super) config: JoinConfig,
     pub(super) phases: PhaseTracker,
     /// Where other members reach this one. Empty until it listens.
     pub(super) addresses: Vec<String>,
-    /// Whether the cluster has removed this member, which now joins it again.
+    /// True while this member is joining again, after the cluster removed it during its absence.
     pub(super) is_forgotten: bool,
     pub(super) waiting: Option<WaitReason>,
-    /// Members whose logs have forked from this one's.
+    /// The members whose committed log entries contradict this member's. They are reported as a problem.
     pub(super) forked_members: BTreeSet<MemberId>,
     stopped: Option<StopReason>,
     stored_boot: Option<BootId>,
-    /// With the setting `voters`, a removed member joins again at its next start.
+    /// True with the setting `voters`. A removed member then joins again at its next start, so the removal is
+    /// not stored on disk as a reason to stay stopped.
     rejoins_after_removal: bool,
     disk: Arc<dyn Disk>,
 }
@@ -55,7 +57,8 @@ impl Standing {
         self.stopped.is_some()
     }
 
-    /// Records that this member stops. The reason is durable when this returns, unless the disk fails.
+    /// Marks this member as stopped. A reason that should also prevent the next start is synced to disk
+    /// before this returns.
     pub(super) fn stop(&mut self, reason: &StopReason) -> Result<(), WalError> {
         self.stopped = Some(reason.clone());
         self.is_forgotten = false;
@@ -66,6 +69,7 @@ impl Standing {
         stop_file::write(&*self.disk, reason)
     }
 
+    /// Returns the description of this member and its data that is sent to other servers.
     pub(super) fn profile(&self, replica: &Replica, is_connected: impl Fn(MemberId) -> bool) -> Profile {
         let has_stopped = self.has_stopped() || replica.failure().is_some();
         let phase = if has_stopped { Phase::Stopped } else { self.phases.phase(replica) };
@@ -77,6 +81,7 @@ impl Standing {
         }
     }
 
+    /// Returns everything that [`decide`](crate::lineage::decide) needs to know about this member.
     pub(super) fn own_state(&self, replica: &Replica, is_connected: impl Fn(MemberId) -> bool) -> OwnState {
         let profile = self.profile(replica, is_connected);
         let changed_at = replica.state().tree().time();
@@ -84,7 +89,8 @@ impl Standing {
             restored_index: restored_index(profile.data.index, changed_at, changed_at),
             profile,
             stored_boot: self.stored_boot,
-            // Once the check has ended, late replies no longer count, even while its result is not durable yet.
+            // This becomes false as soon as Raft has finished its bootstrap check, even before the outcome is
+            // on disk, so that late replies from other initial members are ignored.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
             is_leader_overdue: self.phases.is_leader_overdue(),

@@ -1,4 +1,5 @@
-//! What an initial member with an empty directory remembers about the others from one round of questions to the next.
+//! While a cluster is being formed, each initial member repeatedly probes the others. This file keeps what it
+//! has learned about them from one round of probes to the next.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,22 +9,29 @@ use crate::consensus::raft::is_initial_member;
 use crate::engine::cluster::join::protocol::Addresses;
 use crate::lineage::{Reply, Response, Target};
 
-/// Time for which a member that has responded does not count as absent. It may be restarting.
+/// For this long after a member was last seen, a failed connection does not prove that it is down, because it
+/// may be restarting.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum number of addresses of a member that are learned from other members.
+/// The maximum number of addresses that are remembered for one member from what other members report.
 const LEARNED_ADDRESSES_MAX: usize = 8;
 
+/// When the other initial members were last seen and where they listen, remembered while a cluster is being
+/// formed.
 #[derive(Default)]
-pub(in crate::engine::cluster) struct FounderMemory {
+pub(in crate::engine::cluster) struct InitialMemberMemory {
     /// When each initial member was last seen running.
     seen_at: BTreeMap<MemberId, Instant>,
     /// Current addresses of initial members, as other members report them.
     learned_addresses: Addresses,
 }
 
-impl FounderMemory {
-    /// Learns from `reply`, and corrects it if it reports a member as absent that may only be restarting or suspended.
+impl InitialMemberMemory {
+    /// Records what the reply to a probe reveals about the initial members.
+    ///
+    /// If the probe could not reach a member that was seen earlier, that member may only be restarting or
+    /// suspended. The reply is then changed to [`Response::Silent`], so that the member is not taken to be
+    /// down.
     pub(in crate::engine::cluster) fn review(&mut self, cluster: ClusterId, reply: &mut Reply, now: Instant) {
         let Some(founder) = reply.target().and_then(|target| target.founder) else { return };
         let seen_at = self.seen_at.get(&founder).copied();
@@ -39,7 +47,8 @@ impl FounderMemory {
             Response::Member(_) | Response::Silent => {
                 self.seen_at.insert(founder, now);
             }
-            // Connections to a suspended process time out once its queue is full.
+            // The member was running earlier and may be suspended: connections to a suspended process time
+            // out once its listen backlog is full.
             Response::TimedOut if seen_at.is_some() => reply.response = Response::Silent,
             Response::Absent if seen_at.is_some_and(|seen_at| now < seen_at + RESTART_TIMEOUT) => {
                 reply.response = Response::Silent;
@@ -48,7 +57,8 @@ impl FounderMemory {
         }
     }
 
-    /// Adds the addresses to which the initial members among `targets` have moved.
+    /// For each initial member in `targets`, adds the addresses that other members have reported for it,
+    /// because it may have moved.
     pub(super) fn add_targets(&self, targets: &mut Vec<Target>) {
         for (&member, addresses) in &self.learned_addresses {
             let founder = Some(member);
@@ -72,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_member_that_was_seen_may_be_restarting_or_suspended() {
-        let mut memory = FounderMemory::default();
+        let mut memory = InitialMemberMemory::default();
         let start = Clock::instant();
         let mut review = |response, seconds| {
             let target = Target { founder: Some(MemberId::new(2)), ..Target::default() };

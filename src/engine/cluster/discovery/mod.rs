@@ -1,9 +1,15 @@
-//! A running member asks other servers whose data they have, answers their questions, and carries out what
-//! [`decide`] makes of it.
+//! Finds out whether this member's data fits the data of the servers around it. It may not, for example after
+//! an operator has restored a backup, wiped a disk, or started an old copy of one.
 //!
-//! A member asks once after it has begun to listen, and answers no client before that round has ended. So of two members
-//! that start together, at least one finds the other. It asks again for as long as something is in doubt: see
-//! [`Discovery::targets`]. A member of a healthy cluster asks nothing.
+//! Each member describes itself and its data in a [`Profile`]. To *probe* an address is to send our profile
+//! there and receive the other server's. A *round* probes several addresses in parallel. The replies go to
+//! [`decide`], which tells this member to serve, wait, join again or stop, and this module carries out that
+//! decision.
+//!
+//! A member runs one round after it starts listening, and serves no client until that round has ended. So if
+//! two members start together, at least one finds the other. Further rounds run only while something is in
+//! doubt (see [`Discovery::targets`]), so a healthy cluster sends no probes. Start reading at
+//! [`Discovery::tick`].
 
 mod founder_memory;
 mod older_versions;
@@ -14,7 +20,7 @@ use std::collections::BTreeMap;
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::config::ClusterConfig;
-use super::driver::local::Local;
+use super::driver::local::LocalMember;
 use super::join::protocol::{JoinResponse, outsider_index};
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::net::Refusal;
@@ -26,35 +32,39 @@ use crate::lineage::{
     disputes_log,
 };
 use crate::state::replica::Input;
-pub(super) use founder_memory::FounderMemory;
+pub(super) use founder_memory::InitialMemberMemory;
 pub(super) use prober::Prober;
 
-/// Average number of ticks between two rounds of questions.
+/// The average number of ticks between two rounds of probing other servers.
 const PAUSE_TICKS: u32 = 50;
 
-/// Maximum number of standbys that a member without a leader asks. If all asked all, a large cluster would flood itself.
+/// The maximum number of standbys that a member without a leader probes. If every member probed all the
+/// others, a large cluster would flood itself with connections.
 const STANDBYS_ASKED_MAX: usize = 3;
 
-/// Pause after the first round of a bootstrap, and the maximum to which it doubles. Initial members usually start together.
+/// While a cluster is being formed, the pause between rounds of probes starts at the minimum and doubles up
+/// to the maximum. It starts short because initial members are usually started together.
 const BOOTSTRAP_PAUSE_TICKS_MIN: u32 = 2;
 const BOOTSTRAP_PAUSE_TICKS_MAX: u32 = 25;
 
-/// The questions of a running member.
+/// Probes other servers for their profiles while the member runs, and acts on their replies.
 pub(super) struct Discovery {
     prober: Prober,
-    founders: FounderMemory,
-    /// The round in progress, with the replies so far.
+    founders: InitialMemberMemory,
+    /// The round of probes in progress: the channel on which its replies arrive, and the replies received so
+    /// far.
     round: Option<(Receiver<Reply>, Vec<Reply>)>,
     ticks_until_round: u32,
     bootstrap_pause_ticks: u32,
     ticks_without_leader: u32,
     election_ticks: u32,
-    /// Members that can add this one again, after its cluster has forgotten it.
+    /// The addresses of members that can add this one again, after the cluster has removed it for being
+    /// absent.
     rejoin_at: Option<Vec<String>>,
 }
 
 impl Discovery {
-    pub(super) fn new(prober: Prober, founders: FounderMemory, cluster: &ClusterConfig) -> Self {
+    pub(super) fn new(prober: Prober, founders: InitialMemberMemory, cluster: &ClusterConfig) -> Self {
         Self {
             prober,
             founders,
@@ -72,15 +82,15 @@ impl Discovery {
         self.rejoin_at.take()
     }
 
-    /// Lets the next round begin without a pause.
+    /// Skips the pause before the next round of probes.
     pub(super) fn ask_soon(&mut self) {
         self.ticks_until_round = 0;
     }
 
-    /// Handles a tick: collects replies, and begins a round if one is due.
-    pub(super) fn tick(&mut self, local: &mut Local) {
+    /// Starts a round of probes if one is due, and handles the replies that have arrived.
+    pub(super) fn tick(&mut self, local: &mut LocalMember) {
         if local.endpoint.has_later_boot() && !local.status.lock().is_caught_up {
-            // That peer will never accept this process.
+            // A peer has seen a newer process of this member, and will never accept this one.
             local.retire(local.stop_reason_of_kind(StopKind::RunsElsewhere));
         }
         if local.has_stopped() || local.close_deadline.is_some() {
@@ -98,7 +108,9 @@ impl Discovery {
         self.collect_replies(local);
     }
 
-    fn follow_leader(&mut self, local: &mut Local) {
+    /// Counts the ticks without a leader. Once there is a leader, drops the state that was only needed to
+    /// find one.
+    fn follow_leader(&mut self, local: &mut LocalMember) {
         let raft = local.replica.raft();
         let Some(leader) = raft.leader() else {
             self.ticks_without_leader = self.ticks_without_leader.saturating_add(1);
@@ -106,7 +118,7 @@ impl Discovery {
         };
         self.ticks_without_leader = 0;
         if !local.found_members.is_empty() && raft.membership().contains(leader) {
-            // From now on, the log has the current addresses.
+            // Our membership contains the leader, so the log provides the current addresses from now on.
             local.found_members.clear();
             local.set_peers();
         }
@@ -115,13 +127,14 @@ impl Discovery {
         }
     }
 
-    fn begin_round(&mut self, local: &mut Local) {
+    fn begin_round(&mut self, local: &mut LocalMember) {
         // The pause varies, so that members which started together do not ask at the same moment.
         self.ticks_until_round = PAUSE_TICKS / 2 + random() as u32 % PAUSE_TICKS;
         if local.replica.raft().is_bootstrapping() {
             self.ticks_until_round = self.bootstrap_pause_ticks;
             self.bootstrap_pause_ticks = (2 * self.bootstrap_pause_ticks).min(BOOTSTRAP_PAUSE_TICKS_MAX);
         }
+
         let targets = self.targets(local);
         if targets.is_empty() {
             return local.finish_starting();
@@ -129,8 +142,8 @@ impl Discovery {
         self.round = Some((self.prober.ask(local.own_state(), targets), Vec::new()));
     }
 
-    /// Returns the addresses that this member has a reason to ask now.
-    fn targets(&self, local: &Local) -> Vec<Target> {
+    /// Returns the addresses to probe in the next round. In a healthy cluster there are none.
+    fn targets(&self, local: &LocalMember) -> Vec<Target> {
         let raft = local.replica.raft();
         let membership = raft.membership();
         let config = &local.standing.config;
@@ -142,8 +155,9 @@ impl Discovery {
 
         let is_searching = local.standing.is_forgotten || self.ticks_without_leader >= self.election_ticks;
         if !is_searching && !local.standing.phases.is_starting() {
-            // Another cluster can appear at a configured address at any time, and may not know this member's address.
-            // After a restore, that is what the members of the former cluster do when their machines boot.
+            // A member that has a leader normally probes nobody. There are two exceptions, in which another
+            // cluster may appear at a configured address without knowing ours: the settings describe a
+            // cluster other than ours, or we lead a restored cluster, whose former members may boot again.
             let was_restored = local.replica.state().tree().lineage().has_ancestors();
             let keeps_watch = config.describes_other_cluster(local.replica.identity(), membership)
                 || was_restored && raft.role() == Role::Leader;
@@ -162,18 +176,24 @@ impl Discovery {
                 Target::add_all(&mut targets, &membership.contacts[standby].peer_addresses);
             }
         }
+
+        // If a connection was refused because of the cluster id or member id, find out who runs at that
+        // address.
         for (&member, known) in &membership.contacts {
             let refusal = local.endpoint.refused_connection(member).map(|refused| refused.refusal);
             if matches!(refusal, Some(Refusal::Cluster | Refusal::Member)) {
                 Target::add_all(&mut targets, &known.peer_addresses);
             }
         }
+
         targets.retain(|target| !local.standing.addresses.contains(&target.address));
         targets
     }
 
-    /// Acts on each profile as it arrives, because another address may take seconds. Then decides on the whole round.
-    fn collect_replies(&mut self, local: &mut Local) {
+    /// Handles the replies to the current round of probes. Each profile is acted on as soon as it arrives,
+    /// because other addresses may take seconds to reply. Decisions that need all replies are made when the
+    /// round is complete.
+    fn collect_replies(&mut self, local: &mut LocalMember) {
         let Some((receiver, mut replies)) = self.round.take() else { return };
         loop {
             match receiver.try_recv() {
@@ -201,13 +221,15 @@ impl Discovery {
             Decision::Bootstrap(founders) => pass_to_raft(local, founders),
             Decision::Wait(reason) => local.standing.waiting = Some(reason),
             Decision::Serve => local.standing.waiting = None,
-            // These were carried out while the reply was fresh. By now it may be seconds old.
+            // `consider` has already acted on these when the reply arrived. Do not act again, because the
+            // reply may be seconds old by now.
             Decision::Join(_) | Decision::Retire(_) => {}
         }
     }
 
-    /// Acts on a profile that has just arrived.
-    pub(super) fn consider(&mut self, local: &mut Local, reply: &Reply) {
+    /// Compares another server's profile with ours. As a result, this member may stop, join again, or hold
+    /// back its requests until a conflict is resolved.
+    pub(super) fn consider(&mut self, local: &mut LocalMember, reply: &Reply) {
         if local.has_stopped() {
             return;
         }
@@ -219,6 +241,7 @@ impl Discovery {
         {
             local.standing.phases.forget_rival(peer.boot);
         }
+
         match decision {
             Decision::Retire(reason) => local.retire(reason),
             Decision::Join(addresses) if reply.target().is_some() => self.rejoin_at = Some(addresses),
@@ -226,23 +249,25 @@ impl Discovery {
                 local.standing.phases.note_rival(rival);
                 local.standing.waiting = Some(reason);
             }
-            // These need the replies of a whole round.
+            // These decisions need the replies from all addresses, so they are left to `collect_replies`.
             Decision::Bootstrap(_) | Decision::Join(_) | Decision::Serve | Decision::Wait(_) => {}
         }
     }
 
-    /// Answers a member that has sent its profile. This member decides first, so the answer shows if it has given way.
-    pub(super) fn answer_introduction(&mut self, local: &mut Local, mut peer: Profile) -> JoinResponse {
+    /// Responds to another member's profile with our own. We act on its profile first, so that the response
+    /// already shows if it has made this member stop.
+    pub(super) fn answer_introduction(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
         let is_log_disputed = disputes_log(&local.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
         self.consider(local, &Reply::told(peer));
         JoinResponse::Profile(Box::new(Profile { is_log_disputed, ..local.profile() }))
     }
 
-    /// Answers the question that versions before 0.4 ask at their start.
+    /// Responds to the `CheckInitialMember` request that members older than version 0.4 send at startup.
+    /// `expected` is the identity that the sender expects us to have.
     pub(super) fn answer_older_start(
         &mut self,
-        local: &mut Local,
+        local: &mut LocalMember,
         from: MemberId,
         expected: (ClusterId, MemberId),
     ) -> JoinResponse {
@@ -257,12 +282,13 @@ impl Discovery {
 }
 
 /// Answers a server that looks for the running members of `cluster`.
-pub(super) fn answer_search(local: &Local, cluster: ClusterId) -> JoinResponse {
+pub(super) fn answer_search(local: &LocalMember, cluster: ClusterId) -> JoinResponse {
     older_versions::answer_search(&local.profile(), cluster)
 }
 
-/// With the setting `voters`, all members that this one knows may have moved, so it dials those that `peer` reaches.
-fn dial_members_of(local: &mut Local, peer: &Profile) {
+/// If this member has no leader, connects to the members that `peer` reports as running. This applies only
+/// with the setting `voters`, where all members that we know may have been replaced or have moved.
+fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     let raft = local.replica.raft();
     let is_searching = local.votes.is_automatic() && raft.leader().is_none() && !raft.is_bootstrapping();
     if is_searching && peer.runs_with_data() && peer.conflict_for(&DataSummary::of(&local.replica)).is_none()
@@ -272,9 +298,9 @@ fn dial_members_of(local: &mut Local, peer: &Profile) {
     }
 }
 
-/// Remembers whether the sender of `reply` has writes that this member lacks. That member exits, so the cluster that
-/// continues has to report the loss, too.
-fn note_fork(local: &mut Local, own: &DataSummary, reply: &Reply) {
+/// Records whether the log of the sender of `reply` has diverged from ours, so that it contains writes that
+/// we lack. That member will exit, so the members that continue have to report the lost writes too.
+fn note_fork(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
     let Some(peer) = reply.profile() else { return };
     match peer.conflict_for(own) {
         Some(Conflict::Forked) if peer.data.lineage.is_known() && own.lineage.is_known() => {
@@ -287,10 +313,12 @@ fn note_fork(local: &mut Local, own: &DataSummary, reply: &Reply) {
     }
 }
 
-/// Gives the replies of the other initial members to the bootstrap check of Raft.
-fn pass_to_raft(local: &mut Local, mut replies: BTreeMap<MemberId, InitialMemberReply>) {
-    // A member that is connected to this one is running. A connected member that is not an initial one shows that the
-    // membership has changed. Then any initial member may be running at an unknown address.
+/// Passes the replies of the other initial members to Raft, which decides from them whether this member may
+/// take part with an empty log.
+fn pass_to_raft(local: &mut LocalMember, mut replies: BTreeMap<MemberId, InitialMemberReply>) {
+    // A failed probe does not always mean that a member is down. If it is connected to us, it is running. And
+    // if a member that joined later is connected, the membership has changed, so any initial member may be
+    // running at an address that we do not know.
     let has_later_member = local.sessions.keys().any(|&member| !is_initial_member(member));
     for (member, reply) in &mut replies {
         let is_running = has_later_member || local.sessions.contains_key(member);

@@ -1,5 +1,7 @@
-//! Versions before 0.4 send no profile. This file translates between their questions and profiles with an unknown
-//! lineage, so that one function decides for all versions.
+//! Compatibility with members older than version 0.4, which do not describe themselves in a [`Profile`].
+//!
+//! This file translates their requests and responses to and from profiles whose lineage is unknown. That way,
+//! the same decision logic serves all versions.
 
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, Index, MemberId};
@@ -11,7 +13,7 @@ use crate::lineage::{
     is_meant_as_one_cluster,
 };
 
-/// Returns the question for a member of an older version.
+/// Returns the request to send, in place of our profile, to a member older than version 0.4.
 pub(super) fn question(own: &OwnState, target: &Target, responder: Responder) -> JoinQuestion {
     let Profile { member, data, .. } = &own.profile;
     let (cluster, to) = expected_identity(own, target);
@@ -24,13 +26,15 @@ pub(super) fn question(own: &OwnState, target: &Target, responder: Responder) ->
     }
 }
 
-/// The identity that the setting `peers` gives the member at `target`. Zero stands for unknown.
+/// Returns the cluster id and member id that the server at `target` should have according to the setting
+/// `peers`. An unknown id is zero.
 fn expected_identity(own: &OwnState, target: &Target) -> (ClusterId, MemberId) {
     let (cluster, _) = own.profile.configured.unwrap_or_default();
     (cluster, target.founder.unwrap_or_default())
 }
 
-/// Turns the response to [`question`] into a profile. Whether the member has a leader is unknown, so it is assumed to.
+/// Converts the response of a member older than version 0.4 into a profile. Such a response does not say
+/// whether the member has a leader, so we assume that it does.
 pub(super) fn interpret(
     own: &OwnState,
     target: &Target,
@@ -62,7 +66,7 @@ pub(super) fn interpret(
         }
         JoinResponse::Members(addresses) => add_members(addresses, true),
         JoinResponse::WrongMember if responder.cluster != own.profile.data.cluster => {}
-        // It has stopped, or is another member than the one that was asked.
+        // The server belongs to our cluster, but has stopped or is not the member that we addressed.
         JoinResponse::WrongMember => profile.phase = Phase::Stopped,
         JoinResponse::Refused(_) | JoinResponse::Welcome { .. } | JoinResponse::Profile(_) => {
             return Response::Silent;
@@ -71,7 +75,8 @@ pub(super) fn interpret(
     Response::Member(Box::new(profile))
 }
 
-/// Returns the profile of an older member of another cluster, whose setting `peers` describes the cluster `configured`.
+/// Builds a profile for a member older than version 0.4 whose data belongs to another cluster. `configured`
+/// is the cluster id derived from its setting `peers`, and `index` is the change counter of its tree.
 pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
     Profile {
         configured: Some((configured, MemberId::default())),
@@ -81,7 +86,8 @@ pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
     }
 }
 
-/// Answers that member. It stops for [`JoinResponse::AlreadyMember`].
+/// Returns the response for a member older than version 0.4 whose data belongs to another cluster.
+/// [`JoinResponse::AlreadyMember`] makes that member stop.
 pub(super) fn answer_outsider(own: &Profile, outsider: &Profile) -> JoinResponse {
     if !own.runs_with_data() {
         JoinResponse::stopped()
@@ -92,7 +98,7 @@ pub(super) fn answer_outsider(own: &Profile, outsider: &Profile) -> JoinResponse
     }
 }
 
-/// Answers an older initial member with an empty directory.
+/// Tells an initial member older than version 0.4 whether it may take part although its directory is empty.
 pub(super) fn answer_founder(
     own: &Profile,
     asking: MemberId,
@@ -111,7 +117,8 @@ pub(super) fn answer_founder(
     }
 }
 
-/// Answers an older member that looks for the running members of `cluster`.
+/// Returns the addresses of the running members to a server that is looking for `cluster`. Responds with
+/// `WrongMember` if this member is not an active part of that cluster.
 pub(super) fn answer_search(own: &Profile, cluster: ClusterId) -> JoinResponse {
     if cluster != own.data.cluster || own.bootstrap.is_none() {
         return JoinResponse::WrongMember;

@@ -22,8 +22,9 @@ pub(in crate::engine::cluster) struct Prober {
     config: NetConfig,
 }
 
-/// What the threads of one round share. The channel closes when the last of them has ended.
-struct Round {
+/// The state shared by the threads that probe a list of addresses. When the last thread ends, this is
+/// dropped, which closes the channel of replies.
+struct ProbeRound {
     prober: Prober,
     own: OwnState,
     replies: Sender<Reply>,
@@ -35,20 +36,22 @@ impl Prober {
         Self { secret, config: NetConfig { join_timeout: config.handshake_timeout, ..config.clone() } }
     }
 
-    /// Starts a round of questions. The channel receives a reply for each address, and closes after the last one.
+    /// Sends this member's profile to all `targets` and asks for theirs. The returned channel receives one
+    /// reply per address, and closes after the last one.
     ///
-    /// Each address gets a thread, so that a slow one does not delay the others. The threads end by their timeouts.
+    /// Each address gets its own thread, so that a slow one does not delay the others. The threads are not
+    /// joined, because network timeouts limit how long they run.
     pub(in crate::engine::cluster) fn ask(&self, own: OwnState, targets: Vec<Target>) -> Receiver<Reply> {
         let (replies, receiver) = unbounded();
-        let round = Arc::new(Round { prober: self.clone(), own, replies });
+        let round = Arc::new(ProbeRound { prober: self.clone(), own, replies });
         for target in targets {
-            round.spawn(target, Round::ask_target);
+            round.spawn(target, ProbeRound::ask_target);
         }
         receiver
     }
 }
 
-impl Round {
+impl ProbeRound {
     fn spawn(self: &Arc<Self>, target: Target, work: impl FnOnce(&Arc<Self>, Target) + Send + 'static) {
         let round = Arc::clone(self);
         let asked = target.clone();
@@ -57,7 +60,8 @@ impl Round {
         }
     }
 
-    /// Asks at each address of the target's host name. That may be the name of all replicas of a service.
+    /// Resolves the target's host name and probes each of its IP addresses, because one name may stand for
+    /// all servers of a service.
     fn ask_target(self: &Arc<Self>, target: Target) {
         let config = &self.prober.config;
         let candidates = match config.resolver.resolve(&target.address, config.connect_timeout, config.clock)
@@ -96,12 +100,13 @@ impl Round {
     }
 
     fn report(&self, target: Target, response: Response) {
-        // An error means that the member has been closed, or has decided already.
+        // Sending fails if nobody waits for replies any more, because the member was closed or has already
+        // decided.
         let _ = self.replies.send(Reply { source: ReplySource::Asked(target), response });
     }
 }
 
-/// Returns what `error` shows about the member at an address.
+/// Classifies a failed probe: is no member there, is one there that did not answer, or did this machine fail?
 fn response_for(error: &NetError) -> Response {
     match error {
         NetError::TimedOut | NetError::Unanswered | NetError::Refused(_) | NetError::Tls { .. } => {

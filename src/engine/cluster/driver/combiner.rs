@@ -4,9 +4,9 @@
 //!   a thread has pushed an event ─► try the lock ─┬─ free ──► run turns until no event is left
 //!                                                 └─ taken ─► return: the lock holder checks again
 //! ```
-//! To hand an event over to a sleeping thread costs a good part of a sync, and a write would need four such
-//! hand-overs. So the state has no thread of its own. Each thread that has an event tries to handle it by
-//! itself.
+//! Waking a sleeping thread takes a considerable fraction of the time of a disk sync, and one write would
+//! need four such wake-ups. So the state has no thread of its own. Instead, each thread that pushes an event
+//! tries to handle it. A *turn* is one call of the function that handles the waiting events.
 //!
 //! Invariants:
 //! - No event waits for the next tick. A thread sets `is_wanted` before it tries the lock, and the lock
@@ -17,21 +17,24 @@
 
 use super::sync_primitives::{AtomicBool, Mutex, MutexGuard, Ordering, fence};
 
-/// Maximum number of turns that a thread runs for one event.
+/// The maximum number of times that a thread handles the queued events before it returns to its own work.
 const TURNS_MAX: usize = 8;
 
-/// State that one thread at a time may run turns on.
+/// A lock around state that handles queued events. A thread that finds the lock taken does not wait, but
+/// leaves its events to the thread that holds the lock.
 pub(crate) struct Combiner<T> {
-    /// `None` before [`Combiner::start`], after [`Combiner::stop`], and during a turn.
+    /// The protected state. It is `None` before [`Combiner::start`], after [`Combiner::stop`], and while the
+    /// lock holder has taken it out to work on it.
     state: Mutex<Option<Box<T>>>,
-    /// Whether an event was pushed since the last turn began.
+    /// True if events may be waiting. The lock holder checks this after unlocking, so that it misses no
+    /// event.
     is_wanted: AtomicBool,
 }
 
-/// Whether events are left when a thread stops running turns.
+/// Whether unhandled events remain when [`Combiner::run`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TurnResult {
-    /// No event is left, or another thread runs the turns.
+    /// All events were handled, or another thread holds the lock and will handle them.
     Done,
     /// Events are left. Another thread has to call [`Combiner::wait_and_run`].
     MoreEvents,
@@ -46,8 +49,10 @@ impl<T> Combiner<T> {
         *self.state.lock() = Some(state);
     }
 
-    /// Handles the events that were pushed before this call, or leaves them to the lock holder. `turn`
-    /// returns whether it left any.
+    /// Calls `turn` to handle the events that were pushed before this call. If another thread holds the lock,
+    /// returns at once and leaves the events to that thread.
+    ///
+    /// `turn` must return true if it left events unhandled.
     pub(crate) fn run(&self, turn: impl Fn(&mut T) -> bool) -> TurnResult {
         self.is_wanted.store(true, Ordering::SeqCst);
         for _ in 0..TURNS_MAX {
@@ -67,8 +72,11 @@ impl<T> Combiner<T> {
         if self.is_wanted.load(Ordering::SeqCst) { TurnResult::MoreEvents } else { TurnResult::Done }
     }
 
-    /// Waits for the lock and runs one turn. The caller then calls [`Combiner::run`], for events that were
-    /// pushed meanwhile. Returns `None` if there is no state.
+    /// Waits for the lock and calls `turn` once. Returns `None` if the combiner is not started, or has
+    /// stopped.
+    ///
+    /// The caller must call [`Combiner::run`] afterwards, to handle the events that were pushed in the
+    /// meantime.
     pub(crate) fn wait_and_run(&self, turn: impl Fn(&mut T) -> bool) -> Option<()> {
         self.run_turn(self.state.lock(), &turn)
     }
@@ -79,7 +87,8 @@ impl<T> Combiner<T> {
         turn: &impl Fn(&mut T) -> bool,
     ) -> Option<()> {
         self.is_wanted.store(false, Ordering::SeqCst);
-        // Taken out, so that a panic drops it.
+        // Take the state out of the mutex, so that a panic in `turn` drops it instead of leaving it half
+        // changed.
         let mut state = guard.take()?;
         if turn(&mut state) {
             self.is_wanted.store(true, Ordering::SeqCst);
@@ -88,7 +97,7 @@ impl<T> Combiner<T> {
         Some(())
     }
 
-    /// Takes the state out. No turn runs afterwards.
+    /// Removes and returns the state. No events are handled afterwards.
     pub(crate) fn stop(&self) -> Option<Box<T>> {
         self.state.lock().take()
     }

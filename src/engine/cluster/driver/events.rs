@@ -10,14 +10,14 @@ use crate::consensus::wal::WalError;
 use crate::engine::result::responder::Responder;
 use crate::state::replica::{BackgroundJob, Captured, JobResult, SyncJob};
 
-/// Event from a thread of this process. Events of peers have a channel of their own.
+/// An event that another thread of this process sends to the driver. Network events use a separate channel.
 pub(crate) enum DriverEvent {
     Request(HandleRequest),
     Synced(Result<u64, WalError>),
     JobDone(JobResult),
 }
 
-/// Request of the store to the driver.
+/// A request that a call on the store passes to the driver.
 pub(crate) enum HandleRequest {
     Submit { request: PendingRequest, deadline: Instant },
     Capture { responder: Responder<Option<Captured>> },
@@ -26,7 +26,8 @@ pub(crate) enum HandleRequest {
     Close,
 }
 
-/// Channels to the threads that wait for the disk. The threads end when these are dropped.
+/// The channels on which the driver sends work to the threads that do disk I/O. Dropping them ends those
+/// threads.
 pub(crate) struct Workers {
     pub(crate) syncs: Sender<SyncJob>,
     pub(crate) jobs: Sender<BackgroundJob>,

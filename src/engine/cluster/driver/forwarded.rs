@@ -1,8 +1,9 @@
-//! Admission of the writes that other members forward to the leader.
+//! Checks the writes that followers forward to the leader against the size limit of the tree.
 //!
-//! Each member checks its callers' writes against its own tree. Only the leader knows the writes in progress at all
-//! members, so it checks again. A command that does not fit is replaced by one without effect, because the log must
-//! not lack the number of a proposal. The member that forwarded it learns of the refusal from that entry.
+//! Each member checks its callers' writes against its own tree. But only the leader sees the writes in
+//! progress from all members, so it checks again. It cannot simply drop a command that does not fit, because
+//! a member's proposals are numbered and the log must not skip a number. It appends a command without effect
+//! instead. When the follower applies that entry, it learns that its write was refused.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use crate::consensus::raft::{Message, Raft, Role};
 use crate::engine::admission::{Admission, Reservation};
 use crate::state::tree::Command;
 
-/// Growth of the tree by forwarded writes that the leader has not applied yet.
+/// The space in the tree that the leader has reserved for forwarded writes that it has not applied yet.
 pub(crate) struct ForwardedWrites {
     admission: Arc<Admission>,
-    /// Reservations of each message, with the end of the log after it.
+    /// The reservations for each forwarded message, oldest first. Each group is released when the log index
+    /// stored with it has been applied.
     reserved: VecDeque<(LogIndex, Vec<Reservation>)>,
 }
 
@@ -25,7 +27,9 @@ impl ForwardedWrites {
         Self { admission: Arc::clone(admission), reserved: VecDeque::new() }
     }
 
-    /// Reserves the growth of the commands that `message` forwards, and replaces those that do not fit.
+    /// Reserves space in the tree for the commands that a follower forwards in `message`. A command that does
+    /// not fit is replaced by one without effect. Does nothing for other messages, or if this member is not
+    /// the leader.
     pub(crate) fn admit(&mut self, raft: &Raft, message: &mut Message) -> Vec<Reservation> {
         let (Message::Forward { commands, .. }, Role::Leader) = (message, raft.role()) else {
             return Vec::new();
@@ -42,7 +46,8 @@ impl ForwardedWrites {
         reservations
     }
 
-    /// Keeps the reservations of a message that the core has handled, until its entries are applied.
+    /// Keeps `reservations` until everything that is now in the log has been applied. Call this after Raft
+    /// has handled the message for which they were made.
     pub(crate) fn hold(&mut self, raft: &Raft, reservations: Vec<Reservation>) {
         if !reservations.is_empty() {
             self.reserved.push_back((raft.last().index, reservations));

@@ -1,5 +1,5 @@
-//! [`Local`]: the replica of this member, with its requests and its connections. The driver owns it, and lends it to
-//! the code that handles joins and publishes the status.
+//! [`LocalMember`]: the replica of this member, with its requests and its connections. The driver owns
+//! it, and lends it to the code that handles joins and publishes the status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,11 +26,12 @@ use crate::state::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPAC
 use crate::state::replica::{ClockReading, Input, Output, Replica};
 use crate::state::tree::{VERSION_WITH_LINEAGE, VERSION_WITH_V3};
 
-/// Token of requests whose result is not needed.
+/// The token for an input to the replica whose answer nobody waits for. Other tokens match answers to
+/// requests.
 pub(crate) const NO_TOKEN: u64 = 0;
 
 /// State of this member that all parts of the driver use.
-pub(crate) struct Local {
+pub(crate) struct LocalMember {
     pub(crate) replica: Replica,
     /// Outputs of the replica that the driver has yet to execute.
     pub(crate) outputs: Vec<Output>,
@@ -41,25 +42,30 @@ pub(crate) struct Local {
     pub(crate) health: Health,
     pub(crate) stats: StatsRecorder,
     pub(crate) standing: Standing,
+    /// Blocks Raft messages from peers whose data conflicts with this member's.
     pub(crate) gate: Gate,
-    /// Session and protocol version of each open connection, whether the gate has admitted its member or not.
+    /// The session id and protocol version of every open connection, including connections to peers whose
+    /// data has not been checked yet or conflicts with ours.
     pub(crate) connections: BTreeMap<MemberId, (SessionId, u16)>,
-    /// Newest session with each peer that the gate has admitted.
+    /// The current session with each peer whose data is compatible with ours. Only these peers count as
+    /// connected.
     pub(crate) sessions: BTreeMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
     pub(crate) versions: BTreeMap<MemberId, u16>,
-    /// Peers that have sent a report about space. They expect one in each message, also some with version 2.
+    /// The peers that have reported how much space is left in their log. They expect the same report in each
+    /// of our messages, even if they use protocol version 2, which does not require it.
     pub(crate) space_reporters: BTreeSet<MemberId>,
-    /// Names and addresses of members, as the config has them.
+    /// The configured members, as pairs of name and address.
     known_peers: Vec<(String, String)>,
-    /// Running members that a search has found, until this member knows its leader from the log.
+    /// The addresses of running members that we learned from other servers while we had no leader. They are
+    /// dialled until our own membership contains the current leader.
     pub(crate) found_members: Addresses,
     pub(crate) votes: Votes,
-    /// While the member is closing: the latest moment at which it ends.
+    /// `Some` while the member is shutting down. At this instant it ends even if requests are still pending.
     pub(crate) close_deadline: Option<Instant>,
 }
 
-impl Local {
+impl LocalMember {
     pub(crate) fn new(
         replica: Replica,
         standing: Standing,
@@ -91,6 +97,7 @@ impl Local {
         }
     }
 
+    /// Passes `input` to the replica. The resulting outputs collect in `self.outputs`.
     pub(crate) fn step(&mut self, input: Input) {
         self.step_at(self.clock.read(), input);
     }
@@ -109,7 +116,8 @@ impl Local {
         self.standing.own_state(&self.replica, |member| self.sessions.contains_key(&member))
     }
 
-    /// Notes that the first round of questions has ended, so that this member may answer clients.
+    /// Records that this member has finished comparing its data with its peers at startup, so it may serve
+    /// clients.
     pub(crate) fn finish_starting(&mut self) {
         if self.standing.phases.is_starting() {
             self.standing.phases.finish_starting();
@@ -117,8 +125,8 @@ impl Local {
         }
     }
 
-    /// Whether this member takes no part any more. That excludes a member that was removed and joins again: its requests
-    /// wait, as during an election.
+    /// Returns true if this member has stopped taking part in the cluster. A member that was removed and is
+    /// joining again does not count as stopped: its requests wait, as they do during an election.
     pub(crate) fn has_stopped(&self) -> bool {
         let rejoins = self.standing.is_forgotten && self.replica.failure().is_none();
         self.replica.raft().is_stopped() && !rejoins
@@ -131,7 +139,8 @@ impl Local {
     /// Stops this member, unless it has stopped already.
     pub(crate) fn retire(&mut self, reason: StopReason) {
         if !self.has_stopped() {
-            // The bootstrap check then remembers that the cluster is not new, in case the peer is gone at the next start.
+            // Make Raft persist that the cluster already exists. Otherwise this member could try to create it
+            // again if the peer that told us is down at the next start.
             if reason.kind() == StopKind::MustRejoin {
                 self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
             }
@@ -140,9 +149,11 @@ impl Local {
         }
     }
 
-    /// Stores and publishes why the replica has stopped. The first reason stays.
+    /// Stores why the replica has stopped, tells the peers, and publishes the reason in the status. Only the
+    /// first call has an effect.
     ///
-    /// This is the only time that the driver waits for a sync. The program may exit as soon as it sees the status.
+    /// This is the only place where the driver waits for a sync. The reason must be on disk first, because
+    /// the program may exit as soon as it sees the status.
     pub(crate) fn record_stop(&mut self, reason: StopReason) {
         if self.standing.has_stopped() {
             return;
@@ -180,7 +191,8 @@ impl Local {
         self.begin(request, self.requests.deadline(self.clock.monotonic()));
     }
 
-    /// Adds a request that has a deadline already. The replica gets it at the end of the turn, or later.
+    /// Queues a request with an existing deadline, to be passed to the replica with the next batch. If the
+    /// member is shutting down, the request fails at once.
     pub(crate) fn begin(&mut self, request: PendingRequest, deadline: Instant) {
         if self.close_deadline.is_some() {
             request.fail(false, Error::Closed);
@@ -189,38 +201,49 @@ impl Local {
         }
     }
 
-    /// Time since the arrival of the request with this deadline.
+    /// Returns how long a request has been waiting, calculated from its `deadline` and the request timeout.
     pub(crate) fn waited(&self, deadline: Instant) -> Duration {
         self.requests.waited(deadline, self.clock.monotonic())
     }
 
+    /// Sends a Raft message to a peer.
     pub(crate) fn send(&mut self, envelope: &Envelope) {
-        // A connected member without a session has conflicting data, or has yet to greet. With the setting `voters`, members
-        // that were replaced stay in the membership for long, and must not slow down each heartbeat round.
+        // Drop the message if the peer is connected but its data is unchecked or conflicts with ours. With
+        // the setting `voters`, also drop it if the peer is not connected: replaced members stay in the
+        // membership for a long time, and must not slow down every round of heartbeats.
         if !self.sessions.contains_key(&envelope.to)
             && (self.votes.is_automatic() || self.connections.contains_key(&envelope.to))
         {
             return;
         }
+
+        // The peer must receive our greeting, and the reason for its removal, before the message itself.
         self.greet_if_due(envelope.to);
         if matches!(envelope.message, Message::Removed { .. }) {
             self.votes.explain_removal(&self.endpoint, envelope.to);
         }
+
+        // Attach our clocks and the state of our log space, if the peer's version understands them.
         let clock = self.clock;
         let version = self.versions.get(&envelope.to).copied().unwrap_or_default();
-        let extras = (version >= VERSION_WITH_EXTRAS).then(|| {
+        let extras = if version >= VERSION_WITH_EXTRAS {
             let now = clock.read();
             let expects_space =
                 version >= VERSION_WITH_SPACE_REPORT || self.space_reporters.contains(&envelope.to);
-            let space = expects_space.then(|| self.replica.space_report().clone());
-            Extras::new(now, self.replica.known_log_time(now), space)
-        });
+            let space = if expects_space { Some(self.replica.space_report().clone()) } else { None };
+            Some(Extras::new(now, self.replica.known_log_time(now), space))
+        } else {
+            None
+        };
+
         let bytes = message_codec::send(&self.endpoint, envelope, extras);
         self.stats.sent(envelope.to, &envelope.message, bytes, || clock.read().running);
     }
 
-    /// Sets the peers of the network, and forgets former members. Members of the applied membership stay peers until a
-    /// change is applied: a leader that removes itself must receive the acknowledgements for that change.
+    /// Tells the network layer which members to connect to, and drops what is stored about former members.
+    ///
+    /// A member that is being removed stays a peer until the change is applied, because a leader that removes
+    /// itself must still receive the acknowledgements for that change.
     pub(crate) fn set_peers(&mut self) {
         let raft = self.replica.raft();
         let all = raft.applied_membership().contacts.iter().chain(&raft.membership().contacts);
@@ -230,9 +253,13 @@ impl Local {
             .iter()
             .map(|(member, known)| (*member, addresses_to_dial(known, &self.known_peers)))
             .collect();
-        // An entry without a name waits for a server, which knows no member to dial.
+
+        // The network stops dialling a learner after a few attempts. Exempt the learners without a name: they
+        // were added in advance for a server that does not know yet which members to dial.
         let mut learners = raft.membership().learners.clone();
         learners.retain(|learner| members.get(learner).is_some_and(|known| !known.name.is_empty()));
+
+        // Addresses that other servers have told us may be newer than those in our log, so try them first.
         for (member, found) in self.found_members.iter().filter(|(member, _)| **member != raft.id()) {
             let addresses = peers.entry(*member).or_insert_with(|| {
                 learners.insert(*member);
@@ -243,7 +270,8 @@ impl Local {
         }
         self.endpoint.set_members(&peers, &learners);
 
-        // A connected member may be one that this member has yet to learn of.
+        // Keep the state of connected members even if they are not in our membership, because our log may be
+        // behind.
         let is_peer = |member: &_| members.contains_key(member) || self.sessions.contains_key(member);
         self.versions.retain(|member, _| is_peer(member));
         self.space_reporters.retain(is_peer);
@@ -251,8 +279,9 @@ impl Local {
     }
 }
 
-/// The addresses that a member has published, then those that the config has for its name. So members find each
-/// other even if all of them have moved. The handshake checks that the right member answers.
+/// Returns the addresses to try for `member`: first the ones that it has published, then the ones configured
+/// for its name. This lets members find each other even if all of them have moved. A wrong address is
+/// harmless, because the handshake checks which member answers.
 fn addresses_to_dial(member: &MemberAddresses, known_peers: &[(String, String)]) -> Vec<String> {
     let mut addresses = member.peer_addresses.clone();
     for (_, address) in known_peers.iter().filter(|(name, _)| *name == member.name) {

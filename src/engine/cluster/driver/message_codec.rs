@@ -1,7 +1,8 @@
-//! Encodes the messages of the Raft core, and gives each its priority.
+//! Encodes and decodes the messages between members, and chooses the priority with which each is sent.
 //!
-//! A [`Report`] about voters is a message of its own. It begins with a zero byte, where the others have their sender.
-//! A [`Greeting`] also begins with zero, followed by a byte with which no report begins.
+//! The first bytes tell three kinds of message apart. A Raft message starts with the id of its sender, which
+//! is never zero. A [`Report`] about voters starts with a zero byte, followed by 0 or 1. A [`Greeting`]
+//! starts with a zero byte, followed by 2.
 
 use crate::base::model::codec;
 use crate::base::model::ids::MemberId;
@@ -11,13 +12,13 @@ use crate::consensus::voters::Report;
 use crate::lineage::Greeting;
 use crate::state::replica::wire::{self, Extras};
 
-/// First version of the protocol with a [`Report`].
+/// The first protocol version in which members exchange a [`Report`] for choosing voters automatically.
 pub(crate) const VERSION_WITH_VOTERS_REPORT: u16 = 4;
 
 const GREETING_PREFIX: [u8; 2] = [0, 2];
 
-/// Sends a message, with `extras` if the peer understands them. Returns its size in bytes. The network may
-/// lose a message, so an error is ignored.
+/// Sends a Raft message and returns its size in bytes. Pass `extras` only if the peer understands them.
+/// Errors are ignored, because Raft tolerates lost messages.
 pub(crate) fn send(endpoint: &Endpoint, envelope: &Envelope, extras: Option<Extras>) -> usize {
     let priority = match &envelope.message {
         Message::SnapshotChunk { .. } => Priority::Bulk,
@@ -31,12 +32,13 @@ pub(crate) fn send(endpoint: &Endpoint, envelope: &Envelope, extras: Option<Extr
     bytes
 }
 
-/// Decodes a message that `from` has sent to `to`. Returns `None` if this version does not understand it.
+/// Decodes a Raft message. Returns `None` if this version does not understand it, or if its sender and
+/// recipient are not `from` and `to`.
 pub(crate) fn decode(bytes: &[u8], from: MemberId, to: MemberId) -> Option<(Envelope, Option<Extras>)> {
     wire::decode(bytes).ok().filter(|(envelope, _)| envelope.from == from && envelope.to == to)
 }
 
-/// Sends a report. If the connection breaks, the next one gets a new report.
+/// Sends a report about voters. Errors are ignored, because a fresh report is sent on every new connection.
 pub(crate) fn send_report(endpoint: &Endpoint, to: MemberId, report: &Report) {
     let _ = endpoint.send(to, Priority::Urgent, encode_report(report));
 }
@@ -72,8 +74,8 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_report() {
-        let (absent, removed) =
-            ([(MemberId::new(7), 200)].into(), [(MemberId::new(5), LogIndex::new(9))].into());
+        let absent = [(MemberId::new(7), 200)].into();
+        let removed = [(MemberId::new(5), LogIndex::new(9))].into();
         let report = Report { count: Some(3), intent: Intent::Leave, absent, removed };
         let bytes = [0, 1, 3, 2, 1, 7, 200, 1, 5, 9];
         assert_eq!((encode_report(&report), decode_report(&bytes)), (bytes.to_vec(), Some(report)));

@@ -1,8 +1,14 @@
-//! The driver: steps the replica with events, and executes its outputs. One thread at a time runs it: see
-//! [`combiner`](combiner).
+//! The event loop of a cluster member. The driver feeds events to the replica, and executes the replica's
+//! outputs.
 //!
-//! One call of [`Driver::turn`] handles the waiting events, lets one sync cover what they append to the log,
-//! sends messages and results, and publishes the member's status.
+//! Start reading at [`Driver::turn`]. A *turn* handles the waiting events, starts one sync for everything
+//! that they appended to the log, sends messages and results, and publishes the member's status. Any thread
+//! may run a turn, but only one at a time: see [`combiner`]. Every 10 ms, a turn also includes a *tick*,
+//! which drives timeouts.
+//!
+//! Each request gets a number, its *token*, which the replica returns with the answer. [`pending_requests`]
+//! stores the requests until then. [`local`] contains the state that the driver shares with the rest of the
+//! engine.
 
 pub(super) mod combiner;
 pub(super) mod events;
@@ -22,7 +28,7 @@ use crossbeam_channel::Receiver;
 
 use super::config::TICK;
 use super::discovery::Discovery;
-use super::join::{JoinState, Rejoin};
+use super::join::{JoinState, PendingJoin, Rejoin};
 use super::status::publish::Publisher;
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
@@ -43,54 +49,59 @@ use crate::state::replica::{Answer, Input, Output};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
-use local::{Local, NO_TOKEN};
-use pending_requests::{Kind, PendingRequest, RequestError, Stage, read_confirmed};
+use local::{LocalMember, NO_TOKEN};
+use pending_requests::{PendingRequest, RequestError, RequestKind, RequestStage, read_confirmed};
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
 
-/// Number of writes, or reads, that the replica gets at once, without waiting for more.
+/// Once this many writes, or this many reads, are queued, they go to the replica as a batch even if the
+/// previous batch is still in progress.
 const BATCH_REQUESTS: usize = 1024;
 
-/// Minimum number of results in a turn, without a write among them, after which the driver waits for the next
-/// requests.
+/// If the driver has just answered at least this many reads, it assumes that several callers are active, and
+/// yields its thread so that their next reads can share a batch.
 const CONCURRENT_READS_MIN: usize = 2;
 
-/// Maximum time that closing waits for another leader and for requests in progress.
+/// How long a member that shuts down waits for the transfer of its leadership and for pending requests.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Token of the catch-up's linearizable read. The tokens of callers count from 1.
+/// The request token of the linearizable read with which a member catches up at startup. It cannot collide
+/// with the tokens of callers, which count up from 1.
 const CATCH_UP: u64 = u64::MAX;
 
-/// State behind the combiner's lock.
+/// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs it.
 pub(super) struct Driver {
-    pub(super) local: Local,
+    pub(super) local: LocalMember,
     pub(super) events: Receiver<DriverEvent>,
     pub(super) peer_events: Receiver<net::Event>,
     pub(super) workers: Workers,
-    /// Woken when the driver has ended.
+    /// Wakes the tick thread when the driver is ready to shut down, so that the thread closes it.
     pub(super) tick_thread: WakeSignal,
     pub(super) forwarded: ForwardedWrites,
     pub(super) join: JoinState,
-    /// `None` without the setting `voters`.
+    /// Joins the cluster again if it removes this member for being absent. `None` without the setting
+    /// `voters`.
     pub(super) rejoin: Option<Rejoin>,
     pub(super) shared: Arc<Shared>,
     pub(super) discovery: Discovery,
     pub(super) publisher: Publisher,
-    /// Latch of the callers whose writes gather for the next batch.
+    /// The latch on which the callers of the next batch of writes wait for their results.
     pub(super) next_latch: Arc<NextLatch>,
     /// Callers that wait for a snapshot to be on disk.
     pub(super) snapshot_waiters: Vec<Responder<Result<(), String>>>,
     /// Whether this member has asked another one to lead, because it is closing.
     pub(super) has_transferred_leadership: bool,
-    /// Newest log index that a leader has sent, and size of a snapshot in transfer: see
-    /// [`catch_up`](super::catch_up).
+    /// The highest log index received from a leader, and the bytes received of an incoming snapshot. While
+    /// this pair grows, [`catch_up`](super::catch_up) keeps waiting.
     pub(super) received: (LogIndex, u64),
-    /// The commit index at the last tick, and whether the log has recorded it.
-    pub(super) last_commit: (LogIndex, bool),
+    /// The commit index at the last tick.
+    pub(super) last_commit: LogIndex,
+    /// True once `last_commit` has been written to the log file.
+    pub(super) is_last_commit_recorded: bool,
 }
 
-/// Number of results sent in one turn.
+/// How many requests the driver answered while it executed one list of the replica's outputs.
 #[derive(Default)]
 struct AnswerCount {
     writes: usize,
@@ -117,12 +128,13 @@ impl Driver {
         self.local.step(Input::Read { token: CATCH_UP });
     }
 
-    /// Handles the waiting events. Returns whether more are left.
+    /// Handles the waiting events, up to a limit. Returns true if more may be waiting.
     pub(super) fn turn(&mut self) -> bool {
         self.turn_with(false)
     }
 
-    /// Handles the waiting events and one tick. If ticks were missed, they count as one.
+    /// Handles the waiting events and one timer tick. Missed ticks are not made up for. Returns true if more
+    /// events may be waiting.
     pub(super) fn turn_and_tick(&mut self) -> bool {
         self.turn_with(true)
     }
@@ -131,24 +143,29 @@ impl Driver {
         let is_new = self.local.replica.raft().last() == EntryId::default();
         let mut has_more = self.handle_events();
         if is_tick {
-            // After the messages that came before it: a waiting heartbeat prevents an election.
+            // Tick only after handling the queued messages, so that a heartbeat that has already arrived
+            // prevents an election.
             self.tick();
         }
         if is_new && self.local.replica.raft().role() == Role::Leader {
             self.begin_cluster();
         }
+
         if self.execute_outputs().expects_more() {
-            // Most callers send their next request at once. Yielding lets all of them do so. Then their
-            // writes share one log record, one sync and one message to each peer, and that message also has
-            // the commit index.
+            // Most callers send their next request as soon as they get a result. Yield so that all of them
+            // can do so. Their writes then share one log record, one sync and one message to each peer, and
+            // that message also carries the new commit index.
             std::thread::yield_now();
             has_more |= self.handle_events();
         }
+
+        // Start the queued requests, and then flush, so that one sync covers all that this turn has appended.
         self.begin_requests();
         self.execute_outputs();
         let now = self.local.clock.read();
         self.local.replica.flush(now, &mut self.local.outputs);
         self.execute_outputs();
+
         self.publisher.publish(&mut self.local, is_tick);
         if self.has_ended() {
             self.tick_thread.wake();
@@ -156,17 +173,23 @@ impl Driver {
         has_more
     }
 
-    /// Proposes the first command of a new cluster, which this member leads.
+    /// Proposes the first command of a new cluster. Call this only on the leader.
+    ///
+    /// Initial members derive the cluster id from their settings, so a cluster that is wiped gets the same id
+    /// again. To tell the two apart, the command carries a random stamp, provided that all members understand
+    /// it.
     fn begin_cluster(&mut self) {
-        let Local { replica, versions, clock, .. } = &self.local;
+        let LocalMember { replica, versions, clock, .. } = &self.local;
         let identity = replica.identity();
-        // A member that begins alone has drawn a random cluster id, which needs no stamp.
+        // A member that starts a cluster alone chose a random cluster id, which is unique without a stamp.
         let is_alone = replica.raft().membership().is_alone(identity.member);
-        // An absent member is assumed to be current only if it cannot have taken part yet.
+        // We do not know the version of a member that has not connected. If it has taken part before, assume
+        // that it may be too old for stamps.
         let may_be_older = |member| match versions.get(&member) {
             Some(version) => *version < VERSION_WITH_LINEAGE,
             None => member != identity.member && replica.has_seen(member),
         };
+
         let command = if is_alone || replica.raft().membership().members().any(may_be_older) {
             Command::begin()
         } else {
@@ -187,10 +210,16 @@ impl Driver {
     /// Handles events in the order in which they came. Returns whether some are left for the next turn.
     fn handle_events(&mut self) -> bool {
         for _ in 0..EVENTS_PER_TURN_MAX {
-            let had_event = self.events.try_recv().map(|event| self.handle_event(event)).is_ok();
-            let had_peer_event =
-                self.peer_events.try_recv().map(|event| self.handle_peer_event(event)).is_ok();
-            if !had_event && !had_peer_event {
+            let mut is_idle = true;
+            if let Ok(event) = self.events.try_recv() {
+                self.handle_event(event);
+                is_idle = false;
+            }
+            if let Ok(event) = self.peer_events.try_recv() {
+                self.handle_peer_event(event);
+                is_idle = false;
+            }
+            if is_idle {
                 return false;
             }
         }
@@ -203,19 +232,26 @@ impl Driver {
             self.local.requests.resume();
         }
         self.note_progress();
+
         self.local.endpoint.require_version(self.local.required_version());
         if self.has_first_command_been_lost() {
             self.begin_cluster();
         }
         self.record_commit_index();
+
+        // Keep checking that this member's data is compatible with the data of other servers.
         self.local.standing.phases.tick(&self.local.replica);
         self.local.gate.tick();
         self.local.greet_peers();
         self.discovery.tick(&mut self.local);
+
+        // Advance the membership changes: servers that join, our own rejoining, and the choice of voters.
         self.join.tick(&mut self.local);
         let found = self.discovery.take_rejoin_addresses();
-        if let Some(member) = self.rejoin.as_mut().and_then(|rejoin| rejoin.tick(&mut self.local, found)) {
-            self.go_on_as(member);
+        if let Some(rejoin) = &mut self.rejoin
+            && let Some(member) = rejoin.tick(&mut self.local, found)
+        {
+            self.continue_as(member);
         }
         if self.local.close_deadline.is_some() {
             self.transfer_leadership();
@@ -226,32 +262,38 @@ impl Driver {
         }
     }
 
-    /// Records the commit index once it has not moved for a tick. While writes flow, their entries record it.
+    /// Writes the commit index to the log file once it has stayed the same for a tick. While writes keep
+    /// arriving this is unnecessary, because the index is stored along with their entries.
     fn record_commit_index(&mut self) {
         let committed = self.local.replica.raft().committed();
-        let (before, is_recorded) = self.last_commit;
-        if committed != before {
-            self.last_commit = (committed, false);
-        } else if !is_recorded {
+        if committed != self.last_commit {
+            self.last_commit = committed;
+            self.is_last_commit_recorded = false;
+        } else if !self.is_last_commit_recorded {
             self.local.replica.record_commit_index();
-            self.last_commit = (committed, true);
+            self.is_last_commit_recorded = true;
         }
     }
 
-    /// Starts again as `member`, which the cluster has added in place of this one.
-    fn go_on_as(&mut self, member: MemberId) {
-        let Local { replica, outputs, endpoint, status, .. } = &mut self.local;
+    /// Continues under the new id `member`, after the cluster has removed this member and added it again.
+    fn continue_as(&mut self, member: MemberId) {
+        let LocalMember { replica, outputs, endpoint, status, .. } = &mut self.local;
         replica.rejoin(member, random(), outputs);
         if replica.failure().is_some() {
             return;
         }
+
         self.shared.set_identity(replica.identity());
         endpoint.set_identity(LocalIdentity {
             cluster: replica.identity().cluster,
             member,
             boot: replica.raft().boot(),
         });
-        status.update(|status| (status.rejoining, status.is_caught_up) = (None, false));
+
+        status.update(|status| {
+            status.rejoining = None;
+            status.is_caught_up = false;
+        });
         self.join.publish_again();
         self.publisher.publish_all_again();
         self.start();
@@ -260,20 +302,22 @@ impl Driver {
     /// Notes whether this member has received entries or a snapshot since the last tick.
     fn note_progress(&mut self) {
         let received = self.local.replica.received();
-        // A snapshot that restarts, as on a full disk, does not count as progress.
+        // Compare with the furthest point ever reached, so that a snapshot transfer that keeps restarting,
+        // for example on a full disk, does not count as progress.
         if received > self.received || self.local.replica.is_checking_snapshot() {
             self.received = received.max(self.received);
             self.local.status.note_progress();
         }
     }
 
-    /// Transfers the leadership before this member closes. During a joint membership change it keeps the
-    /// lead: without it, the others may lack the majority that completes the change.
+    /// If this member is the leader, asks another one to take over before it shuts down. This is postponed
+    /// during a joint membership change, because the others may lack the majority to complete the change by
+    /// themselves.
     fn transfer_leadership(&mut self) {
         let raft = self.local.replica.raft();
         if !self.has_transferred_leadership && raft.role() == Role::Leader && !raft.membership().is_joint() {
             self.has_transferred_leadership = true;
-            // `has_ended` checks the role.
+            // The answer is not needed, because `has_ended` checks whether this member still leads.
             self.local.step(Input::Ask { token: NO_TOKEN, request: Request::Transfer(None) });
         }
     }
@@ -312,28 +356,37 @@ impl Driver {
         if self.local.requests.is_empty() {
             return;
         }
-        // One reading for the time that is left and for the step. A pause between two would extend the deadlines.
+
+        // Use the same clock reading to calculate the remaining time and to step the replica. With two
+        // readings, a pause between them would extend the deadlines.
         let reading = self.local.clock.read();
         let now = self.local.clock.monotonic_at(reading);
         let replica = &self.local.replica;
         self.local.requests.expire(now, |stage| match stage {
-            Stage::Parked => Error::NoLeader,
+            RequestStage::Parked => Error::NoLeader,
             _ => replica.why_blocked().map_or(Error::TimedOut, |what| Error::NoSpace { what }),
         });
+
         if self.local.standing.phases.is_contested() && !self.local.has_stopped() {
-            // A member with other data claims to serve. The requests wait until it is clear whether this one has to stop.
+            // A server whose data conflicts with ours also claims to have a leader. Hold the requests back
+            // until it is clear which side has to stop.
             return;
         }
-        // In the replica, reads would wait for the end of a heartbeat round, too. But then the next round would
-        // begin at once, with few reads.
+
+        // While a round of heartbeats is confirming earlier reads, collect new reads here. The replica could
+        // queue them too, but it would start the next round immediately, with only a few reads in it.
         let has_round = self.local.requests.reads() > 0;
-        // Writes gather during a sync, because each message costs every member the work of several threads.
+        // While a sync runs, collect writes into one batch, because each message to the peers makes several
+        // threads work on every member.
         let is_syncing = self.local.replica.is_syncing();
-        for (kind, gathers) in [(Kind::Read, has_round), (Kind::Write, is_syncing), (Kind::ToLeader, false)] {
-            if self.local.requests.ready(kind) < if gathers { BATCH_REQUESTS } else { 1 } {
+        for (kind, is_collecting) in
+            [(RequestKind::Read, has_round), (RequestKind::Write, is_syncing), (RequestKind::ToLeader, false)]
+        {
+            let batch_min = if is_collecting { BATCH_REQUESTS } else { 1 };
+            if self.local.requests.ready(kind) < batch_min {
                 continue;
             }
-            if kind == Kind::Write {
+            if kind == RequestKind::Write {
                 self.next_latch.renew();
             }
             for input in self.local.requests.begin(kind, now) {
@@ -349,61 +402,72 @@ impl Driver {
             }
             net::Event::Disconnected { member, session } => self.local.connection_closed(member, session),
             net::Event::Messages { from, frames, .. } => {
-                let id = self.local.replica.identity().member;
                 for (_, bytes) in frames.iter() {
-                    if let Some(greeting) = message_codec::decode_greeting(bytes) {
-                        if let Some(profile) = self.local.receive_greeting(from, greeting) {
-                            self.discovery.consider(&mut self.local, &Reply::told(profile));
-                        }
-                        continue;
-                    }
-                    if let Some(report) = message_codec::decode_report(bytes) {
-                        if self.local.gate.is_admitted(from) {
-                            self.local.votes.receive(&self.local.endpoint, from, report);
-                        }
-                        continue;
-                    }
-                    let Some((mut envelope, extras)) = message_codec::decode(bytes, from, id) else {
-                        let problem = "a message that this version does not understand";
-                        self.local.endpoint.count_bad_message(from, problem);
-                        continue;
-                    };
-                    if !self.local.lets_pass(&envelope) {
-                        continue;
-                    }
-                    let clock = self.local.clock;
-                    self.local.stats.received(from, &envelope.message, bytes.len(), || clock.read().running);
-                    let now = clock.read();
-                    // Messages of a former leader may arrive late, even at its successor.
-                    if let Message::Append { clock, .. } = &envelope.message
-                        && self.local.replica.raft().leader() == Some(from)
-                    {
-                        let leader_clock = extras.as_ref().map_or(*clock, |extras| extras.wall);
-                        self.local.health.note_clocks(leader_clock, now);
-                    }
-                    if let Some(Extras { log_time, space, .. }) = extras {
-                        if let Some(time) = log_time {
-                            self.local.replica.learn_log_time(now, time);
-                        }
-                        if let Some(space) = space {
-                            self.local.space_reporters.insert(from);
-                            self.handle_space_report(from, space);
-                        }
-                    }
-                    let reservations = self.forwarded.admit(self.local.replica.raft(), &mut envelope.message);
-                    self.local.step(Input::Receive(envelope));
-                    self.forwarded.hold(self.local.replica.raft(), reservations);
+                    self.handle_frame(from, bytes);
                 }
             }
             net::Event::Join(request) => {
                 self.join.handle_request(&mut self.local, &mut self.discovery, request)
             }
-            // The receiver asks again for snapshot chunks that it did not get.
+            // There is nothing to resend here, because the receiver of a snapshot asks again for the chunks
+            // that it missed.
             net::Event::BulkWritable { .. } => {}
         }
     }
 
-    /// Gives the replica the report of a peer about space in its log, if it is a new one.
+    /// Decodes and handles one message from a peer: a greeting, a report about voters, or a Raft message.
+    fn handle_frame(&mut self, from: MemberId, bytes: &[u8]) {
+        if let Some(greeting) = message_codec::decode_greeting(bytes) {
+            if let Some(profile) = self.local.receive_greeting(from, greeting) {
+                self.discovery.consider(&mut self.local, &Reply::told(profile));
+            }
+            return;
+        }
+        if let Some(report) = message_codec::decode_report(bytes) {
+            if self.local.gate.is_admitted(from) {
+                self.local.votes.receive(&self.local.endpoint, from, report);
+            }
+            return;
+        }
+
+        let id = self.local.replica.identity().member;
+        let Some((mut envelope, extras)) = message_codec::decode(bytes, from, id) else {
+            let problem = "a message that this version does not understand";
+            self.local.endpoint.count_bad_message(from, problem);
+            return;
+        };
+        if !self.local.lets_pass(&envelope) {
+            return;
+        }
+        let clock = self.local.clock;
+        self.local.stats.received(from, &envelope.message, bytes.len(), || clock.read().running);
+
+        // Compare clocks only with the current leader. Messages from a former leader may still arrive, even
+        // after this member has become the leader itself.
+        let now = clock.read();
+        if let Message::Append { clock, .. } = &envelope.message
+            && self.local.replica.raft().leader() == Some(from)
+        {
+            let leader_clock = extras.as_ref().map_or(*clock, |extras| extras.wall);
+            self.local.health.note_clocks(leader_clock, now);
+        }
+        if let Some(Extras { log_time, space, .. }) = extras {
+            if let Some(time) = log_time {
+                self.local.replica.learn_log_time(now, time);
+            }
+            if let Some(space) = space {
+                self.local.space_reporters.insert(from);
+                self.handle_space_report(from, space);
+            }
+        }
+
+        // If the message forwards writes, reserve their space in the tree before Raft appends them.
+        let reservations = self.forwarded.admit(self.local.replica.raft(), &mut envelope.message);
+        self.local.step(Input::Receive(envelope));
+        self.forwarded.hold(self.local.replica.raft(), reservations);
+    }
+
+    /// Passes a peer's report about the free space in its log to the replica, unless the report is unchanged.
     fn handle_space_report(&mut self, member: MemberId, report: SpaceReport) {
         if self.local.replica.is_new_report(member, &report) {
             self.local.step(Input::Space { member, report });
@@ -414,7 +478,8 @@ impl Driver {
     fn execute_outputs(&mut self) -> AnswerCount {
         self.forwarded.release(self.local.replica.raft());
         let mut answered = AnswerCount::default();
-        // Dropped after the last output, so that callers at a latch wake together.
+        // Dropping the openers of a latch wakes the callers that wait on it. Keep them until the last output,
+        // so that the callers of a batch wake together.
         let mut openers = Vec::new();
         let mut outputs = std::mem::take(&mut self.local.outputs);
         for output in outputs.drain(..) {
@@ -429,7 +494,11 @@ impl Driver {
                 }
                 Output::Answer { token, answer } => {
                     let is_write = matches!(answer, Answer::Written { .. } | Answer::WrittenV3 { .. });
-                    *(if is_write { &mut answered.writes } else { &mut answered.others }) += 1;
+                    if is_write {
+                        answered.writes += 1;
+                    } else {
+                        answered.others += 1;
+                    }
                     self.answer(token, answer, &mut openers);
                 }
                 Output::Applied(_) => self.local.status.set_applied(self.local.replica.applied()),
@@ -443,8 +512,8 @@ impl Driver {
                 Output::Failed(error) => {
                     self.local.status.update(|status| status.failure = Some(explain(&error)));
                 }
-                // The handshake has authenticated the member. So this is a bug of the member, or another
-                // version.
+                // A peer has violated the protocol. The handshake authenticated it, so it either has a bug or
+                // runs another version.
                 Output::Fault { member, what } => self.local.endpoint.count_bad_message(member, what),
             }
         }
@@ -463,34 +532,42 @@ impl Driver {
             StopReason::Removed => StopKind::Removed,
             StopReason::LostData => StopKind::LostData,
             StopReason::MustRejoin => StopKind::MustRejoin,
-            // `Local::retire` has recorded the reason.
+            // `LocalMember::retire` has recorded the reason.
             StopReason::Retired => return,
         };
         self.local.record_stop(self.local.stop_reason_of_kind(kind));
     }
 
-    /// Sends the result of a request to its caller. A request that failed for lack of a leader is parked
-    /// instead. A caller at a latch wakes when `openers` is dropped.
+    /// Sends the replica's `answer` to the caller of the request with `token`. A request that failed for lack
+    /// of a leader is kept instead, and retried when there is one.
+    ///
+    /// Blocking writers do not wake until the caller of this function drops `openers`.
     fn answer(&mut self, token: u64, answer: Answer, openers: &mut Vec<Opener>) {
         if token == CATCH_UP {
-            // A member whose disk turned out to be an old copy is stopped. Its data stays old.
+            // A member that stopped because its disk turned out to be an old copy still has stale data, so it
+            // does not count as caught up.
             if matches!(answer, Answer::Readable) && !self.local.replica.raft().is_stopped() {
                 self.local.status.update(|status| status.is_caught_up = true);
             }
             return;
         }
+
         let Some((request, deadline)) = self.local.requests.take(token) else { return };
+        // While a removed member joins again, Raft is stopped. Let requests wait as they do during an
+        // election.
         let answer = match answer {
             Answer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
                 Answer::Refused(ProposalError::NoLeader)
             }
             answer => answer,
         };
+
         match (request, answer) {
             (request, Answer::Refused(ProposalError::NoLeader)) if self.local.close_deadline.is_none() => {
                 self.local.requests.park(token, request, deadline);
             }
-            // Before its deadline, only the leader withdraws a write: see `forwarded`.
+            // The write was dropped as late although its deadline has not passed. That happens only if the
+            // leader had no space for it in the tree: see `forwarded.rs`.
             (PendingRequest::Write { responder, .. }, Answer::Refused(ProposalError::Late))
                 if deadline > self.local.clock.monotonic() + TICK =>
             {
@@ -516,7 +593,7 @@ impl Driver {
             }
             (PendingRequest::Read { responder }, Answer::Readable) => responder.send(read_confirmed()),
             (PendingRequest::CheckJoin { addresses, joiner }, Answer::Readable) => {
-                self.join.checked.push((addresses, joiner, deadline));
+                self.join.checked.push(PendingJoin { addresses, joiner, deadline });
             }
             (request @ PendingRequest::AskLeader { .. }, Answer::FromLeader(Err(LeaderError::NoLeader)))
                 if self.local.has_stopped() =>
@@ -551,17 +628,20 @@ impl Driver {
         status.why_stopped().map_or(Error::NoLeader, |why| Error::Stopped { why })
     }
 
-    /// Whether the member is closing and need not wait any longer.
+    /// Returns true if the member is shutting down and has nothing left to wait for, or has waited long
+    /// enough.
     pub(super) fn has_ended(&self) -> bool {
         let Some(deadline) = self.local.close_deadline else { return false };
         let leads_others = self.local.replica.raft().role() == Role::Leader
             && self.local.replica.raft().membership().voters.len() > 1;
-        self.local.requests.is_empty() && !leads_others || Clock::until(deadline).is_zero()
+        let is_finished = self.local.requests.is_empty() && !leads_others;
+        is_finished || Clock::until(deadline).is_zero()
     }
 
     pub(super) fn close(mut self) {
         self.local.requests.close();
-        // Before the log is closed: after that, this member could not persist what it acknowledges.
+        // Stop the network before closing the log, so that this member acknowledges nothing that it cannot
+        // persist.
         self.local.endpoint.stop();
         let _ = self.local.replica.close();
     }

@@ -1,4 +1,5 @@
-//! Requests without a result yet. This file reads no clock: times are arguments.
+//! Tracks requests from their arrival until their result or their deadline. Each request gets an increasing
+//! number, its *token*. This file reads no clock: callers pass the time in.
 //!
 //! ```text
 //!   added, with a token ─► queued for the next batch ─► in progress: the replica has it ─► result
@@ -9,8 +10,8 @@
 //! that writes keep their order through an election. A write in progress stays so until it is applied on this member,
 //! even if the leader changes.
 //!
-//! At its deadline, a request that is queued or parked fails, and was not applied. Of a write in progress it is
-//! unknown.
+//! A request that is still queued or parked at its deadline fails, and has certainly not been applied. A
+//! write that is in progress at its deadline fails too, but may still be applied.
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,7 @@ use crate::state::replica::{Input, Proposal};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequestError {
     Denied(LeaderError),
-    /// The leader may have done what was requested.
+    /// No response arrived, so the leader may or may not have carried out the request.
     Unknown,
     /// This member has stopped, for this reason.
     Stopped(String),
@@ -72,8 +73,8 @@ pub(crate) enum PendingRequest {
         request: Request,
         responder: Responder<Result<LeaderResponse, RequestError>>,
     },
-    /// A server that wants to join. A linearizable read comes first, because this member may not know yet
-    /// that authentication is enabled.
+    /// The linearizable read that precedes the authorization of a server that wants to join. Without it, this
+    /// member might not know yet that authentication has been enabled.
     CheckJoin {
         addresses: MemberAddresses,
         joiner: JoinRequest,
@@ -86,7 +87,8 @@ pub(crate) enum PendingRequest {
 }
 
 impl PendingRequest {
-    /// Ends the request with an error, because its deadline has passed or the member is closing.
+    /// Fails the request with `cause`. `may_have_applied` tells the caller whether it might take effect
+    /// anyway.
     pub(crate) fn fail(self, may_have_applied: bool, cause: Error) {
         let unavailable =
             |may_have_applied, cause| Err(Error::Unavailable { may_have_applied, cause: Arc::new(cause) });
@@ -99,33 +101,36 @@ impl PendingRequest {
                 _ if may_have_applied => RequestError::Unknown,
                 _ => RequestError::Denied(LeaderError::NoLeader),
             })),
-            // This closes the connection. The joiner may ask another member.
+            // Dropping the request closes its connection, so that the joining server can try another member.
             Self::CheckJoin { joiner, .. } | Self::Join { joiner, .. } => drop(joiner),
         }
     }
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> RequestKind {
         match self {
-            Self::Write { .. } => Kind::Write,
-            Self::Read { .. } | Self::CheckJoin { .. } => Kind::Read,
-            Self::AskLeader { .. } | Self::Join { .. } => Kind::ToLeader,
+            Self::Write { .. } => RequestKind::Write,
+            Self::Read { .. } | Self::CheckJoin { .. } => RequestKind::Read,
+            Self::AskLeader { .. } | Self::Join { .. } => RequestKind::ToLeader,
         }
     }
 }
 
-/// Kind of a request. Each has its own queue.
+/// The kinds of request that are batched separately. Each kind has its own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RequestKind {
     Write,
     Read,
     ToLeader,
 }
 
-/// Place of a request at its deadline.
+/// How far a request had come when it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum RequestStage {
+    /// It was waiting for the next batch.
     Queued,
+    /// It was waiting for a leader to be elected.
     Parked,
+    /// It had been passed to the replica.
     InProgress,
 }
 
@@ -133,26 +138,27 @@ pub(crate) enum Stage {
 pub(crate) struct PendingRequests {
     timeout: Duration,
     next_token: u64,
-    by_token: HashMap<u64, Slot, foldhash::fast::RandomState>,
-    /// Requests that are not in progress, by [`Kind`].
-    queues: [Queue; 3],
+    by_token: HashMap<u64, RequestSlot, foldhash::fast::RandomState>,
+    /// The requests that have yet to be passed to the replica, with one queue for each [`RequestKind`].
+    queues: [RequestQueue; 3],
     /// Number of reads in progress.
     reads: usize,
-    /// No request has an earlier deadline. In a healthy cluster it passes once per timeout, so the search for late
-    /// requests costs next to nothing.
+    /// A lower bound on the deadlines of all requests. The search for expired requests runs only when this
+    /// instant has passed. In a healthy cluster that happens once per request timeout, so the search costs
+    /// very little.
     earliest: Option<Instant>,
 }
 
-struct Slot {
+struct RequestSlot {
     request: PendingRequest,
     deadline: Instant,
     is_in_progress: bool,
 }
 
 #[derive(Default)]
-struct Queue {
+struct RequestQueue {
     tokens: Vec<u64>,
-    /// Whether the requests wait for a leader. False if there are none.
+    /// True while the queued requests are held back until there is a leader. Always false for an empty queue.
     is_parked: bool,
 }
 
@@ -173,7 +179,7 @@ impl PendingRequests {
         now + self.timeout
     }
 
-    /// Time since the arrival of the request with this deadline.
+    /// Returns how long a request has been waiting, calculated from its `deadline` and the request timeout.
     pub(crate) fn waited(&self, deadline: Instant, now: Instant) -> Duration {
         self.timeout.saturating_sub(deadline.saturating_duration_since(now))
     }
@@ -191,8 +197,9 @@ impl PendingRequests {
         self.reads
     }
 
-    /// Number of the requests that [`PendingRequests::begin`] would begin.
-    pub(crate) fn ready(&self, kind: Kind) -> usize {
+    /// Returns how many requests of this kind are queued for the replica, or 0 if they have to wait for a
+    /// leader.
+    pub(crate) fn ready(&self, kind: RequestKind) -> usize {
         let queue = &self.queues[kind as usize];
         if queue.is_parked { 0 } else { queue.tokens.len() }
     }
@@ -203,7 +210,8 @@ impl PendingRequests {
         self.next_token += 1;
     }
 
-    /// Parks a request that was in progress with `token`, and all queued ones of its kind.
+    /// Puts a request that failed for lack of a leader back into its queue. The whole queue is then held back
+    /// until [`resume`](Self::resume) is called, so that later requests cannot overtake this one.
     pub(crate) fn park(&mut self, token: u64, request: PendingRequest, deadline: Instant) {
         self.queues[request.kind() as usize].is_parked = true;
         self.queue(token, request, deadline);
@@ -211,22 +219,31 @@ impl PendingRequests {
 
     fn queue(&mut self, token: u64, request: PendingRequest, deadline: Instant) {
         self.queues[request.kind() as usize].tokens.push(token);
-        self.by_token.insert(token, Slot { request, deadline, is_in_progress: false });
+        self.by_token.insert(token, RequestSlot { request, deadline, is_in_progress: false });
         self.earliest = Some(self.earliest.map_or(deadline, |earliest| earliest.min(deadline)));
     }
 
-    /// Makes the parked requests ready again.
+    /// Releases the requests that were waiting for a leader, so that they are part of the next batch.
     pub(crate) fn resume(&mut self) {
-        self.queues.iter_mut().for_each(|queue| queue.is_parked = false);
+        for queue in &mut self.queues {
+            queue.is_parked = false;
+        }
     }
 
-    /// Begins the requests of this kind, unless they are parked. Returns the replica's inputs for them.
+    /// Marks the queued requests of this kind as in progress, and returns the inputs to pass to the replica.
+    /// Returns nothing while they are waiting for a leader.
     ///
-    /// Call [`PendingRequests::expire`] with the same time first, so that no late request begins.
-    pub(crate) fn begin(&mut self, kind: Kind, now: Instant) -> Vec<Input> {
-        let Queue { tokens, is_parked: false } = &mut self.queues[kind as usize] else { return Vec::new() };
+    /// Call [`PendingRequests::expire`] with the same `now` first, so that no request starts after its
+    /// deadline.
+    pub(crate) fn begin(&mut self, kind: RequestKind, now: Instant) -> Vec<Input> {
+        let RequestQueue { tokens, is_parked: false } = &mut self.queues[kind as usize] else {
+            return Vec::new();
+        };
+
+        // Requests that are being retried were pushed behind newer ones. Restore the order of arrival.
         tokens.sort_unstable();
-        let (mut inputs, mut proposals) = (Vec::new(), Vec::new());
+        let mut inputs = Vec::new();
+        let mut proposals = Vec::new();
         for token in tokens.drain(..) {
             let slot = self.by_token.get_mut(&token).expect("a request leaves its queue when it fails");
             slot.is_in_progress = true;
@@ -244,20 +261,25 @@ impl PendingRequests {
                 }
             }
         }
-        inputs.extend((!proposals.is_empty()).then_some(Input::ProposeAll(proposals)));
+        if !proposals.is_empty() {
+            inputs.push(Input::ProposeAll(proposals));
+        }
         inputs
     }
 
-    /// Removes the request in progress with this token. Returns `None` if its deadline has passed.
+    /// Removes the request that the replica has answered, and returns it with its deadline. Returns `None` if
+    /// no request has this token, for example because it has already timed out.
     pub(crate) fn take(&mut self, token: u64) -> Option<(PendingRequest, Instant)> {
-        let Slot { request, deadline, is_in_progress } = self.by_token.remove(&token)?;
+        let RequestSlot { request, deadline, is_in_progress } = self.by_token.remove(&token)?;
         debug_assert!(is_in_progress, "the replica answers each input once");
-        self.reads -= usize::from(request.kind() == Kind::Read);
+        if request.kind() == RequestKind::Read {
+            self.reads -= 1;
+        }
         Some((request, deadline))
     }
 
     /// Fails the requests whose deadlines have passed, with the error that `cause` returns.
-    pub(crate) fn expire(&mut self, now: Instant, cause: impl Fn(Stage) -> Error) {
+    pub(crate) fn expire(&mut self, now: Instant, cause: impl Fn(RequestStage) -> Error) {
         if self.earliest.is_some_and(|earliest| earliest <= now) {
             self.fail_where(|deadline| deadline <= now, cause);
         }
@@ -268,19 +290,22 @@ impl PendingRequests {
         self.fail_where(|_| true, |_| Error::Closed);
     }
 
-    fn fail_where(&mut self, fails: impl Fn(Instant) -> bool, cause: impl Fn(Stage) -> Error) {
+    fn fail_where(&mut self, fails: impl Fn(Instant) -> bool, cause: impl Fn(RequestStage) -> Error) {
         let mut failed: Vec<_> = self.by_token.extract_if(|_, slot| fails(slot.deadline)).collect();
-        // Callbacks run in this order.
+        // Fail the requests in their order of arrival, because their callbacks run in the same order.
         failed.sort_unstable_by_key(|(token, _)| *token);
-        for (_, Slot { request, is_in_progress, .. }) in failed {
+        for (_, RequestSlot { request, is_in_progress, .. }) in failed {
             let stage = match (is_in_progress, self.queues[request.kind() as usize].is_parked) {
-                (true, _) => Stage::InProgress,
-                (false, true) => Stage::Parked,
-                (false, false) => Stage::Queued,
+                (true, _) => RequestStage::InProgress,
+                (false, true) => RequestStage::Parked,
+                (false, false) => RequestStage::Queued,
             };
-            self.reads -= usize::from(is_in_progress && request.kind() == Kind::Read);
+            if is_in_progress && request.kind() == RequestKind::Read {
+                self.reads -= 1;
+            }
             request.fail(is_in_progress, cause(stage));
         }
+
         for queue in &mut self.queues {
             queue.tokens.retain(|token| self.by_token.contains_key(token));
             queue.is_parked &= !queue.tokens.is_empty();
@@ -289,7 +314,8 @@ impl PendingRequests {
     }
 }
 
-/// Result of a linearizable read: the tree may be read now.
+/// Returns the result of a successful linearizable read. It is empty, because the caller reads the tree
+/// itself.
 pub(crate) fn read_confirmed() -> Answer {
     Ok(WriteResult::Many(Vec::new()))
 }

@@ -1,7 +1,10 @@
-//! Connections with other members. The rest of the engine counts a member as connected only once its greeting has shown
-//! that their data does not conflict: see [`Gate`](crate::lineage::Gate).
+//! Tracks the connections to other members.
+//!
+//! On a new connection, both members send a *greeting* that summarizes their data. The rest of the engine
+//! treats a peer as connected only after the [`Gate`](crate::lineage::Gate) has *admitted* it, which means
+//! that its data does not conflict with ours.
 
-use super::local::Local;
+use super::local::LocalMember;
 use super::message_codec;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::SessionId;
@@ -10,9 +13,10 @@ use crate::lineage::{Greeting, Profile};
 use crate::state::replica::Input;
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
-impl Local {
+impl LocalMember {
     pub(crate) fn connection_opened(&mut self, member: MemberId, session: SessionId, version: u16) {
-        // The new session ends the old one, whose last messages may be lost.
+        // A new connection replaces the old one, whose last messages may be lost. So report a disconnect
+        // first.
         if self.sessions.remove(&member).is_some() {
             self.votes.disconnected(member);
             self.step(Input::Disconnected(member));
@@ -31,7 +35,8 @@ impl Local {
         }
     }
 
-    /// Handles a greeting, and returns the profile in it.
+    /// Checks the summary of its data that `member` has sent, and starts or stops exchanging Raft messages
+    /// with it accordingly. Returns the member's profile if there is one to act on.
     pub(crate) fn receive_greeting(&mut self, member: MemberId, greeting: Greeting) -> Option<Profile> {
         let profile = self.gate.receive(&self.replica, member, greeting);
         self.update_admission(member);
@@ -40,7 +45,8 @@ impl Local {
 
     /// Returns whether the replica may receive this message.
     pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
-        // A contested leader holds back the requests of its followers like its own. They send them again.
+        // While a server with conflicting data also claims to have a leader, this member holds back its own
+        // requests. Drop the requests of followers for the same reason. The followers will send them again.
         if self.standing.phases.is_contested()
             && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. })
         {
@@ -53,7 +59,7 @@ impl Local {
         passes
     }
 
-    /// Sends all greetings that are due.
+    /// Sends a greeting, the summary of this member's data, to each connected peer that needs a new one.
     pub(crate) fn greet_peers(&mut self) {
         let is_due = |member: &MemberId| self.gate.is_greeting_due(*member, self.replica.raft());
         let due: Vec<_> = self.connections.keys().copied().filter(is_due).collect();
@@ -71,7 +77,8 @@ impl Local {
         }
     }
 
-    /// Tells the rest of the engine if the gate has admitted `member`, or no longer does.
+    /// Reports `member` to the replica as connected or disconnected, if that has changed. A member counts as
+    /// connected while it has an open connection and its data is compatible with ours.
     fn update_admission(&mut self, member: MemberId) {
         let is_admitted = self.gate.is_admitted(member);
         if is_admitted == self.sessions.contains_key(&member) {

@@ -1,5 +1,4 @@
-//! Threads of a cluster's member, besides those of callers and connections: one for ticks, three that wait
-//! for the disk.
+//! The background threads of a member: one for timer ticks, three for disk I/O, and one for slow watchers.
 
 use std::cell::Cell;
 use std::io;
@@ -62,11 +61,14 @@ pub(crate) fn start_workers(
     threads: &mut Vec<JoinHandle<()>>,
 ) -> io::Result<Workers> {
     let (syncs, receiver) = unbounded();
-    let (results, endpoint) = (Arc::clone(event_queue), Arc::clone(endpoint));
+    let results = Arc::clone(event_queue);
+    let endpoint = Arc::clone(endpoint);
     threads.push(spawn("spinney-disk", move || run_syncs(&receiver, &endpoint, &results))?);
+
     let (jobs, receiver) = unbounded();
     for _ in 0..JOB_THREADS {
-        let (receiver, results) = (receiver.clone(), Arc::clone(event_queue));
+        let receiver = receiver.clone();
+        let results = Arc::clone(event_queue);
         threads.push(spawn("spinney-jobs", move || run_jobs(&receiver, &results))?);
     }
     Ok(Workers { syncs, jobs })
@@ -88,13 +90,15 @@ fn run_jobs(jobs: &Receiver<BackgroundJob>, results: &EventQueue) {
     }
 }
 
-/// Runs the tick thread. It runs the driver at each tick, and when another thread leaves events after its
-/// maximum number of turns. Once the driver has ended, the thread closes it.
+/// The main function of the tick thread. It runs the driver at each tick, and whenever another thread wakes
+/// it to handle leftover events. When the member shuts down, this thread closes the driver.
 pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Receiver<()>) {
     event_queue.combiner.start(driver);
     // Events may have come before there was a driver.
     event_queue.run_pending();
-    let (next_tick, has_ended) = (Cell::new(Clock::deadline(TICK)), Cell::new(false));
+
+    let next_tick = Cell::new(Clock::deadline(TICK));
+    let has_ended = Cell::new(false);
     while !has_ended.get() {
         let is_tick = match wake.recv_timeout(Clock::until(next_tick.get())) {
             Ok(()) => Clock::until(next_tick.get()).is_zero(),
@@ -103,8 +107,8 @@ pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Re
         };
         let ran = event_queue.combiner.wait_and_run(|driver| {
             if is_tick {
-                // Counted from the start of the turn, so that ticks are never closer than TICK. Leases rely
-                // on that.
+                // Schedule the next tick only now that we hold the lock, so that two ticks are never closer
+                // than `TICK`. Leader leases rely on that.
                 next_tick.set(Clock::deadline(TICK));
             }
             let has_more = if is_tick { driver.turn_and_tick() } else { driver.turn() };
@@ -116,6 +120,7 @@ pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Re
         }
         event_queue.run_pending();
     }
+
     if let Some(driver) = event_queue.combiner.stop() {
         driver.close();
     }

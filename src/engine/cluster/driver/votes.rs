@@ -1,7 +1,8 @@
-//! Automatic voters in the engine: gives [`Voters`] its ticks and connections, and exchanges its reports.
+//! Connects [`Voters`], the policy that chooses voters automatically, to the clock and the network.
 //!
-//! A member with the setting `voters` reports on each new connection, when its intent changes, and before it tells of a
-//! removal. A member without the setting only replies, so that both can name the disagreement.
+//! A member with the setting `voters` sends a [`Report`] on each new connection, when its intent changes, and
+//! before it announces a removal. A member without the setting only replies to reports, so that both sides
+//! can warn that their settings differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,33 +15,37 @@ use crate::consensus::voters::{Intent, Report, Voters};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::{ClusterConfig, TICK};
 
-/// Maximum time that one tick counts as absence of others. After a longer pause, this member was absent itself.
+/// The most time that a single tick adds to the absence of other members. If a tick comes later than this,
+/// this process was itself stalled, and the gap says nothing about the others.
 const TICK_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// This member's part in the choice of voters.
+/// Passes ticks and connection events to the policy that chooses voters, and exchanges its reports with the
+/// peers.
 pub(crate) struct Votes {
-    /// `None` without the setting.
+    /// The policy that chooses voters automatically. `None` unless the setting `voters` is used.
     voters: Option<Voters>,
-    /// Intent while the member neither closes nor leaves.
+    /// Whether this member wants to vote in normal operation, when it is neither shutting down nor leaving.
     usual_intent: Intent,
-    /// Connected peers that understand reports.
-    listeners: BTreeSet<MemberId>,
-    /// Time of the monotonic clock up to which absence is counted. On a busy machine, ticks come late.
+    /// The connected peers whose protocol version supports reports about voters.
+    report_recipients: BTreeSet<MemberId>,
+    /// The monotonic time up to which the absence of other members has been counted. Counting ticks alone
+    /// would be too slow on a busy machine, where ticks come late.
     counted_until: Duration,
     status: VoteStatus,
 }
 
-/// State of [`Votes`] for other threads.
+/// The state of the automatic choice of voters, as published for other threads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VoteStatus {
-    /// The setting `voters`.
+    /// The number of voters that this member is configured to keep. `None` without the setting `voters`.
     pub(crate) count: Option<usize>,
     pub(crate) intent: Intent,
-    /// See [`Voters::awaits_vote`].
+    /// True while this standby has yet to be promoted because voters are lacking. See
+    /// [`Voters::awaits_vote`].
     pub(crate) awaits_vote: bool,
-    /// See [`Voters::is_handing_over`].
+    /// True while this voter waits for the leader to demote it. See [`Voters::is_handing_over`].
     pub(crate) is_handing_over: bool,
-    /// Connected peers with another setting `voters`.
+    /// The connected peers whose setting `voters` differs from ours, each with its value.
     pub(crate) disagreeing: BTreeMap<MemberId, Option<usize>>,
 }
 
@@ -50,13 +55,13 @@ impl Votes {
         Self {
             voters: cluster.voters().map(|config| Voters::new(config, intent)),
             usual_intent: intent,
-            listeners: BTreeSet::new(),
+            report_recipients: BTreeSet::new(),
             counted_until: Duration::ZERO,
             status: VoteStatus { count: cluster.voters, intent, ..VoteStatus::default() },
         }
     }
 
-    /// Whether this member has the setting `voters`.
+    /// Returns true if this member is configured to choose voters automatically (the setting `voters`).
     pub(crate) fn is_automatic(&self) -> bool {
         self.voters.is_some()
     }
@@ -73,7 +78,8 @@ impl Votes {
         }
     }
 
-    /// Whether this member, as a learner, has to ask for its vote, because the leader assigns none.
+    /// Returns true if this member, while it is a learner, has to request its own promotion because the
+    /// leader will not promote it automatically.
     pub(crate) fn asks_for_vote(&self, raft: &Raft) -> bool {
         let is_needed = |voters: &Voters| voters.has_manual_leader(raft) && voters.awaits_vote(raft);
         self.usual_intent == Intent::Vote && self.voters.as_ref().is_none_or(is_needed)
@@ -84,17 +90,20 @@ impl Votes {
         let Some(voters) = &mut self.voters else { return };
         voters.connected(peer);
         if version >= VERSION_WITH_VOTERS_REPORT {
-            self.listeners.insert(peer);
+            self.report_recipients.insert(peer);
             send_report(endpoint, peer, &voters.report());
         } else {
+            // An older peer sends no report. Treat it like a member without the setting `voters`.
             self.receive(endpoint, peer, Report::default());
         }
     }
 
     pub(crate) fn disconnected(&mut self, peer: MemberId) {
-        self.listeners.remove(&peer);
+        self.report_recipients.remove(&peer);
         self.status.disagreeing.remove(&peer);
-        self.voters.iter_mut().for_each(|voters| voters.disconnected(peer));
+        if let Some(voters) = &mut self.voters {
+            voters.disconnected(peer);
+        }
     }
 
     pub(crate) fn receive(&mut self, endpoint: &Endpoint, peer: MemberId, report: Report) {
@@ -108,7 +117,9 @@ impl Votes {
         }
     }
 
-    /// Changes the intent, and tells the peers. [`Intent::Vote`] stands for the usual one.
+    /// Sets whether this member wants to vote, and tells the peers. [`Intent::Vote`] restores the configured
+    /// intent, so a permanent learner keeps abstaining. [`Intent::Abstain`] does not override an earlier
+    /// [`Intent::Leave`].
     pub(crate) fn set_intent(&mut self, endpoint: &Endpoint, raft: &Raft, intent: Intent) {
         self.status.intent =
             if intent == Intent::Vote { self.usual_intent } else { intent.max(self.intent()) };
@@ -116,39 +127,51 @@ impl Votes {
     }
 
     fn report_intent(&mut self, endpoint: &Endpoint, raft: &Raft) {
-        // The connections of a member that has stopped stay open, and peers must not count on it as a standby.
+        // A stopped member keeps its connections open. It abstains, so that the leader does not try to
+        // promote it.
         let intent = if raft.is_stopped() { self.intent().max(Intent::Abstain) } else { self.intent() };
-        let Some(voters) = self.voters.as_mut().filter(|voters| voters.intent() != intent) else { return };
-        voters.set_intent(intent);
-        self.report(endpoint, &self.listeners);
+        if let Some(voters) = &mut self.voters
+            && voters.intent() != intent
+        {
+            voters.set_intent(intent);
+            self.report(endpoint, &self.report_recipients);
+        }
     }
 
-    /// Call this after each step that can change the membership, and before its messages are sent.
+    /// Tells the peers about members that were just removed on request. Call this after each Raft step that
+    /// can change the membership, before the messages of that step are sent.
     pub(crate) fn note_membership(&mut self, endpoint: &Endpoint, raft: &Raft) {
         if self.voters.as_mut().is_some_and(|voters| voters.note_membership(raft)) {
-            self.report(endpoint, &self.listeners);
+            self.report(endpoint, &self.report_recipients);
         }
     }
 
     /// Sends a report to a peer that is about to be told of its removal, so that it knows the reason.
     pub(crate) fn explain_removal(&self, endpoint: &Endpoint, peer: MemberId) {
-        self.report(endpoint, self.listeners.get(&peer));
+        self.report(endpoint, self.report_recipients.get(&peer));
     }
 
-    /// See [`Voters::requested_removal`].
+    /// If `member` is known to have been removed on request, rather than for being absent, returns the log
+    /// index of the removal.
     pub(crate) fn requested_removal(&self, member: MemberId) -> Option<LogIndex> {
         self.voters.as_ref()?.requested_removal(member)
     }
 
     fn report<'a>(&self, endpoint: &Endpoint, peers: impl IntoIterator<Item = &'a MemberId>) {
         let Some(report) = self.voters.as_ref().map(Voters::report) else { return };
-        peers.into_iter().for_each(|peer| send_report(endpoint, *peer, &report));
+        for peer in peers {
+            send_report(endpoint, *peer, &report);
+        }
     }
 
-    /// Handles a tick. Returns a request for this member's core, if it leads.
+    /// Updates how long other members have been absent. If this member is the leader and the membership
+    /// should change, returns the request to pass to Raft.
     pub(crate) fn tick(&mut self, endpoint: &Endpoint, raft: &Raft, clock: &Clock) -> Option<Request> {
         self.report_intent(endpoint, raft);
-        let (voters, now) = (self.voters.as_mut()?, clock.read().running);
+        let voters = self.voters.as_mut()?;
+        let now = clock.read().running;
+
+        // Convert the elapsed time to whole ticks, and leave the remainder for the next call.
         let since = self.counted_until.max(now.saturating_sub(TICK_TIME_MAX));
         let elapsed = (now.saturating_sub(since).as_millis() / TICK.as_millis()) as u32;
         self.counted_until = since + TICK * elapsed;

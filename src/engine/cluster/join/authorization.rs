@@ -1,22 +1,23 @@
-//! Authorization of a server that asks to join. A member receives all data, including the users' password hashes.
+//! Decides whether a server may join. This matters because a member receives all data, including the password
+//! hashes of users.
 //!
 //! | the server presents | clients need no password | clients are authenticated |
 //! | --- | --- | --- |
 //! | the secret | it may join | it may join |
-//! | only a certificate | for hosts that the certificate names | the same, and it replaces only a member at such a host |
+//! | only a certificate | it may join if the certificate names all its hosts | likewise, but it may only replace a member on a host that the certificate names |
 //! | nothing | it may join | only if `root` has added its address |
 
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::consensus::net::{Credential, JoinRequest, PeerCertificate};
-use crate::engine::cluster::driver::local::Local;
-use crate::engine::cluster::join::place::{Place, shares_address};
+use crate::engine::cluster::driver::local::LocalMember;
+use crate::engine::cluster::join::place::{JoinPlace, shares_address};
 
 /// Checks that `server` may take `place` in the membership. The error is the message for the server's operator.
 pub(super) fn check(
-    local: &Local,
+    local: &LocalMember,
     server: &MemberAddresses,
-    place: Place,
+    place: JoinPlace,
     request: &JoinRequest,
 ) -> Result<(), String> {
     match request.credential() {
@@ -32,9 +33,10 @@ pub(super) fn check(
     }
 }
 
-/// Whether a server that passed [`check`] may also evict stopped members that had its addresses. The consent of `root`
-/// is not enough for that, because it covers only one entry.
-pub(super) fn is_trusted(local: &Local, request: &JoinRequest) -> bool {
+/// Returns true if a server that passed [`check`] may also remove stopped members that used its addresses.
+/// Having been added in advance by the user `root` is not enough, because that permission covers only the
+/// server's own place in the membership.
+pub(super) fn is_trusted(local: &LocalMember, request: &JoinRequest) -> bool {
     !matches!(request.credential(), Credential::None) || !authenticates_clients(local)
 }
 
@@ -53,8 +55,13 @@ fn check_own_hosts(server: &MemberAddresses, certificate: &PeerCertificate) -> R
     }
 }
 
-/// Keeps a server from removing a member of another host by taking its name, if only `root` may remove members.
-fn check_replaced_host(local: &Local, place: Place, certificate: &PeerCertificate) -> Result<(), String> {
+/// A joining server replaces the member with the same name. When authentication is enabled, only `root` may
+/// remove members, so this checks that the replaced member is on a host that the server's certificate names.
+fn check_replaced_host(
+    local: &LocalMember,
+    place: JoinPlace,
+    certificate: &PeerCertificate,
+) -> Result<(), String> {
     let Some(member) = place.replaced() else { return Ok(()) };
     let replaced = &local.replica.raft().membership().contacts[&member];
     let is_same_host = replaced.peer_addresses.iter().any(|address| certificate.names_host_of(address));
@@ -68,8 +75,9 @@ fn check_replaced_host(local: &Local, place: Place, certificate: &PeerCertificat
     ))
 }
 
-/// Whether `place` is an entry for one of the server's addresses that no process has used yet.
-fn was_added_by_root(local: &Local, server: &MemberAddresses, place: Place) -> bool {
+/// Returns true if `place` is a learner that was added in advance with one of the server's addresses, and
+/// that no process has used yet.
+fn was_added_by_root(local: &LocalMember, server: &MemberAddresses, place: JoinPlace) -> bool {
     let Some(member) = place.member() else { return false };
     let membership = local.replica.raft().membership();
     membership.learners.contains(&member)
@@ -78,8 +86,9 @@ fn was_added_by_root(local: &Local, server: &MemberAddresses, place: Place) -> b
         && !local.replica.has_seen(member)
 }
 
-/// Returns the refusal for a server without credentials, with the commands that let it in.
-fn how_to_add(local: &Local, server: &MemberAddresses, place: Place) -> String {
+/// Returns the message that refuses a server without credentials. It lists the commands with which an
+/// operator can admit the server.
+fn how_to_add(local: &LocalMember, server: &MemberAddresses, place: JoinPlace) -> String {
     let scheme = local.endpoint.url_scheme();
     let name = &server.name;
     let address = server.peer_addresses.first().map_or("HOST:PORT", String::as_str);
@@ -95,7 +104,7 @@ fn how_to_add(local: &Local, server: &MemberAddresses, place: Place) -> String {
 }
 
 /// Whether the cluster asks its clients for passwords.
-fn authenticates_clients(local: &Local) -> bool {
+fn authenticates_clients(local: &LocalMember) -> bool {
     let key = Key::parse(AUTH_ENABLED).expect("the constant is a valid key");
     local.replica.state().tree().get(&key).is_ok_and(|node| node.value() == b"true")
 }

@@ -1,21 +1,26 @@
-//! Joining a cluster: how a member handles requests of servers that are not its peers.
+//! Adds servers to a running cluster. A new server may ask any member, which checks the request and asks the
+//! leader for the membership change. Start reading at [`JoinState::handle_request`].
 //!
 //! ```text
-//!   new server ──── Join: name, addresses ──► any member: has it a right? ──► leader: add a learner
+//!   new server ──── Join: name, addresses ──► any member: may it join? ──► leader: add a learner
 //!              ◄─── Welcome: cluster, id ────      once that is committed and applied
 //!   learner ─────── promote this member ────► leader, repeated until the learner has caught up
 //!   initial member with an empty directory: see `discovery`
 //! ```
-//! A server that joins under the name of a member replaces that member, unless it is running. So a member that lost its
-//! disk comes back with a new id: the old id stands for promises that the member does not know any more.
+//! A server that joins under the name of an existing member replaces that member, unless the member is still
+//! running. This is how a member that lost its disk comes back. It must get a new id, because it no longer
+//! remembers the votes and acknowledgements that it gave under the old one.
+//!
+//! In this folder, a member's *entry* is its id, name and addresses in the membership.
 //!
 //! | question | open |
 //! | --- | --- |
+//! | What does the new server do, and what is sent? | [`request`], [`protocol`] |
 //! | May a server join? | [`authorization`] |
-//! | Which entry does a server get? | [`place`](place) |
+//! | Which entry does a server get? | [`place`] |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
-//! | How does a member that was forgotten join again? | [`rejoin`] |
+//! | How does a member that was removed for being absent join again? | [`rejoin`] |
 
 mod authorization;
 mod newcomers;
@@ -29,7 +34,7 @@ use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
 use super::discovery::{Discovery, answer_search};
-use super::driver::local::{Local, NO_TOKEN};
+use super::driver::local::{LocalMember, NO_TOKEN};
 use super::driver::pending_requests::PendingRequest;
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
@@ -40,37 +45,49 @@ use crate::state::replica::Input;
 use crate::state::tree::VERSION_WITH_V3;
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
-use place::{Place, Refused};
+use place::{JoinPlace, Refused};
 use protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
 pub(super) use rejoin::Rejoin;
 
-/// Number of ticks between two attempts to dial one of the learners that are away.
+/// Once in this many ticks, the member tries to reconnect to one of the disconnected learners.
 const REDIAL_TICKS: u64 = 25;
 
-/// Maximum time that a server waits for the end of the member whose name it has. That member may have ended just now.
+/// If a server joins under the name of a member that appears to be running, it waits up to this long before
+/// it is refused. That member may have just exited without us having noticed yet.
 const REPLACE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Reason for a server that could not apply the log.
+/// The message that refuses a joining server that is too old to apply the v3 commands in the log.
 const TOO_OLD_FOR_V3: &str = "the cluster has enabled etcd's v3 API, which the version of the new member does not know: upgrade it to 0.3 or later";
 
-/// The same, in a cluster whose lineage has a stamp.
+/// The message that refuses a joining server that is older than 0.4, if the cluster was created by 0.4 or
+/// later.
 const TOO_OLD_FOR_LINEAGE: &str = "the cluster was created by version 0.4 or later, and needs members of such a version: upgrade the new member";
 
-/// A server that wants to join, with the deadline of its request.
-type Joiner = (MemberAddresses, JoinRequest, Instant);
+/// A request to join that is waiting for its membership change to be requested from the leader.
+pub(super) struct PendingJoin {
+    pub(super) addresses: MemberAddresses,
+    /// The connection on which the joining server waits for the response.
+    pub(super) joiner: JoinRequest,
+    pub(super) deadline: Instant,
+}
 
-/// State of this member's own membership, and of the servers that join by way of it.
+/// Tracks the servers that are joining through this member, and keeps this member's own addresses and vote up
+/// to date in the membership.
 pub(super) struct JoinState {
     own: OwnEntry,
     request_timeout: Duration,
     ticks: u64,
-    /// Servers that want to join. This member's state is at least as new as their requests.
-    pub(super) checked: Vec<Joiner>,
-    /// Servers that wait for the end of another change, or of the member that they replace.
-    retries: Vec<Joiner>,
-    /// Log index of the membership at the last round of retries.
+    /// The requests to join for which a linearizable read has completed. Our state is now recent enough to
+    /// authorize them, which the next tick does.
+    pub(super) checked: Vec<PendingJoin>,
+    /// The requests to join that are waiting for another membership change to finish, or for the member that
+    /// they replace to stop.
+    retries: Vec<PendingJoin>,
+    /// The log index of the membership when `retries` was last processed. A newer membership triggers another
+    /// try.
     retried_at: LogIndex,
-    /// Servers that were added by a change that is not applied yet, with their deadlines.
+    /// The servers that the leader has added, each with its id, connection and deadline. They get their
+    /// response once this member has applied the change.
     added: Vec<(MemberId, JoinRequest, Instant)>,
     newcomers: Newcomers,
 }
@@ -89,12 +106,14 @@ impl JoinState {
         }
     }
 
-    /// Lets this member check its entry again, because it has a new one.
+    /// Makes this member check again that the membership lists its current addresses. Needed when it gets a
+    /// new id.
     pub(super) fn publish_again(&mut self) {
         self.own.has_published_addresses = false;
     }
 
-    /// Whether the server whose request has waited this long may wait longer for the end of the member that it replaces.
+    /// Returns true if a joining server that has `waited` this long may keep waiting for the member with the
+    /// same name to stop.
     fn may_wait_to_replace(&self, waited: Duration) -> bool {
         waited < REPLACE_WAIT_MAX.min(self.request_timeout / 2)
     }
@@ -102,7 +121,7 @@ impl JoinState {
     /// Handles a request of a server that is not connected as a peer.
     pub(super) fn handle_request(
         &mut self,
-        local: &mut Local,
+        local: &mut LocalMember,
         discovery: &mut Discovery,
         request: JoinRequest,
     ) {
@@ -115,16 +134,18 @@ impl JoinState {
             }
             Err(_) => return refuse(request, "the join request cannot be decoded".to_owned()),
         };
+
         match question {
             JoinQuestion::Join(addresses) if addresses.name.is_empty() => {
                 refuse(request, "the new member has no name".to_owned());
             }
-            // This member has no cluster. Closing the connection lets the server ask the next one.
+            // This member is not part of a running cluster. Dropping the request closes the connection, so
+            // that the server tries another member.
             JoinQuestion::Join(_)
                 if local.replica.raft().is_bootstrapping() || local.replica.raft().is_stopped() => {}
             JoinQuestion::Join(addresses) => {
-                // The server has given up its earlier request.
-                self.retries.retain(|(earlier, ..)| *earlier != addresses);
+                // If the same server has an earlier request waiting, it has given up on that one.
+                self.retries.retain(|earlier| earlier.addresses != addresses);
                 local.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
             }
             JoinQuestion::Introduce(profile) => {
@@ -140,8 +161,11 @@ impl JoinState {
     }
 
     /// Requests the membership change that lets a server join.
-    fn add_member(&mut self, local: &mut Local, (addresses, joiner, deadline): Joiner) {
-        // The server may have joined by way of another member since. This request would replace it when it stops.
+    fn add_member(&mut self, local: &mut LocalMember, pending: PendingJoin) {
+        let PendingJoin { addresses, joiner, deadline } = pending;
+
+        // A server that has hung up may have joined through another member since. If we kept its request,
+        // that request would replace the new member as soon as it stops.
         if joiner.is_abandoned() {
             return;
         }
@@ -149,59 +173,73 @@ impl JoinState {
             return refuse(joiner, "another membership change takes too long: try again later".to_owned());
         }
         if !is_membership_settled(local) {
-            return self.retries.push((addresses, joiner, deadline));
+            return self.retries.push(PendingJoin { addresses, joiner, deadline });
         }
+
+        // The server must be recent enough to apply everything in the log.
         if joiner.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
             return refuse(joiner, TOO_OLD_FOR_V3.to_owned());
         }
         if joiner.version() < local.required_version() {
             return refuse(joiner, TOO_OLD_FOR_LINEAGE.to_owned());
         }
+
         let raft = local.replica.raft();
-        let place = Place::find(raft.membership(), &addresses);
+        let place = JoinPlace::find(raft.membership(), &addresses);
         if let Err(why) = authorization::check(local, &addresses, place, &joiner) {
             return refuse(joiner, why);
         }
+
+        // Do not replace a member that is running, or that has just joined and is still starting.
         if let Some(replaced) = place.replaced() {
             let is_running = replaced == raft.id() || local.sessions.contains_key(&replaced);
             let is_starting =
                 self.newcomers.awaits(replaced) && self.may_wait_to_replace(local.waited(deadline));
             if is_running || is_starting {
-                return self.wait_to_replace(local, (addresses, joiner, deadline));
+                return self.wait_to_replace(local, PendingJoin { addresses, joiner, deadline });
             }
         }
-        // With the setting `voters`, replicas come and go, and their addresses are used again.
+
+        // With the setting `voters`, servers come and go and their addresses are reused. So a disconnected
+        // member with the same address is removed to make room.
         let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &joiner);
         let is_gone = |member| may_evict && member != raft.id() && !local.sessions.contains_key(&member);
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
             Ok(changes) => changes,
             Err(refused) => return refuse(joiner, refused.to_string()),
         };
-        // Refused if the members have changed meanwhile: another server may have taken the place.
+
+        // With `expected`, the leader refuses the change if the membership has changed in the meantime,
+        // because another server may have taken the same place.
         let change = Request::Change { changes, expected: Some(raft.membership_index()) };
-        if !matches!(place, Place::Reserved(_)) {
+        if !matches!(place, JoinPlace::Reserved(_)) {
             self.newcomers.expect(addresses, place.replaced());
         }
         local.begin(PendingRequest::Join { change, joiner }, deadline);
     }
 
-    /// Lets a server wait for the end of the running member whose name it has, or refuses it if it has waited enough.
-    fn wait_to_replace(&mut self, local: &Local, (addresses, joiner, deadline): Joiner) {
-        if self.may_wait_to_replace(local.waited(deadline)) {
-            self.retries.push((addresses, joiner, deadline));
-        } else {
-            let membership = local.replica.raft().membership();
-            let place = Place::find(membership, &addresses);
-            let by_address =
-                place.changes(membership, addresses.clone(), |_| false).err().filter(|_| place == Place::New);
-            refuse(joiner, by_address.unwrap_or(Refused::NameInUse(addresses.name)).to_string());
+    /// Handles a server that wants to join under the name of a running member. Queues it for a retry in case
+    /// that member stops, or refuses it if it has waited long enough.
+    fn wait_to_replace(&mut self, local: &LocalMember, pending: PendingJoin) {
+        if self.may_wait_to_replace(local.waited(pending.deadline)) {
+            return self.retries.push(pending);
         }
+
+        // If no member has the server's name, the conflict is about something else, such as its address.
+        let PendingJoin { addresses, joiner, .. } = pending;
+        let membership = local.replica.raft().membership();
+        let place = JoinPlace::find(membership, &addresses);
+        let reason = match place.changes(membership, addresses.clone(), |_| false) {
+            Err(reason) if place == JoinPlace::New => reason,
+            _ => Refused::NameInUse(addresses.name),
+        };
+        refuse(joiner, reason.to_string());
     }
 
     /// Handles the leader's response to a change that lets a server join.
     pub(super) fn handle_response(
         &mut self,
-        local: &Local,
+        local: &LocalMember,
         change: Request,
         joiner: JoinRequest,
         response: Result<LeaderResponse, LeaderError>,
@@ -220,36 +258,43 @@ impl JoinState {
                 None => refuse(joiner, unexpected()),
             },
             Ok(LeaderResponse::Transfer { .. }) => refuse(joiner, unexpected()),
-            // The leader reaches the member that the server would replace.
-            Err(LeaderError::Exists) => self.wait_to_replace(local, (addresses, joiner, deadline)),
+            // The leader is still in contact with the member that the server would replace.
+            Err(LeaderError::Exists) => {
+                self.wait_to_replace(local, PendingJoin { addresses, joiner, deadline })
+            }
             Err(
                 LeaderError::NotNow
                 | LeaderError::Outdated
                 | LeaderError::NoLeader
                 | LeaderError::Unanswered
                 | LeaderError::WouldLoseQuorum,
-            ) => self.retries.push((addresses, joiner, deadline)),
+            ) => self.retries.push(PendingJoin { addresses, joiner, deadline }),
             Err(reason) => refuse(joiner, reason.to_string()),
         }
     }
 
     /// Handles a tick: answers servers that have joined, and sends requests to the leader.
-    pub(super) fn tick(&mut self, local: &mut Local) {
+    pub(super) fn tick(&mut self, local: &mut LocalMember) {
         self.ticks += 1;
         self.welcome_added(local);
         self.own.offer_client_urls(&local.status.take_offered_client_urls());
         if self.ticks.is_multiple_of(REDIAL_TICKS) {
             local.endpoint.redial_learner();
         }
-        let (is_due, membership) =
-            (self.ticks.is_multiple_of(REQUEST_TICKS_MAX), local.replica.raft().membership_index());
+
+        // Retry the waiting servers at regular intervals, and as soon as a membership change has finished.
+        let is_due = self.ticks.is_multiple_of(REQUEST_TICKS_MAX);
+        let membership = local.replica.raft().membership_index();
         let mut joiners = Vec::new();
-        if is_due || membership != self.retried_at && is_membership_settled(local) {
+        if is_due || (membership != self.retried_at && is_membership_settled(local)) {
             self.retried_at = membership;
             joiners.append(&mut self.retries);
         }
         joiners.append(&mut self.checked);
-        joiners.into_iter().for_each(|joiner| self.add_member(local, joiner));
+        for joiner in joiners {
+            self.add_member(local, joiner);
+        }
+
         let absent = self.absent_newcomer(local);
         if local.replica.raft().leader().is_none() || local.close_deadline.is_some() {
             return;
@@ -265,18 +310,21 @@ impl JoinState {
         self.own.request_change(local, self.ticks);
     }
 
-    /// Returns a learner that has joined by way of this member, and has not connected in time.
-    fn absent_newcomer(&mut self, local: &Local) -> Option<MemberId> {
+    /// Advances the timers of the learners that joined through this member. Returns one that has not
+    /// connected in time and should be removed.
+    fn absent_newcomer(&mut self, local: &LocalMember) -> Option<MemberId> {
         let has_arrived = |member| local.versions.contains_key(&member) || local.replica.has_seen(member);
         self.newcomers.tick(local.replica.raft().applied_membership(), has_arrived)
     }
 
-    /// Answers the servers whose membership is applied.
-    fn welcome_added(&mut self, local: &Local) {
+    /// Sends each joining server its new id, once this member has applied the change that adds it.
+    fn welcome_added(&mut self, local: &LocalMember) {
         let membership = local.replica.raft().applied_membership();
-        let (cluster, now) = (local.replica.identity().cluster, local.clock.monotonic());
+        let cluster = local.replica.identity().cluster;
+        let now = local.clock.monotonic();
         for (member, joiner, deadline) in std::mem::take(&mut self.added) {
-            // A member that was added in advance gets its name with the change that lets it join.
+            // A member that an operator added in advance is in the membership already, but has no name until
+            // the join is applied. So check for the name.
             if membership.contacts.get(&member).is_some_and(|addresses| !addresses.name.is_empty()) {
                 joiner.respond(codec::encode(&JoinResponse::Welcome { cluster, member }));
             } else if deadline > now {
@@ -287,7 +335,7 @@ impl JoinState {
 }
 
 /// Whether no membership change is in progress, as far as this member knows.
-fn is_membership_settled(local: &Local) -> bool {
+fn is_membership_settled(local: &LocalMember) -> bool {
     let raft = local.replica.raft();
     raft.committed() >= raft.membership_index() && !raft.membership().is_joint()
 }

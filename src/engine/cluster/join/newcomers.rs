@@ -1,5 +1,5 @@
-//! Servers that join by way of this member, until they connect. A server whose start fails after it was added would
-//! stay in the membership for ever, so this member removes it again.
+//! Tracks the servers that join through this member until they connect for the first time. A server that
+//! fails to start after it was added would stay in the membership forever, so this member removes it again.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,25 @@ use crate::base::model::ids::MemberId;
 /// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a slow disk.
 const ARRIVAL_TICKS: u32 = 2_000;
 
-/// Servers for which this member has requested an entry, by their addresses. The response to such a request may be
-/// lost, so they are recognized in the membership.
+/// The servers that this member has asked the leader to add, and that have not connected yet.
+///
+/// They are keyed by name and addresses, because the leader's response with the new id may be lost. The id is
+/// looked up in the membership instead.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers(BTreeMap<MemberAddresses, Newcomer>);
 
 #[derive(Debug)]
 struct Newcomer {
-    /// The entry that it replaces, which may have the same addresses.
+    /// The member that this server replaces. It may have the same addresses, and must not be mistaken for the
+    /// new one.
     replaced: Option<MemberId>,
-    /// Its own entry, once the membership has it.
+    /// The id of the new member, once it has appeared in the membership.
     member: Option<MemberId>,
     ticks_left: u32,
 }
 
 impl Newcomers {
-    /// Notes that an entry was requested for this server.
+    /// Starts waiting for `server` to connect. Call this when asking the leader to add it.
     pub(super) fn expect(&mut self, server: MemberAddresses, replaced: Option<MemberId>) {
         self.0.insert(server, Newcomer { replaced, member: None, ticks_left: ARRIVAL_TICKS });
     }
@@ -34,7 +37,9 @@ impl Newcomers {
         self.0.values().any(|newcomer| newcomer.member == Some(member))
     }
 
-    /// Handles a tick. Returns a learner of the committed `membership` that is overdue, until it is removed.
+    /// Advances the timers, and stops tracking the servers that have connected or were removed from the
+    /// committed `membership`. Returns a learner that has not connected in time. It is returned at every tick
+    /// until it is removed.
     pub(super) fn tick(
         &mut self,
         membership: &Membership,
@@ -42,11 +47,12 @@ impl Newcomers {
     ) -> Option<MemberId> {
         self.0.retain(|server, newcomer| {
             newcomer.ticks_left = newcomer.ticks_left.saturating_sub(1);
-            newcomer.member = newcomer.member.or_else(|| {
-                let mut learners = membership.learners.iter().copied();
-                learners
-                    .find(|id| Some(*id) != newcomer.replaced && membership.contacts.get(id) == Some(server))
-            });
+            if newcomer.member.is_none() {
+                let is_new_member = |id: &MemberId| {
+                    Some(*id) != newcomer.replaced && membership.contacts.get(id) == Some(server)
+                };
+                newcomer.member = membership.learners.iter().copied().find(is_new_member);
+            }
             match newcomer.member {
                 Some(member) => membership.learners.contains(&member) && !has_arrived(member),
                 None => newcomer.ticks_left > 0,
@@ -75,7 +81,7 @@ mod tests {
         }
     }
 
-    /// Expects a server that replaces [`OLD`], and lets all ticks pass but the last.
+    /// Returns a tracker for one server that replaces [`OLD`], one tick before its time to connect runs out.
     fn almost_overdue(membership: &Membership) -> Newcomers {
         let mut newcomers = Newcomers::default();
         newcomers.expect(server(), Some(OLD));

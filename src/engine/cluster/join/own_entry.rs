@@ -1,31 +1,34 @@
-//! This member's own entry in the membership: it publishes its addresses, and asks for a vote.
+//! Keeps what the membership says about this member up to date: publishes its addresses, and asks the leader
+//! to promote it from learner to voter.
 
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
-use crate::base::model::ids::MemberId;
 use crate::consensus::raft::{Change, Request};
-use crate::engine::cluster::driver::local::{Local, NO_TOKEN};
+use crate::engine::cluster::driver::local::{LocalMember, NO_TOKEN};
 use crate::engine::cluster::join::place::shares_address;
 use crate::state::replica::Input;
 use crate::state::tree::Command;
 
-/// Maximum number of ticks between two requests of a member to the leader. The first requests come sooner,
-/// and each pause is twice as long as the one before: in a new cluster all members have requests, and the
-/// leader makes one change at a time.
+/// The longest pause, in ticks, before a member repeats a request for a membership change.
+///
+/// The pause starts short and doubles up to this limit. Retries are common in a new cluster, where all
+/// members publish their addresses at once and the leader makes only one change at a time.
 pub(super) const REQUEST_TICKS_MAX: u64 = 10;
 
-/// The entry that this member should have, and its requests for it.
+/// The name and addresses that the membership should list for this member, and the timer for requesting
+/// changes.
 pub(super) struct OwnEntry {
     /// This member's name and addresses.
     pub(super) addresses: MemberAddresses,
-    /// Whether the config has no client URLs, so that those of a server are published.
+    /// True if no client URLs are configured, so that the URLs of this process's HTTP server are published
+    /// instead.
     takes_offered_urls: bool,
-    /// Whether the cluster has committed `addresses`. Later changes by other members hold until this one
-    /// restarts.
+    /// True once the cluster has committed `addresses`. If someone else changes them after that, this member
+    /// does not change them back until it restarts.
     pub(super) has_published_addresses: bool,
-    /// Tick from which on this member may request the next change of its own entry.
+    /// The earliest tick at which this member may send its next request to the leader.
     next_request: u64,
-    /// Number of ticks between that request and the one after it.
+    /// How many ticks to wait after the next request to the leader. It doubles each time, up to a limit.
     request_ticks: u64,
 }
 
@@ -41,12 +44,15 @@ impl OwnEntry {
         }
     }
 
-    /// Takes the URLs of a server for clients. A URL for all addresses gets the host at which peers reach this member.
+    /// Adopts the URLs of this process's HTTP server as the member's client URLs, unless some are configured.
+    /// A wildcard host such as `0.0.0.0` is replaced by the host at which peers reach this member.
     pub(super) fn offer_client_urls(&mut self, urls: &[String]) {
-        let peer_address = self.addresses.peer_addresses.first().and_then(|address| address.rsplit_once(':'));
-        let Some((host, _)) = peer_address.filter(|_| self.takes_offered_urls && !urls.is_empty()) else {
+        if !self.takes_offered_urls || urls.is_empty() {
             return;
-        };
+        }
+        let Some(peer_address) = self.addresses.peer_addresses.first() else { return };
+        let Some((host, _port)) = peer_address.rsplit_once(':') else { return };
+
         let host = format!("//{host}:");
         let with_host = |url: &String| url.replace("//0.0.0.0:", &host).replace("//[::]:", &host);
         self.addresses.client_addresses = urls.iter().map(with_host).collect();
@@ -54,18 +60,21 @@ impl OwnEntry {
     }
 
     /// Asks the leader to publish this member's addresses, and after that to make it a voter.
-    pub(super) fn request_change(&mut self, local: &mut Local, ticks: u64) {
+    pub(super) fn request_change(&mut self, local: &mut LocalMember, ticks: u64) {
         let raft = local.replica.raft();
-        let (id, membership) = (raft.id(), raft.applied_membership());
+        let id = raft.id();
+        let membership = raft.applied_membership();
         let Some(known) = membership.contacts.get(&id) else { return };
         if raft.applied().index < raft.membership_index() {
-            // At the start, the applied membership can be the one in the config, which the cluster does not know.
+            // Wait until the latest membership is applied. Right after a start, the applied membership may
+            // come from our config, and so does not show what the cluster knows.
             return;
         }
         if *known == self.addresses && !self.has_published_addresses {
             self.has_published_addresses = true;
             local.status.update(|status| status.has_published_addresses = true);
         }
+
         let changes = if !self.has_published_addresses {
             self.updates(local)
         } else if membership.learners.contains(&id) && local.votes.asks_for_vote(raft) {
@@ -73,36 +82,44 @@ impl OwnEntry {
         } else {
             return;
         };
+
         if ticks < self.next_request {
             return;
         }
         self.next_request = ticks + self.request_ticks;
         self.request_ticks = (2 * self.request_ticks).min(REQUEST_TICKS_MAX);
-        let expected = (changes.len() > 1).then(|| raft.membership_index());
+
+        // A request that also edits other members is valid only for the membership from which it was built.
+        let expected = if changes.len() > 1 { Some(raft.membership_index()) } else { None };
         let request = Request::Change { changes, expected };
         local.step(Input::Ask { token: NO_TOKEN, request });
     }
 
-    /// Returns the changes that publish this member's addresses. With the setting `voters`, they take them from members
-    /// that had them before. Those publish their new ones when they start.
-    fn updates(&self, local: &Local) -> Vec<Change> {
+    /// Returns the membership changes that publish this member's addresses.
+    ///
+    /// With the setting `voters`, addresses are reused, so the changes also remove our addresses from any
+    /// other member that still lists them. Such a member publishes its new addresses when it starts again.
+    fn updates(&self, local: &LocalMember) -> Vec<Change> {
         let raft = local.replica.raft();
-        let others = raft.membership().contacts.iter().filter(|(member, _)| **member != raft.id());
-        let holders =
-            others.filter(|(_, known)| local.votes.is_automatic() && shares_address(known, &self.addresses));
-        let release = |(member, known): (&MemberId, &MemberAddresses)| {
-            let mut known = known.clone();
-            known.peer_addresses.retain(|address| !self.addresses.peer_addresses.contains(address));
-            Change::Update(*member, known)
-        };
-        holders.map(release).chain([Change::Update(raft.id(), self.addresses.clone())]).collect()
+        let mut changes = Vec::new();
+        if local.votes.is_automatic() {
+            for (&member, known) in &raft.membership().contacts {
+                if member != raft.id() && shares_address(known, &self.addresses) {
+                    let mut known = known.clone();
+                    known.peer_addresses.retain(|address| !self.addresses.peer_addresses.contains(address));
+                    changes.push(Change::Update(member, known));
+                }
+            }
+        }
+        changes.push(Change::Update(raft.id(), self.addresses.clone()));
+        changes
     }
 }
 
-/// Proposes an entry, if this member has proposed none since it started. It tells the other members that
-/// this member has taken part. Should the disk be lost later, they will not take it for a new initial
-/// member.
-pub(super) fn propose_first_entry(local: &mut Local) {
+/// Proposes a harmless log entry if no proposal of this member has been applied since it started. The entry
+/// proves to the others that this member has taken part. If it later loses its disk, they will not mistake it
+/// for an initial member that is starting for the first time.
+pub(super) fn propose_first_entry(local: &mut LocalMember) {
     let has_peers = local.replica.raft().membership().members().nth(1).is_some();
     if has_peers && !local.replica.has_applied_own_proposal() && local.replica.waiting() == 0 {
         let command = codec::encode(&Command::Expire).into();

@@ -1,4 +1,4 @@
-//! Decides which entry of the membership a joining server gets.
+//! Decides whether a joining server is added as a new member, takes a reserved place, or replaces a member.
 
 use std::fmt;
 
@@ -6,43 +6,51 @@ use crate::base::model::entry::{MemberAddresses, Membership};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::Change;
 
-/// Maximum number of members, learners included. Each member has a connection to each other one that runs, and each
-/// change writes the whole list to the log.
+/// The maximum number of members, including learners. There is a limit because every member connects to every
+/// other, and every membership change writes the whole list to the log.
 pub(crate) const MEMBERS_MAX: usize = 128;
 
-/// Entry of the membership for a joining server.
+/// How a joining server fits into the existing membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// A further entry.
+pub(crate) enum JoinPlace {
+    /// The server becomes an additional member.
     New,
-    /// The entry that was added in advance for its address. Such an entry has no name.
+    /// The server becomes the member that an operator added in advance for its address. That member has no
+    /// name yet.
     Reserved(MemberId),
-    /// A new entry instead of the one with its name. That member must not be running.
+    /// The server has the same name as this member and replaces it, under a new id. The old member must not
+    /// be running.
     Replaces(MemberId),
 }
 
-/// Reason why a server gets no entry.
+/// Why a joining server cannot be added to the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
     /// A running member has this name.
     NameInUse(String),
-    /// This member has one of its addresses.
+    /// The given member already uses one of the joining server's addresses.
     AddressInUse(MemberId),
     Full,
 }
 
-impl Place {
-    /// Finds the place of the server with these addresses in a membership that is not joint.
+impl JoinPlace {
+    /// Finds the place for `server`, first by its name and then by its addresses. No membership change may be
+    /// in progress.
     pub(crate) fn find(membership: &Membership, server: &MemberAddresses) -> Self {
-        let find = |matches: &dyn Fn(&MemberAddresses) -> bool| {
-            membership.contacts.iter().find(|(_, known)| matches(known)).map(|(member, _)| *member)
-        };
-        let replaces = find(&|known| known.name == server.name).map(Self::Replaces);
-        let reserved = || find(&|known| known.name.is_empty() && shares_address(known, server));
-        replaces.or_else(|| reserved().map(Self::Reserved)).unwrap_or(Self::New)
+        for (&member, known) in &membership.contacts {
+            if known.name == server.name {
+                return Self::Replaces(member);
+            }
+        }
+        for (&member, known) in &membership.contacts {
+            if known.name.is_empty() && shares_address(known, server) {
+                return Self::Reserved(member);
+            }
+        }
+        Self::New
     }
 
-    /// The existing entry that the server takes or replaces.
+    /// Returns the existing member that the joining server becomes or replaces, if any.
     pub(crate) fn member(self) -> Option<MemberId> {
         match self {
             Self::New => None,
@@ -51,23 +59,33 @@ impl Place {
     }
 
     pub(crate) fn replaced(self) -> Option<MemberId> {
-        self.member().filter(|_| matches!(self, Self::Replaces(_)))
+        match self {
+            Self::Replaces(member) => Some(member),
+            Self::New | Self::Reserved(_) => None,
+        }
     }
 
-    /// Returns the changes that put the server in this place. The last one has its addresses. Members that
-    /// have one of these are removed, if `is_gone` says so.
+    /// Returns the membership changes that put `server` in this place. The last change contains the server's
+    /// addresses.
+    ///
+    /// If another member uses one of those addresses, it is removed if `is_gone` returns true for it.
+    /// Otherwise the server is refused.
     pub(crate) fn changes(
         self,
         membership: &Membership,
         server: MemberAddresses,
         is_gone: impl Fn(MemberId) -> bool,
     ) -> Result<Vec<Change>, Refused> {
-        let others = membership.contacts.iter().filter(|(member, _)| Some(**member) != self.member());
-        let holders = others.filter(|(_, known)| shares_address(known, &server));
-        let remove = |member| {
-            if is_gone(member) { Ok(Change::Remove(member)) } else { Err(Refused::AddressInUse(member)) }
-        };
-        let mut changes = holders.map(|(member, _)| remove(*member)).collect::<Result<Vec<_>, _>>()?;
+        let mut changes = Vec::new();
+        for (&member, known) in &membership.contacts {
+            if Some(member) != self.member() && shares_address(known, &server) {
+                if !is_gone(member) {
+                    return Err(Refused::AddressInUse(member));
+                }
+                changes.push(Change::Remove(member));
+            }
+        }
+
         match self {
             Self::New if changes.is_empty() && is_full(membership) => return Err(Refused::Full),
             Self::New => changes.push(Change::Add(server)),
@@ -126,7 +144,8 @@ mod tests {
     }
 
     proptest! {
-        /// Servers with few names and addresses join a cluster that is almost full, and has two reserved entries.
+        /// Servers join a cluster that is almost full and has two reserved places. Their names and addresses
+        /// come from small sets, so that they often collide.
         #[test]
         fn joins_keep_names_and_addresses_unique_and_remove_only_namesakes(
             joins in proptest::collection::vec((0..8_usize, 0..8_usize), 1..12),
@@ -136,7 +155,7 @@ mod tests {
             let mut membership = Membership::initial((1..).map(MemberId::new).zip(all));
             for (id, (name, address)) in (1000..).map(MemberId::new).zip(joins) {
                 let server = server(&name.to_string(), address);
-                let Ok(changes) = Place::find(&membership, &server).changes(&membership, server.clone(), |_| false) else {
+                let Ok(changes) = JoinPlace::find(&membership, &server).changes(&membership, server.clone(), |_| false) else {
                     let is_taken = membership.contacts.values().any(|known| shares_address(known, &server));
                     prop_assert!(is_taken || is_full(&membership));
                     continue;

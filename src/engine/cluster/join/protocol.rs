@@ -1,4 +1,5 @@
-//! Protocol for joining a cluster, and for asking whose data a server has. It is used before there is a session.
+//! The protocol for joining a cluster, and for asking a server which cluster its data belongs to. It is used
+//! between servers that are not connected as members of one cluster.
 //!
 //! A request is one frame ([`crate::consensus::net`]) with an encoded [`JoinMessage`], and its response is one with an
 //! encoded [`JoinResponse`]. A member that does not know the request's version answers with
@@ -15,17 +16,20 @@ use crate::lineage::Profile;
 /// Version of this protocol.
 pub const VERSION: u16 = 4;
 
-/// Lowest id of an [`outsider`]. No member has this id, or a higher one.
+/// Ids from this value upwards are never given to members. They mark a sender from another cluster: see
+/// [`outsider`].
 pub const OUTSIDER: MemberId = MemberId::new(1 << 63);
 
-/// Returns the sender of a [`JoinQuestion::CheckInitialMember`] that belongs to another cluster than the member that it
-/// asks, and whose data has `index`. An earlier version replies as to any new member.
+/// Returns the pseudo id that a server uses as the sender of a [`JoinQuestion::CheckInitialMember`] when its
+/// data belongs to a different cluster than the recipient's. The id encodes `index`, the change counter of
+/// the sender's tree. A version that does not know such ids replies as it would to any new member.
 #[must_use]
 pub fn outsider(index: Index) -> MemberId {
     MemberId::new(OUTSIDER.get() | index.get())
 }
 
-/// Returns the index of the sender's data, if it is an [`outsider`].
+/// If `from` is a pseudo id made by [`outsider`], returns the tree index encoded in it. Returns `None` for
+/// the id of a real member.
 #[must_use]
 pub fn outsider_index(from: MemberId) -> Option<Index> {
     from.get().checked_sub(OUTSIDER.get()).map(Index::new)
@@ -51,7 +55,7 @@ pub enum JoinQuestion {
     /// Bootstrap: may this initial member take part, although its directory is empty? Only the member `to`
     /// may answer.
     CheckInitialMember {
-        /// Cluster to which both belong.
+        /// The cluster to which the sender expects both members to belong.
         cluster: ClusterId,
         /// The member that asks.
         from: MemberId,
@@ -60,10 +64,11 @@ pub enum JoinQuestion {
     },
     /// Which members of this cluster are running? Versions before 0.3 refuse the question.
     FindMembers {
-        /// Cluster of the member that asks, which reaches no leader.
+        /// The cluster of the sender, which is looking for members because it cannot reach a leader.
         cluster: ClusterId,
     },
-    /// Here is the sender's profile; what is yours? Since 0.4, this replaces the two questions above between members.
+    /// Sends the sender's profile and asks for the recipient's. Since version 0.4, members use this instead
+    /// of `CheckInitialMember` and `FindMembers`.
     Introduce(Box<Profile>),
 }
 
@@ -72,17 +77,17 @@ pub enum JoinQuestion {
 pub enum JoinResponse {
     /// The server was added as a member.
     Welcome {
-        /// Cluster that it belongs to now.
+        /// The cluster that the server has joined.
         cluster: ClusterId,
-        /// Its id.
+        /// The id that the cluster has assigned to the new member.
         member: MemberId,
     },
     /// The request was refused, for this reason.
     Refused(String),
-    /// The initial member has taken part before, or the membership has changed since the beginning. It must
-    /// join as a new member.
+    /// The initial member that asked may not start with an empty directory, because it has taken part before
+    /// or the membership has changed since the cluster was formed. It must join as a new member.
     AlreadyMember,
-    /// The initial member has not taken part before, as far as this member knows.
+    /// As far as the responder knows, the initial member that asked has not taken part in the cluster before.
     NotSeen {
         /// Newest term and log entry of the member that answers.
         position: LogPosition,
@@ -129,7 +134,8 @@ mod tests {
         };
         let message = |question| hex(codec::encode(&JoinMessage::new(question)));
         assert_eq!(message(JoinQuestion::Join(addresses)), "0400026e340103683a37010163");
-        let (cluster, member) = (ClusterId::new(7), MemberId::new(2));
+        let cluster = ClusterId::new(7);
+        let member = MemberId::new(2);
         assert_eq!(
             message(JoinQuestion::CheckInitialMember { cluster, from: MemberId::new(1), to: member }),
             "0401070102"

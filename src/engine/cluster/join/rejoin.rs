@@ -3,8 +3,9 @@
 //! ```text
 //!   "you were removed" ──► `discovery` finds a member with the same history ── Join ──► new id ──► `Replica::rejoin`
 //! ```
-//! A member that an operator removes while it runs stays out until it is opened again, as does one that leaves or is
-//! replaced. It sees that removal in its log, or in the report of the peer that tells it.
+//! This applies only to automatic removals. A running member that an operator removes, that leaves, or that
+//! is replaced stays out until it is opened again. It recognizes such a removal because the entry is in its
+//! own log, or because the peer that announces the removal reports it as requested.
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
@@ -12,51 +13,60 @@ use crate::base::model::ids::{LogIndex, MemberId};
 use crate::base::os::threads::spawn;
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
-use crate::engine::cluster::driver::local::Local;
+use crate::engine::cluster::driver::local::LocalMember;
 use crate::engine::cluster::join::request::{Applicant, JoinFailure};
 use crate::lineage::StopKind;
 
-/// Lets this member join its cluster again.
+/// Joins the cluster again under a new id, after the cluster has removed this member for being absent.
 pub(in crate::engine::cluster) struct Rejoin {
     applicant: Applicant,
-    /// Receives the result of the request to join, while its thread runs.
+    /// While a background thread is asking to join, the channel on which its result will arrive.
     request: Option<Receiver<Result<Identity, JoinFailure>>>,
-    /// The id with which the cluster has added this member again, until the replica can take it.
+    /// The new id that the cluster has assigned, kept here until the replica is ready to switch to it.
     new_id: Option<MemberId>,
-    /// Log index of the membership with which this member has started.
+    /// The log index of the membership when this member started or last joined. Only a requested removal
+    /// after this index keeps it from joining again.
     first_membership: LogIndex,
-    /// Number of leaders that this process had seen by then.
+    /// How many leaders this process had seen when it last joined. A higher count means that it has had a
+    /// leader under its current id.
     earlier_leaders: u64,
 }
 
 impl Rejoin {
-    pub(in crate::engine::cluster) fn new(applicant: Applicant, local: &Local) -> Self {
+    pub(in crate::engine::cluster) fn new(applicant: Applicant, local: &LocalMember) -> Self {
         let first_membership = local.replica.raft().membership_index();
         Self { applicant, request: None, new_id: None, first_membership, earlier_leaders: 0 }
     }
 
-    /// Handles the news that this member was removed. Returns whether it joins anew.
-    pub(in crate::engine::cluster) fn handle_removal(&self, local: &mut Local) -> bool {
+    /// Handles the news that this member was removed. Returns true if it will join again, and false if it
+    /// must stay out because the removal was requested.
+    pub(in crate::engine::cluster) fn handle_removal(&self, local: &mut LocalMember) -> bool {
         let raft = local.replica.raft();
-        // The leader sends no entries to a member that it forgets.
-        let in_log = (!raft.membership().contains(raft.id())).then(|| raft.membership_index());
-        // A member that has had no leader was opened after its removal, or has never connected.
+
+        // A leader sends no entries to a member that it removes for being absent. So if the removal is in our
+        // own log, someone requested it.
+        let in_log = if raft.membership().contains(raft.id()) { None } else { Some(raft.membership_index()) };
+
+        // A peer may also report the removal as requested. Ignore that if we have never had a leader, because
+        // then this member was opened after its removal, or never connected.
         let has_had_leader = local.status.get().leader_changes > self.earlier_leaders;
-        let reported = local.votes.requested_removal(raft.id()).filter(|_| has_had_leader);
+        let reported = if has_had_leader { local.votes.requested_removal(raft.id()) } else { None };
+
         let is_requested = in_log.or(reported).is_some_and(|index| index > self.first_membership);
         if is_requested || local.votes.intent() == Intent::Leave {
             return false;
         }
+
         local.standing.is_forgotten = true;
         local.status.update(|status| status.rejoining = Some("it looks for the other members".to_owned()));
         true
     }
 
-    /// Handles a tick. `found` are the addresses of members that can add this one, if some were found just now. Returns
-    /// the new id of this member once its replica can take it.
+    /// Advances the attempt to join again. `found` contains the addresses of members that can add this one,
+    /// if any were just discovered. Returns the new member id once the replica is ready to switch to it.
     pub(in crate::engine::cluster) fn tick(
         &mut self,
-        local: &mut Local,
+        local: &mut LocalMember,
         found: Option<Vec<String>>,
     ) -> Option<MemberId> {
         if !local.standing.is_forgotten {
@@ -88,12 +98,13 @@ impl Rejoin {
     fn send_request(&mut self, addresses: Vec<String>) {
         let applicant = self.applicant.clone();
         let (sender, result) = bounded(1);
-        // Without a thread the channel is closed, and the next round of questions leads to another request.
+        // If the thread cannot be spawned, the channel closes. We then try again when members are next
+        // discovered.
         let _ = spawn("spinney-join", move || drop(sender.send(applicant.join(&addresses))));
         self.request = Some(result);
     }
 
-    fn receive_result(&mut self, local: &Local) {
+    fn receive_result(&mut self, local: &LocalMember) {
         let Some(request) = &self.request else { return };
         let report = |why| local.status.update(|status| status.rejoining = Some(why));
         match request.try_recv() {

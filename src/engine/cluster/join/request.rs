@@ -25,15 +25,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Minimum timeout for one response.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Timeout of a handshake in the first round. Servers that are joining, too, accept connections but do not respond, and
-/// must not use up the time for the members.
+/// The handshake timeout for the first attempt at each address. It is short because other servers that are
+/// also joining accept connections without responding, and must not use up the time needed to reach real
+/// members.
 const FIRST_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Timeouts of one request to join.
 #[derive(Clone, Copy)]
 struct Timeouts {
     handshake: Duration,
-    /// Time that the member gets for its response, even if that is beyond the deadline.
+    /// The minimum time to wait for a member's response, even if that exceeds the overall deadline.
     response_min: Duration,
 }
 
@@ -50,33 +51,39 @@ impl From<JoinFailure> for Error {
     }
 }
 
-/// A server that asks the members of a cluster, without being connected as one of them.
+/// A server that wants to join a cluster, with everything that it needs to contact the members.
 #[derive(Clone)]
 pub(crate) struct Applicant {
     pub(crate) addresses: MemberAddresses,
     pub(crate) secret: Option<Secret>,
     pub(crate) config: net::NetConfig,
-    /// Time for which it tries to join.
+    /// How long the server keeps trying to join.
     pub(crate) timeout: Duration,
 }
 
 impl Applicant {
-    /// Asks the members at the addresses `asked`, one after the other, and at each address of a host name. If one of them
-    /// is unreachable or has no leader, all are asked again until the timeout is over, because the cluster may be
-    /// starting. The timeout begins when the members' host names have been resolved.
+    /// Asks the members at the addresses `asked`, one after the other, to add this server. Returns the
+    /// identity that the cluster assigns.
+    ///
+    /// If a member is unreachable or has no leader, the cluster may still be starting, so all addresses are
+    /// retried until the timeout. The timeout starts over while host names are still being resolved.
     pub(crate) fn join(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
-        // All replicas may have the same list. This server would wait for itself.
+        // All servers may be configured with the same list. Skip our own address unless there is no other,
+        // because this server would only wait for itself.
         let is_other = |address: &&String| {
             !self.addresses.peer_addresses.iter().any(|own| own == without_scheme(address))
         };
         let has_others = asked.iter().any(|address| is_other(&address));
         let asked: Vec<_> = asked.iter().filter(|address| is_other(address) || !has_others).collect();
+
         let mut deadline = Clock::deadline(self.timeout);
-        // A refusal is more useful than a connection error, also if the member does not respond later.
+        // Remember a refusal across retries. It is a more useful error than a later failure to connect.
         let mut refusal = None;
-        // A member needs up to half of the timeout to refuse a name that is in use. Each gets more than that once.
+        // A member takes up to half of the timeout to refuse a name that is in use. So give each member more
+        // than that on the first attempt.
         let mut timeouts =
             Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response_min: self.timeout / 4 * 3 };
+
         loop {
             let mut failures = Vec::new();
             for address in &asked {
@@ -91,6 +98,7 @@ impl Applicant {
                     }
                 }
             }
+
             if asked.iter().any(|address| self.config.resolver.is_pending(without_scheme(address))) {
                 deadline = Clock::deadline(self.timeout);
             }
@@ -104,7 +112,8 @@ impl Applicant {
         }
     }
 
-    /// Asks at each address that `address` resolves to, until a member responds.
+    /// Asks to join at each IP address that `address` resolves to, until a member responds. `is_only` is true
+    /// if the caller has no other address to try.
     fn join_at(
         &self,
         address: &str,
@@ -114,8 +123,12 @@ impl Applicant {
     ) -> Result<Identity, JoinFailure> {
         let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(self.addresses.clone())));
         let mut candidates = self.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
-        // A member without a leader does not respond, and must leave time for the others.
+
+        // A member without a leader does not respond. If there are others to try, give it only half of the
+        // remaining time.
         let share = if is_only && candidates.len() == 1 { 1 } else { 2 };
+
+        // The outer error means that no response arrived, and the inner error that the member refused.
         let join = |candidate| {
             let join_timeout = (Clock::until(deadline) / share).max(timeouts.response_min);
             let config = net::NetConfig {
@@ -137,36 +150,46 @@ impl Applicant {
         if let [candidate] = candidates[..] {
             return join(candidate)?;
         }
-        // A name for all replicas includes this one, and others that are starting. So a harmless question finds the members.
+
+        // The name has several addresses, which may include this server and others that are still starting.
+        // Find the real members first, with a request that changes nothing and so can be sent to all at once.
         candidates.retain(|candidate| !self.addresses.peer_addresses.contains(&candidate.to_string()));
-        let (mut of_member, mut of_other) = (None, None);
+        let mut member_failure = None;
+        let mut probe_failure = None;
         for (candidate, response) in self.ask_all(address, candidates) {
-            match response.map(|_| join(candidate)) {
-                Ok(Ok(outcome)) => return outcome,
-                Ok(Err(failure)) => of_member = Some(failure),
+            match response {
+                Ok(_) => match join(candidate) {
+                    Ok(outcome) => return outcome,
+                    Err(failure) => member_failure = Some(failure),
+                },
                 Err(error) => {
-                    of_other = of_other
-                        .filter(|known: &JoinFailure| known.is_final)
-                        .or(Some(JoinFailure::of(address, &error)))
+                    // Keep a permanent failure in preference to any later one.
+                    if !matches!(probe_failure, Some(JoinFailure { is_final: true, .. })) {
+                        probe_failure = Some(JoinFailure::of(address, &error));
+                    }
                 }
             }
         }
         let nowhere =
             || JoinFailure { why: format!("{address}: no other server has this name"), is_final: false };
-        Err(of_member.or(of_other).unwrap_or_else(nowhere))
+        Err(member_failure.or(probe_failure).unwrap_or_else(nowhere))
     }
 
-    /// Asks all `candidates` of `address` at once whether they are members, each on a thread that ends by its timeouts.
-    fn ask_all(&self, address: &str, candidates: Vec<SocketAddr>) -> Receiver<(SocketAddr, Response)> {
+    /// Asks all `candidates`, the IP addresses of `address`, in parallel whether they are members. Returns
+    /// the channel on which their responses arrive. The threads are not joined, because network timeouts
+    /// limit how long they run.
+    fn ask_all(&self, address: &str, candidates: Vec<SocketAddr>) -> Receiver<(SocketAddr, RawResponse)> {
         let (sender, responses) = unbounded();
         for candidate in candidates.into_iter().take(MEMBERS_MAX) {
             let request =
                 codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster: ClusterId::new(0) }));
             let config =
                 net::NetConfig { join_timeout: self.config.handshake_timeout, ..self.config.clone() };
-            let (address, secret, sender) =
-                (without_scheme(address).to_owned(), self.secret.clone(), sender.clone());
-            // Without a thread there is no response, and the caller tries again.
+            let address = without_scheme(address).to_owned();
+            let secret = self.secret.clone();
+            let sender = sender.clone();
+            // If the thread cannot be spawned, this candidate yields no response, and the caller retries
+            // later.
             let _ = spawn("spinney-join", move || {
                 let asked = net::ask_at(&address, candidate, &|_| request.clone(), secret.as_ref(), &config);
                 let _ = sender.send((candidate, asked.map(|(_, response)| response)));
@@ -180,10 +203,11 @@ impl Applicant {
     }
 }
 
-type Response = Result<Vec<u8>, NetError>;
+type RawResponse = Result<Vec<u8>, NetError>;
 
-/// Whether a member was reached and has given a reason, by the text of [`Error::NotJoined`]. That variant cannot gain
-/// a field, so this function reads what this file writes.
+/// Returns true if `why`, the text of an [`Error::NotJoined`], says that a member was reached and refused the
+/// request. The text has to be searched because adding a field to that public variant would break
+/// compatibility.
 #[cfg(any(feature = "cli", test))]
 pub(crate) fn has_refusal(why: &str) -> bool {
     why.contains(" refuses: ") || why.contains(": refused: ")
@@ -241,7 +265,7 @@ mod tests {
         let silent: Vec<_> = (0..40).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let mut all: Vec<_> = silent.iter().map(|listener| listener.local_addr().unwrap()).collect();
         all.push(store.cluster().unwrap().address());
-        // One after the other, each silent address would use up this timeout.
+        // If the addresses were tried one after the other, each silent one would use up this whole timeout.
         let handshake_timeout = Duration::from_secs(30);
         let resolver = net::Resolver::fixed(move |_| all.clone());
         let config = net::NetConfig { resolver, handshake_timeout, ..net::NetConfig::new(Clock::instant) };

@@ -1,4 +1,5 @@
-//! The questions that a member asks before it listens and before it writes to its directory.
+//! The first check of a starting member: it compares its data with other servers before it listens, and
+//! before it writes to its directory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,25 +9,28 @@ use crate::base::model::ids::MemberId;
 use crate::consensus::raft::InitialMemberReply;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::ClusterConfig;
-use crate::engine::cluster::discovery::{FounderMemory, Prober};
+use crate::engine::cluster::discovery::{InitialMemberMemory, Prober};
 use crate::engine::cluster::standing::Standing;
 use crate::error::Error;
 use crate::lineage::{Decision, OwnState, Reply, Target, decide, founder_replies};
 use crate::state::replica::Replica;
 
-/// Maximum wait for the replies. It is short, because the cluster may need this member's vote. Slower members are asked
-/// again after the start.
+/// How long a starting member waits for other servers to describe their data. The wait is short because the
+/// cluster may need this member's vote. Slower servers are probed again once the member runs.
 const REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What an initial member with an empty directory has learned before its start. Empty for any other member.
+/// What an initial member with an empty directory learned about the other initial members before it started.
+/// For any other member, this is empty.
 #[derive(Default)]
 pub(super) struct FirstRound {
-    pub(super) founders: FounderMemory,
+    pub(super) founders: InitialMemberMemory,
     pub(super) founder_replies: BTreeMap<MemberId, InitialMemberReply>,
 }
 
 impl FirstRound {
-    /// Asks the configured and the stored members, and those at `further_addresses`.
+    /// Probes the members listed in the config and in the stored membership, and the servers at
+    /// `further_addresses`. Returns what this member should do next, and what it learned about the other
+    /// initial members.
     pub(super) fn run(
         replica: &Replica,
         standing: &Standing,
@@ -42,7 +46,8 @@ impl FirstRound {
         if !own.is_bootstrapping
             && let Some(stored) = own.profile.members.get(&member)
         {
-            // If a process answers at this member's own address, the directory is a copy.
+            // Probe our own stored address too. We are not listening yet, so if this member answers there,
+            // our directory is a copy of a running member's.
             Target::add_all(&mut targets, &stored.addresses);
         }
         let mut replies = ask(&prober, &own, targets.clone());
@@ -54,7 +59,8 @@ impl FirstRound {
             }
             round.founder_replies = founder_replies(&own.profile, &standing.config, &replies);
         } else {
-            // The original may have moved since the copy was made.
+            // If our directory is a copy, the original member may have moved since. So also probe the
+            // addresses at which peers say that this member is running.
             let asked = targets.len();
             for peer in replies.iter().filter_map(Reply::profile) {
                 if peer.data.cluster == own.profile.data.cluster

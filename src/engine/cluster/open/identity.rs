@@ -1,4 +1,4 @@
-//! Identity of a member: the one in its directory, and the one that its config gives it.
+//! Determines a member's cluster id and member id, from its data directory or from its config.
 
 use std::sync::Arc;
 
@@ -17,13 +17,8 @@ use crate::state::replica::{Replica, StartMode};
 /// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.
 const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
 
-/// Returns the member that the directory belongs to. `None` for a new or empty directory.
-///
-/// Without log entries, the directory does not hold the membership. Then the config must name the same
-/// initial members as before. If the cluster has not started, a directory with another config counts as
-/// empty. It does so for a cluster of one, too, which gets an id of its own.
-///
-/// A member whose first start has failed before it received data joins again: the cluster may have removed it.
+/// Returns the identity of the member that owns the directory, or `None` if the directory is to be treated as
+/// new. A leftover log without entries is deleted in that case.
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
     cluster: &ClusterConfig,
@@ -31,6 +26,9 @@ pub(super) fn existing_member(
     let recovery = Recovery::scan(Arc::clone(disk))?;
     let Some(existing) = recovery.identity() else { return Ok(None) };
     let has_entries = recovery.last() != EntryId::default();
+
+    // This member was added to a cluster, but its first start failed before it received any data. Join again,
+    // because the cluster may have removed it since.
     let has_joined = !is_initial_member(existing.member);
     let may_join = !cluster.join.is_empty() || cluster.waits_for_peers().is_some();
     if has_joined && may_join && recovery.has_no_entries() {
@@ -40,19 +38,28 @@ pub(super) fn existing_member(
     if has_entries || has_joined {
         return Ok(Some(existing));
     }
+
+    // What remains is an initial member without entries.
     let refuse = |reason: &str| Error::InvalidSetting { setting: "dir", reason: reason.to_owned() };
     if !cluster.join.is_empty() {
-        // Its disk may have been lost, and the members that it would join count on what it has acknowledged.
+        // The log may be empty because the disk was lost, while the cluster still relies on entries that were
+        // acknowledged under this member's id.
         return Err(refuse(
             "belongs to an initial member without entries: empty the directory to join as a new member",
         ));
     }
+
+    // A log without entries does not contain the membership, so the config must list the same initial members
+    // as before.
     let (identity, start_mode) = initial_members(cluster, &MemberAddresses::default());
     let is_alone = matches!(start_mode, StartMode::Found(_));
     let HardState { term, min_log_position, .. } = recovery.hard_state().unwrap_or_default();
     if !is_alone && identity == existing {
         return Ok(Some(identity));
     }
+
+    // Otherwise, start afresh. That is allowed if the cluster never started, or if this member now runs alone
+    // and so gets a new cluster id.
     let has_started = term.max(min_log_position.term) > Term::default();
     if !recovery.is_empty() || has_started && !is_alone {
         return Err(refuse(
@@ -63,19 +70,20 @@ pub(super) fn existing_member(
     Ok(None)
 }
 
-/// Refuses a directory whose member had another name, if `name` belongs to another member.
+/// Fails if the configured `name` belongs to a different member than the one that owns the directory.
 ///
-/// The directories were mixed up, or one was copied. The member would take the identity of the other one, which
-/// may be running.
+/// That happens when directories are mixed up or copied. This process would then take the identity of the
+/// directory's owner, which may still be running. Changing to a name that no member uses is allowed.
 pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
-    let (local, members) = (replica.identity().member, &replica.raft().membership().contacts);
+    let local = replica.identity().member;
+    let members = &replica.raft().membership().contacts;
     let has_name = |member: &MemberId| members.get(member).is_some_and(|known| known.name == name);
-    let Some(own) = members.get(&local).filter(|own| !own.name.is_empty() && own.name != name) else {
-        return Ok(());
-    };
-    if !members.keys().any(has_name) {
+    let Some(own) = members.get(&local) else { return Ok(()) };
+    let is_renamed = !own.name.is_empty() && own.name != name;
+    if !is_renamed || !members.keys().any(has_name) {
         return Ok(());
     }
+
     let reason = format!(
         "belongs to member {own}, and not to {name}, another member of its cluster: set the name {own}, or use the \
          directory of {name}",
@@ -99,22 +107,26 @@ pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfi
     }
 }
 
-/// This member's identity as an initial member, and the initial membership. All initial members derive the
-/// same from the same config.
+/// Derives this member's identity and the initial membership from the setting `peers`. Initial members with
+/// the same config derive the same cluster id and member ids, without talking to each other.
 pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddresses) -> (Identity, StartMode) {
     let mut names: Vec<&str> = cluster.peers.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
     if names.len() <= 1 {
-        // No other member has to derive this id. A random one is safer: if the disk is lost, the next start
-        // creates another cluster, which members that have joined the first one do not mistake for theirs.
+        // A member that starts alone uses a random cluster id, because nobody else has to derive it. That is
+        // safer: if the disk is lost, the next start creates a cluster with a new id, and members that joined
+        // the old cluster cannot mistake it for theirs.
         let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
         let members = Membership::initial([(FIRST_MEMBER, addresses.clone())]);
         return (identity, StartMode::Found(members));
     }
+
+    // Number the members in the order of their names, and hash the token, names and addresses into the
+    // cluster id.
     let mut hash = blake3::Hasher::new_derive_key(CLUSTER_ID_CONTEXT);
     let mut add = |text: &str| {
-        // With its length, so that different lists have different input.
+        // Hash the length too, so that `["ab", "c"]` and `["a", "bc"]` give different ids.
         hash.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
     };
     add(&cluster.token);
@@ -123,7 +135,9 @@ pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddress
     for (id, name) in (FIRST_MEMBER.get()..).zip(names) {
         let peer_addresses = configured_addresses(cluster, name);
         add(name);
-        peer_addresses.iter().for_each(|address| add(address));
+        for address in &peer_addresses {
+            add(address);
+        }
         if name == cluster.name {
             local = MemberId::new(id);
         }
@@ -133,6 +147,7 @@ pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddress
             MemberAddresses { name: name.to_owned(), peer_addresses, client_addresses: Vec::new() };
         members.push((MemberId::new(id), addresses));
     }
+
     let mut id = [0; 16];
     id.copy_from_slice(&hash.finalize().as_bytes()[..16]);
     let identity = Identity { cluster: ClusterId::new(u128::from_le_bytes(id)), member: local };

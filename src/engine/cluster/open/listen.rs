@@ -13,7 +13,7 @@ use crate::error::Error;
 /// Maximum number of further attempts to listen at an address that is in use.
 const BIND_RETRIES_MAX: u32 = 50;
 
-/// Interval between these attempts.
+/// The pause between attempts to listen at an address that is in use.
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listens at all configured addresses. The listener of the setting `listen` comes first.
@@ -28,18 +28,26 @@ pub(super) fn listen(cluster: &ClusterConfig) -> Result<Vec<TcpListener>, Error>
     let listeners: Result<Vec<_>, _> =
         cluster.listen.iter().chain(&cluster.also_listen).map(listen).collect();
     let mut listeners = listeners?;
-    // As in etcd, 0.0.0.0 stands for IPv6, too. A machine may have no IPv6, or use that port otherwise.
-    let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
-    let ports =
-        addresses.filter(|address| address.ip() == Ipv4Addr::UNSPECIFIED).map(|address| address.port());
-    let ipv6: Vec<_> = ports.filter_map(|port| bind_all_ipv6(port).ok()).collect();
+
+    // As in etcd, listening at 0.0.0.0 includes IPv6. Errors are ignored, because the machine may lack IPv6,
+    // or another program may use the IPv6 port.
+    let mut ipv6 = Vec::new();
+    for listener in &listeners {
+        if let Ok(address) = listener.local_addr()
+            && address.ip() == Ipv4Addr::UNSPECIFIED
+            && let Ok(ipv6_listener) = bind_all_ipv6(address.port())
+        {
+            ipv6.push(ipv6_listener);
+        }
+    }
     listeners.extend(ipv6);
     Ok(listeners)
 }
 
 /// Listens at `port` of all IPv6 addresses, and of no IPv4 address.
 fn bind_all_ipv6(port: u16) -> io::Result<TcpListener> {
-    // Stopping wakes the listener's thread by a connection to this address, so it must exist.
+    // Check that the IPv6 loopback address exists, because shutting down wakes the listener's thread by
+    // connecting to it.
     TcpListener::bind((Ipv6Addr::LOCALHOST, 0))?;
     let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
     socket.set_only_v6(true)?;
@@ -49,8 +57,10 @@ fn bind_all_ipv6(port: u16) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Listens at `address`, and waits a moment if it is in use. A child process that another thread starts has
-/// a copy of each socket until it runs its own program. That copy can outlive a member that was just closed.
+/// Listens at `address`, retrying for about a second if it is in use.
+///
+/// The address of a member that was just closed can stay in use briefly: if another thread spawns a child
+/// process, the child holds a copy of every socket until it calls `exec`.
 fn bind(address: &str) -> io::Result<TcpListener> {
     for _ in 0..BIND_RETRIES_MAX {
         match TcpListener::bind(address) {
@@ -61,8 +71,8 @@ fn bind(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address)
 }
 
-/// The addresses that this member publishes: those of the setting `advertise`, else those in `peers`, else
-/// the one where it listens.
+/// Returns the name and addresses that this member publishes to the cluster. The peer addresses come from the
+/// setting `advertise`, or else from this member's entries in `peers`, or else from `listener`.
 pub(super) fn own_addresses(
     cluster: &ClusterConfig,
     listener: &TcpListener,
@@ -89,7 +99,7 @@ pub(super) fn own_addresses(
     })
 }
 
-/// The addresses that the setting `peers` has for the member `name`.
+/// Returns the addresses that the setting `peers` lists for the member `name`.
 pub(super) fn configured_addresses(cluster: &ClusterConfig, name: &str) -> Vec<String> {
     let of_member = cluster.peers.iter().filter(|(member, _)| member == name);
     of_member.map(|(_, address)| without_scheme(address).to_owned()).collect()

@@ -1,4 +1,5 @@
-//! Opens a cluster's member.
+//! Starts a cluster member: reads its directory, checks that it may take part, and starts its threads. Start
+//! reading at [`ClusterEngine::open_on`].
 //!
 //! ```text
 //!   stored stop reason ──────────────────────────────────────────────────► refuse
@@ -8,9 +9,9 @@
 //!                       │                                       ├─ Retire ────────────► refuse
 //!                       └──── with `wait_for_peers` ────────────┴─ Wait
 //! ```
-//! The member asks before it writes to its directory and before it listens. So the data in a wrong directory stays as it
-//! is, and a copy does not displace the member that is running. It asks again after it listens: see
-//! [`discovery`](super::discovery).
+//! The member asks its peers about their data before it listens and before it writes to its directory. So a
+//! directory that was opened by mistake keeps its data, and a copy of a directory does not displace the
+//! member that is running. The member asks again once it listens: see [`discovery`](super::discovery).
 
 mod first_round;
 mod identity;
@@ -37,13 +38,14 @@ use crate::lineage::{Decision, StopKind, StopReason, WaitReason, stop_file};
 use crate::state::replica::{OpenError, StartMode, UnopenedReplica};
 use first_round::FirstRound;
 use identity::{check_name, existing_member, initial_members, join_config};
-use start::{ListenConfig, persist_rejection, replica_config, start};
+use start::{BoundListeners, persist_rejection, replica_config, start};
 
-/// Pause before a member that waits for its peers looks again.
+/// The pause between attempts to start while a member waits for its peers.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl ClusterEngine {
-    /// Starts the member whose data is on `disk`. The data may be old until [`ClusterEngine::catch_up`] returns.
+    /// Starts the member whose data is on `disk`. The data may be stale until [`ClusterEngine::catch_up`]
+    /// returns.
     pub(crate) fn open_on(
         disk: Arc<dyn Disk>,
         config: StoreConfig,
@@ -51,17 +53,20 @@ impl ClusterEngine {
     ) -> Result<Arc<Self>, Error> {
         config.check()?;
         cluster.check()?;
-        // All attempts share a resolver, so that a slow lookup in one of them serves the next.
+
+        // All attempts share one resolver, so that a DNS lookup that is too slow for one attempt is ready for
+        // the next.
         let cluster = &ClusterConfig {
             resolver: Some(cluster.resolver.clone().unwrap_or_default()),
             ..cluster.clone()
         };
+
         let deadline = Clock::deadline(cluster.waits_for_peers().unwrap_or_default());
-        let mut opener = Opener { disk, config, cluster, deadline, cluster_known_at: None };
+        let mut opener = MemberOpener { disk, config, cluster, deadline, cluster_known_at: None };
         loop {
             let reason = match opener.attempt()? {
-                Attempt::Started(engine) => return Ok(engine),
-                Attempt::Waiting(reason) => reason,
+                OpenAttempt::Started(engine) => return Ok(engine),
+                OpenAttempt::Waiting(reason) => reason,
             };
             if Clock::until(deadline).is_zero() {
                 return Err(Error::NotJoined { why: reason.to_string() });
@@ -72,31 +77,34 @@ impl ClusterEngine {
     }
 }
 
-struct Opener<'a> {
+/// The state that is kept between attempts to start a member.
+struct MemberOpener<'a> {
     disk: Arc<dyn Disk>,
     config: StoreConfig,
     cluster: &'a ClusterConfig,
-    /// End of the setting `wait_for_peers`.
+    /// When to give up waiting for the peers, according to the setting `wait_for_peers`.
     deadline: Instant,
-    /// A member that has told this one about its cluster. Its address may not be in the settings.
+    /// The address of a member that told an earlier attempt that the cluster already exists. The next attempt
+    /// asks there too, because the address may not be in the settings.
     cluster_known_at: Option<String>,
 }
 
-enum Attempt {
+enum OpenAttempt {
     Started(Arc<ClusterEngine>),
-    /// Only with the setting `wait_for_peers`.
+    /// The member cannot start yet and should try again. This happens only with the setting `wait_for_peers`.
     Waiting(WaitReason),
 }
 
-impl Opener<'_> {
-    fn attempt(&mut self) -> Result<Attempt, Error> {
+impl MemberOpener<'_> {
+    fn attempt(&mut self) -> Result<OpenAttempt, Error> {
         let cluster = self.cluster;
         let existing = existing_member(&self.disk, cluster)?;
         if existing.is_some() {
             self.check_stop_reason()?;
         } else {
             cluster.check_addresses()?;
-            // A reason without a log was about data that the operator has removed.
+            // There is no log, so a stored reason for stopping refers to data that the operator has since
+            // removed.
             stop_file::clear(&*self.disk)?;
         }
 
@@ -111,8 +119,9 @@ impl Opener<'_> {
                 self.ask_and_start(configured, configured_mode)
             }
             None => {
-                // A new cluster of one has no peer to ask. Its first entry needs the port that the member listens on.
-                let net = ListenConfig::bind(cluster)?;
+                // A new cluster of one has no peer to ask. Bind first, because the initial membership must
+                // contain the actual port.
+                let net = BoundListeners::bind(cluster)?;
                 let (identity, mode) = initial_members(cluster, &net.addresses);
                 self.start_new(identity, mode, net)
             }
@@ -131,7 +140,9 @@ impl Opener<'_> {
         }
     }
 
-    fn ask_and_start(&mut self, identity: Identity, mode: StartMode) -> Result<Attempt, Error> {
+    /// Reads the directory and compares its data with the peers. Then starts the member, joins the cluster as
+    /// a new member, waits, or fails.
+    fn ask_and_start(&mut self, identity: Identity, mode: StartMode) -> Result<OpenAttempt, Error> {
         let (unopened, mut standing) = self.read(identity, mode)?;
         let is_bootstrapping = unopened.replica().raft().is_bootstrapping();
         let known_at = self.cluster_known_at.as_slice();
@@ -139,7 +150,8 @@ impl Opener<'_> {
 
         match decision {
             Decision::Retire(reason) => {
-                // If the reason cannot be stored, it is still the better error. The next start asks again.
+                // Ignore a failure to store the reason: the reason itself is the more useful error, and the
+                // next start checks with the peers again.
                 if is_bootstrapping {
                     let _ = persist_rejection(unopened, first_round.founder_replies);
                 } else {
@@ -148,41 +160,47 @@ impl Opener<'_> {
                 Err(self.error_for(&reason))
             }
             Decision::Join(addresses) => self.join(&addresses),
-            Decision::Wait(reason) if is_bootstrapping => Ok(Attempt::Waiting(reason)),
+            Decision::Wait(reason) if is_bootstrapping => Ok(OpenAttempt::Waiting(reason)),
             Decision::Bootstrap(_) | Decision::Serve | Decision::Wait(_) => {
-                let net = ListenConfig::bind(self.cluster)?;
+                let net = BoundListeners::bind(self.cluster)?;
                 let engine =
                     start(unopened.open()?, standing, first_round, net, self.config.clone(), self.cluster)?;
                 if is_bootstrapping && self.cluster.waits_for_peers().is_some() {
                     return Ok(self.wait_for_founders(engine));
                 }
-                Ok(Attempt::Started(engine))
+                Ok(OpenAttempt::Started(engine))
             }
         }
     }
 
     /// Asks the members at `addresses` to add this one, and starts it with the identity that it gets.
-    fn join(&self, addresses: &[String]) -> Result<Attempt, Error> {
-        let net = ListenConfig::bind(self.cluster)?;
+    fn join(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
+        let net = BoundListeners::bind(self.cluster)?;
         let identity = match net.applicant(self.cluster).join(addresses) {
             Ok(identity) => identity,
             Err(JoinFailure { why, is_final: false }) if self.cluster.waits_for_peers().is_some() => {
-                return Ok(Attempt::Waiting(WaitReason::NotAdded(why)));
+                return Ok(OpenAttempt::Waiting(WaitReason::NotAdded(why)));
             }
             Err(failure) => return Err(failure.into()),
         };
-        // While it waited as an initial member, this member may have created a log without entries.
+        // An earlier attempt to start as an initial member may have left an empty log with the old identity.
         Recovery::scan(Arc::clone(&self.disk))?.discard_replaced()?;
         self.start_new(identity, StartMode::Join, net)
     }
 
-    fn start_new(&self, identity: Identity, mode: StartMode, net: ListenConfig) -> Result<Attempt, Error> {
+    fn start_new(
+        &self,
+        identity: Identity,
+        mode: StartMode,
+        net: BoundListeners,
+    ) -> Result<OpenAttempt, Error> {
         let (unopened, mut standing) = self.read(identity, mode)?;
-        // This member has no data of its own, so clients need not wait until it has asked anyone.
+        // A new member has no data that could conflict with its peers, so clients need not wait for that
+        // check.
         standing.phases.finish_starting();
         let engine =
             start(unopened.open()?, standing, FirstRound::default(), net, self.config.clone(), self.cluster)?;
-        Ok(Attempt::Started(engine))
+        Ok(OpenAttempt::Started(engine))
     }
 
     /// Reads the directory without changing it.
@@ -203,7 +221,7 @@ impl Opener<'_> {
     }
 
     /// Waits until all other initial members have replied. The member runs meanwhile, so that it can reply to them.
-    fn wait_for_founders(&mut self, engine: Arc<ClusterEngine>) -> Attempt {
+    fn wait_for_founders(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
         let reason = loop {
             let has_all_replies = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();
             engine.status().wait_for(Clock::deadline(RETRY_PAUSE).min(self.deadline), has_all_replies);
@@ -216,14 +234,14 @@ impl Opener<'_> {
                     "the peers have a cluster, but none of its members has responded".to_owned(),
                 );
             }
-            let Some(reason) = status.awaited_founders() else { return Attempt::Started(engine) };
+            let Some(reason) = status.awaited_founders() else { return OpenAttempt::Started(engine) };
             if Clock::until(self.deadline).is_zero() {
                 break reason;
             }
             self.cluster.report_wait(&reason);
         };
         engine.close();
-        Attempt::Waiting(reason)
+        OpenAttempt::Waiting(reason)
     }
 
     fn error_for(&self, reason: &StopReason) -> Error {

@@ -1,4 +1,5 @@
-//! Starts the network, the threads and the driver of a member that may take part.
+//! Starts the network, the threads and the driver, once it is clear that the member may take part in its
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -22,7 +23,7 @@ use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::driver::events::WakeSignal;
 use crate::engine::cluster::driver::forwarded::ForwardedWrites;
-use crate::engine::cluster::driver::local::Local;
+use crate::engine::cluster::driver::local::LocalMember;
 use crate::engine::cluster::driver::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
 use crate::engine::cluster::join::request::Applicant;
 use crate::engine::cluster::join::{JoinState, Rejoin};
@@ -35,21 +36,24 @@ use crate::engine::{StoreConfig, SyncTimes};
 use crate::error::Error;
 use crate::state::replica::{self, Input, Output, Replica, UnopenedReplica};
 
-/// Listeners, addresses and config of a member's network.
-pub(super) struct ListenConfig {
-    /// At least one.
+/// The bound sockets of a member that is about to start, with its addresses and its network config.
+pub(super) struct BoundListeners {
+    /// The sockets on which peers connect. There is at least one.
     listeners: Vec<TcpListener>,
     secret: Option<Secret>,
     config: net::NetConfig,
     pub(super) addresses: MemberAddresses,
 }
 
-impl ListenConfig {
+impl BoundListeners {
     pub(super) fn bind(cluster: &ClusterConfig) -> Result<Self, Error> {
-        let (secret, config) = (cluster.net_secret()?, cluster.net());
+        let secret = cluster.net_secret()?;
+        let config = cluster.net();
         let listeners = listen(cluster)?;
         let addresses = own_addresses(cluster, &listeners[0])?;
-        // Before joining: a member that was added and then cannot listen would count towards the quorum.
+
+        // Check the listeners before joining. A member that is added and then may not listen would remain in
+        // the membership without ever running.
         for listener in &listeners {
             net::check(listener, config.may_be_reached(secret.as_ref()))?;
         }
@@ -57,15 +61,17 @@ impl ListenConfig {
     }
 
     pub(super) fn applicant(&self, cluster: &ClusterConfig) -> Applicant {
-        let (addresses, secret, config) = (self.addresses.clone(), self.secret.clone(), self.config.clone());
+        let addresses = self.addresses.clone();
+        let secret = self.secret.clone();
+        let config = self.config.clone();
         Applicant { addresses, secret, config, timeout: cluster.request_timeout }
     }
 }
 
 pub(super) fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> replica::ReplicaConfig {
     let mut raft = cluster.raft();
-    // The entries of one message are one log record. A quarter of a segment leaves little unused space at its
-    // end.
+    // The entries of one message are stored as one log record, which must fit into a segment. Limit it to a
+    // quarter of a segment, so that little space is wasted at the segment's end.
     raft.message_bytes = raft.message_bytes.min(u64::from(config.segment_bytes) / 4);
     raft.uncommitted_bytes = raft.uncommitted_bytes.max(config.in_progress_bytes_max());
     replica::ReplicaConfig {
@@ -85,12 +91,14 @@ pub(super) fn start(
     mut replica: Replica,
     mut standing: Standing,
     first_round: FirstRound,
-    net: ListenConfig,
+    net: BoundListeners,
     config: StoreConfig,
     cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
-    let applicant = cluster.voters.map(|_| net.applicant(cluster));
-    let ListenConfig { mut listeners, secret, config: net_config, addresses } = net;
+    // With the setting `voters`, the member may have to join again while it runs.
+    let has_automatic_voters = cluster.voters.is_some();
+    let applicant = if has_automatic_voters { Some(net.applicant(cluster)) } else { None };
+    let BoundListeners { mut listeners, secret, config: net_config, addresses } = net;
     let identity = replica.identity();
     let is_bootstrapping = replica.raft().is_bootstrapping();
     let cluster_existed =
@@ -98,12 +106,15 @@ pub(super) fn start(
     let discovery = Discovery::new(Prober::new(secret.clone(), &net_config), first_round.founders, cluster);
     standing.addresses.clone_from(&addresses.peer_addresses);
     if is_bootstrapping {
-        // It has no data that it could serve by mistake, so `open` need not wait for the next round.
+        // A member with an empty log has no data that it could serve by mistake, so `open` need not wait for
+        // it to check with its peers again.
         standing.phases.finish_starting();
     }
 
     let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
     let outputs = persist_boot(&mut replica, &clock)?;
+
+    // Start the network. Its events queue up until the driver runs.
     let local =
         LocalIdentity { cluster: identity.cluster, member: identity.member, boot: replica.raft().boot() };
     let (event_sender, events) = unbounded();
@@ -127,11 +138,13 @@ pub(super) fn start(
     status.is_checking_peers = standing.phases.is_starting();
     let status = Arc::new(SharedStatus::new(status));
     status.set_applied(replica.applied());
+
+    // Assemble the driver, and hand it to the tick thread.
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
-    let last_commit = (replica.raft().committed(), true);
-    let mut local = Local::new(replica, standing, outputs, clock, &endpoint, &status, cluster);
+    let last_commit = replica.raft().committed();
+    let mut local = LocalMember::new(replica, standing, outputs, clock, &endpoint, &status, cluster);
     if is_bootstrapping {
         local.step(Input::BootstrapReplies(first_round.founder_replies));
     }
@@ -153,11 +166,13 @@ pub(super) fn start(
         has_transferred_leadership: false,
         received: Default::default(),
         last_commit,
+        is_last_commit_recorded: true,
     });
     driver.start();
     let queue = Arc::clone(&event_queue);
     let run = move || run_ticks(driver, &queue, &wake);
     threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);
+
     Ok(Arc::new(ClusterEngine {
         shared,
         event_queue,
@@ -165,7 +180,7 @@ pub(super) fn start(
         status,
         endpoint,
         request_timeout: cluster.request_timeout,
-        replace_after: cluster.voters.map(|_| cluster.replace_after()),
+        replace_after: if has_automatic_voters { Some(cluster.replace_after()) } else { None },
         peer_addresses,
         cluster_existed,
         peers_setting: cluster.peers_setting(),
@@ -173,7 +188,8 @@ pub(super) fn start(
     }))
 }
 
-/// Persists that another member knows this one from before. That member may be gone at the next start.
+/// Stores that this member may not start with an empty log, because a peer knows that it has taken part
+/// before. This has to be on disk because that peer may be down at the next start.
 pub(super) fn persist_rejection(
     unopened: UnopenedReplica,
     replies: BTreeMap<MemberId, InitialMemberReply>,
@@ -185,7 +201,8 @@ pub(super) fn persist_rejection(
     Ok(replica.close()?)
 }
 
-/// Persists the new boot id, before any peer sees it.
+/// Writes the boot id, which identifies this start of the member, to disk before any peer can see it. Returns
+/// the outputs of the replica that the driver still has to execute.
 fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<Output>, Error> {
     step_durably(replica, clock, Input::Tick)
 }
@@ -195,6 +212,9 @@ fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Ve
     let mut outputs = Vec::new();
     replica.step(clock.read(), input, &mut outputs);
     replica.flush(clock.read(), &mut outputs);
+
+    // Finishing a sync can append further outputs, so walk the list by index, and leave a placeholder for
+    // each output that is taken out.
     let mut others = Vec::new();
     let mut next = 0;
     while next < outputs.len() {

@@ -7,25 +7,27 @@ use crate::base::problem::{Problem, ProblemKind};
 use crate::engine::SyncTimes;
 use crate::state::replica::ClockReading;
 
-/// Minimum duration of a sync that is reported while it runs. Elections take less time.
+/// A sync that has been running for this long is reported as a stalled disk. This is longer than an election
+/// takes.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
-/// Minimum mean duration of syncs that is reported. A write takes at least two syncs.
+/// The disk is reported as slow if syncs take at least this long on average. A write needs at least two
+/// syncs.
 const SLOW_SYNC_MIN: Duration = Duration::from_millis(100);
 
-/// Time after the last sync for which a slow disk is reported. Later, the disk may be quick again.
+/// A slow disk is reported for only this long after the last sync, because it may have recovered since.
 const SLOW_SYNC_REPORT_TIME: Duration = Duration::from_secs(60);
 
-/// Minimum difference from the leader's clock that is reported. The leader decides about expiry, so the
-/// difference matters only when this member becomes the leader.
+/// A problem is reported if this member's clock differs from the leader's by at least this much. The leader
+/// decides when keys expire, so the difference only matters once this member becomes the leader.
 const CLOCK_DIFFERENCE_MIN: Duration = Duration::from_secs(1);
 
-/// Minimum time for which the clocks differ until this is reported. After an interruption of the network, the first
-/// messages are old, and so are their clocks.
+/// A difference from the leader's clock is reported only after it has lasted this long. The first messages
+/// after a network outage were delayed, so their timestamps look like a clock difference.
 const CLOCK_REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// Maximum number of entries that a follower may lack before it is reported. More than a burst of writes, and
-/// less than a log.
+/// A follower that is more than this many entries behind the leader is reported as lagging. The number is
+/// larger than a burst of writes, but smaller than a full log.
 pub(crate) const LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// State of this member's disk and clock.
@@ -33,7 +35,7 @@ pub(crate) const LAG_ENTRIES_MAX: u64 = 10_000;
 pub(crate) struct Health {
     /// Start of the running sync, by the monotonic clock.
     sync_start: Option<Duration>,
-    /// Moving average of sync durations. Each sync counts for an eighth.
+    /// The exponential moving average of sync durations. The newest sync has a weight of 1/8.
     mean_sync: Duration,
     /// End of the last sync, by the monotonic clock.
     last_sync: Duration,
@@ -42,7 +44,8 @@ pub(crate) struct Health {
     pub(crate) commits: SyncTimes,
     /// The leader's clock at its last message, and this member's clock at the same time.
     clocks: Option<(Timestamp, Timestamp)>,
-    /// Time since which all messages from the leader have shown a different clock, by the monotonic clock.
+    /// The monotonic time since which the leader's clock has differed noticeably from ours in every message.
+    /// `None` if the clocks agree.
     clocks_differ_since: Option<Duration>,
 }
 
@@ -60,7 +63,7 @@ impl Health {
         }
     }
 
-    /// Notes both clocks, when a message from the leader has come.
+    /// Compares the time in a message from the leader with this member's clock when the message arrived.
     pub(crate) fn note_clocks(&mut self, leader: Timestamp, own: ClockReading) {
         self.clocks = Some((leader, own.wall));
         let difference = own.wall.since(leader).max(leader.since(own.wall));
@@ -71,9 +74,10 @@ impl Health {
         };
     }
 
-    /// Forgets the clocks, when the leader has changed.
+    /// Discards the comparison with the leader's clock. Call this when the leader changes.
     pub(crate) fn forget_clocks(&mut self) {
-        (self.clocks, self.clocks_differ_since) = (None, None);
+        self.clocks = None;
+        self.clocks_differ_since = None;
     }
 
     /// Reports slow syncs and clock differences.
@@ -89,11 +93,13 @@ impl Health {
             let text = format!("the disk is slow: a sync takes {} ms", self.mean_sync.as_millis());
             problems.push(Problem::new(ProblemKind::SlowDisk, text));
         }
+
         let is_lasting = |since: Duration| now.saturating_sub(since) >= CLOCK_REPORT_DELAY;
         if let Some((leader, own)) = self.clocks
             && self.clocks_differ_since.is_some_and(is_lasting)
         {
-            let (ahead, behind) = (own.since(leader), leader.since(own));
+            let ahead = own.since(leader);
+            let behind = leader.since(own);
             let text = if ahead > behind {
                 format!("this member's clock is {} ahead of the leader's", seconds(ahead))
             } else {

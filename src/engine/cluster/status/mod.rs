@@ -1,4 +1,8 @@
-//! Status of a member, which the driver publishes and all threads may read.
+//! The status of a member: its role, its peers and its problems.
+//!
+//! Other threads cannot look into the driver, so the driver publishes a [`ClusterStatus`] in a
+//! [`SharedStatus`], where any thread can read it or wait for it to change. [`publish`] fills it in,
+//! [`health`] watches the disk and the clock, and [`replication_stats`] measures the traffic between members.
 
 pub(super) mod health;
 pub(super) mod publish;
@@ -11,8 +15,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::super::SyncTimes;
-use super::super::clock::Clock;
 use super::driver::votes::VoteStatus;
 use super::join::place::{Refused, is_full};
 use crate::base::model::entry::{EntryId, Membership};
@@ -20,11 +22,14 @@ use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::base::problem::{Problem, ProblemKind};
 use crate::consensus::net::{Refusal, RefusedConnection};
 use crate::consensus::raft::Role;
+use crate::engine::SyncTimes;
+use crate::engine::clock::Clock;
 use crate::lineage::{StopKind, StopReason, WaitReason};
 use crate::state::replica::Replica;
 use replication_stats::Traffic;
 
-/// Minimum time without a new status that is reported. On a busy machine, ticks may be late.
+/// If the driver has not published a status for this long, the member is reported as stalled. Shorter gaps
+/// are normal on a busy machine.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// Status of a member and of its cluster, as far as the member knows. Published at each tick, and when it
@@ -45,18 +50,20 @@ pub(crate) struct ClusterStatus {
     pub(crate) is_membership_committed: bool,
     /// Whether this member has applied all that the cluster had committed when it was opened.
     pub(crate) is_caught_up: bool,
-    /// Whether this member has yet to learn if its peers run in another cluster. It must not serve until then.
+    /// True while this member is checking at startup whether its peers belong to another cluster. It must not
+    /// serve clients until the check is done.
     pub(crate) is_checking_peers: bool,
     /// What this member waits for, apart from the initial members in `bootstrap_waiting_for`.
     pub(super) waiting: Option<WaitReason>,
-    /// URLs of a server for clients, which are published if the config has none.
+    /// The URLs at which this process serves HTTP clients, waiting for the driver to pick them up. The member
+    /// advertises them if no client URLs are configured.
     pub(super) offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its config says so.
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
     pub(crate) has_published_addresses: bool,
     pub(crate) votes: VoteStatus,
-    /// Progress of this member, while it has been removed and joins anew.
+    /// While this member is joining again after being removed, a message that describes its progress.
     pub(crate) rejoining: Option<String>,
     /// Reason why this member does not take part any more.
     pub(crate) stopped: Option<StopReason>,
@@ -73,15 +80,15 @@ pub(crate) struct ClusterStatus {
     pub(crate) peers: Vec<PeerStatus>,
     /// Problems of this member's disk and clock.
     pub(crate) problems: Vec<Problem>,
-    /// Reason why the log of this member has no space for data.
+    /// If this member's log is too full to accept more data, the reason.
     pub(crate) why_full: Option<String>,
-    /// Reason why data that is written through this member is refused.
+    /// If writes through this member are refused for lack of space, the reason. Deletes are still accepted.
     pub(crate) refusal: Option<String>,
     pub(crate) snapshot_error: Option<String>,
 }
 
 impl ClusterStatus {
-    /// Reason why this member has stopped.
+    /// Returns why this member has stopped, which includes a failed disk. Returns `None` while it is running.
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         if let (None, Some(failure)) = (&self.stopped, &self.failure) {
             let finding = format!("nothing can be written here: {failure}");
@@ -121,30 +128,32 @@ impl ClusterStatus {
         Some(WaitReason::Founders(self.bootstrap_waiting_for.iter().map(describe).collect()))
     }
 
-    /// Returns a problem if the driver has published no status for long: it does so at each tick.
+    /// Returns a problem if this status is old. The driver publishes one at every tick, so it must be stuck.
     pub(super) fn stall(&self) -> Option<Problem> {
         let silence = Clock::since(self.published);
-        (silence >= STALL_MIN).then(|| {
-            let seconds = silence.as_secs_f64();
-            let text = format!(
-                "this member has not worked for {seconds:.1} s: its disk stalls, or the machine is overloaded"
-            );
-            Problem::new(ProblemKind::Stalled, text)
-        })
+        if silence < STALL_MIN {
+            return None;
+        }
+        let seconds = silence.as_secs_f64();
+        let text = format!(
+            "this member has not worked for {seconds:.1} s: its disk stalls, or the machine is overloaded"
+        );
+        Some(Problem::new(ProblemKind::Stalled, text))
     }
 
-    /// Reason why data that is written through this member would be refused, as far as it knows.
+    /// Returns why a write through this member would be refused, or `None` if no reason is known.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.why_stopped().or_else(|| self.refusal.clone())
     }
 
-    /// Reason why no further member can be added.
+    /// Returns an explanation if the cluster has reached its maximum number of members.
     pub(crate) fn why_no_more_members(&self) -> Option<String> {
-        is_full(&self.membership).then(|| Refused::Full.to_string())
+        if is_full(&self.membership) { Some(Refused::Full.to_string()) } else { None }
     }
 
-    /// Whether the member `local` is a learner, and becomes a voter when it has caught up.
+    /// Returns true if this member, whose id is `local`, is a learner that will be promoted once it has
+    /// caught up.
     pub(crate) fn awaits_vote(&self, local: MemberId) -> bool {
         let is_due = if self.votes.count.is_some() { self.votes.awaits_vote } else { !self.stays_learner };
         is_due && self.membership.learners.contains(&local)
@@ -154,6 +163,7 @@ impl ClusterStatus {
     pub(crate) fn problems(&self, local: MemberId) -> Vec<Problem> {
         let mut problems = self.problems.clone();
         let mut add = |kind, text| problems.push(Problem::new(kind, text));
+
         if let Some(why) = self.why_stopped() {
             add(if self.failure.is_some() { ProblemKind::LogFailed } else { ProblemKind::Stopped }, why);
         }
@@ -166,6 +176,7 @@ impl ClusterStatus {
         if let Some(why) = &self.snapshot_error {
             add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
         }
+
         if let Some(reason) = self.awaited_founders() {
             add(ProblemKind::Bootstrapping, reason.to_string());
         } else if !self.is_caught_up && self.stopped.is_none() {
@@ -189,6 +200,7 @@ impl ClusterStatus {
                 format!("this member was removed from the cluster, and joins it anew: {why}"),
             );
         }
+
         self.add_peer_problems(&mut problems);
         problems.extend(self.voter_problems());
         if self.membership.is_joint() {
@@ -202,10 +214,12 @@ impl ClusterStatus {
 
     fn add_peer_problems(&self, problems: &mut Vec<Problem>) {
         let mut add = |kind, peer: &PeerStatus, text| {
-            let refusal = peer.refused.as_ref().filter(|_| kind == ProblemKind::PeerRefused);
+            let refusal = if kind == ProblemKind::PeerRefused { peer.refused.as_ref() } else { None };
             let subject = format!("{} {:?}", peer.member, refusal.map(|refused| &refused.refusal));
             problems.push(Problem::new(kind, text).about(subject));
         };
+
+        // An absent standby is not a problem, because it has usually been replaced for good.
         let is_missed = |peer: &&PeerStatus| self.absent_standbys().all(|standby| standby != peer.member);
         for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
             let name = self.name_of(peer.member);
@@ -213,7 +227,7 @@ impl ClusterStatus {
                 add(ProblemKind::PeerUnreachable, peer, format!("member {name} is unreachable"));
                 continue;
             };
-            let way_out = if *refusal == Refusal::Cluster && self.leader.is_none() {
+            let advice = if *refusal == Refusal::Cluster && self.leader.is_none() {
                 "; all initial members need the same setting `peers` and setting `cluster_token`; if the cluster was \
                  recovered or restored, empty this member's directory and let it join as a new member"
             } else if *refusal == Refusal::Version {
@@ -222,9 +236,10 @@ impl ClusterStatus {
             } else {
                 ""
             };
-            let text = format!("member {name} is running, but not connected: {message}{way_out}");
+            let text = format!("member {name} is running, but not connected: {message}{advice}");
             add(ProblemKind::PeerRefused, peer, text);
         }
+
         for peer in self.peers.iter().filter(|peer| peer.is_connected && peer.is_lagging) {
             let name = self.name_of(peer.member);
             add(ProblemKind::PeerLags, peer, format!("member {name} lags behind, and is catching up"));
@@ -243,15 +258,17 @@ impl ClusterStatus {
         self.leader.is_some() && self.stopped.is_none() && self.failure.is_none() && self.stall().is_none()
     }
 
-    /// Newest version of the protocol that all members are known to have.
+    /// Returns the newest protocol version that all members are known to support.
     #[cfg(feature = "http")]
     pub(crate) fn common_version(&self) -> u16 {
         use crate::consensus::net::wire::{VERSION_MAX, VERSION_MIN};
         self.peers_with_versions().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
     }
 
-    /// The peers whose versions limit the commands. With the setting `voters`, that leaves out standbys that have ended
-    /// before this member began. Most of them never return, and the cluster does not depend on them.
+    /// Iterates over the peers that must support a command before it may be written to the log.
+    ///
+    /// With the setting `voters`, this skips the standbys that have not been connected since this member
+    /// started. Most of them never return, and the cluster does not depend on them.
     pub(super) fn peers_with_versions(&self) -> impl Iterator<Item = &PeerStatus> {
         let is_needed =
             |peer: &PeerStatus| self.votes.count.is_none() || self.membership.is_voter(peer.member);
@@ -262,7 +279,9 @@ impl ClusterStatus {
     pub(crate) fn voter_problems(&self) -> impl Iterator<Item = Problem> {
         let shown = |count: Option<usize>| count.map_or("none".to_owned(), |count| count.to_string());
         let differing = self.votes.disagreeing.iter().map(move |(&member, &count)| {
-            let (name, theirs, own) = (self.name_of(member), shown(count), shown(self.votes.count));
+            let name = self.name_of(member);
+            let theirs = shown(count);
+            let own = shown(self.votes.count);
             let text = format!(
                 "members differ in setting `voters`: {name} has {theirs}, and this member {own}; restart them with the \
                  same number"
@@ -272,13 +291,19 @@ impl ClusterStatus {
         self.no_spare_voter().into_iter().chain(differing)
     }
 
-    /// Warning if voters are absent, and the others are just a majority.
+    /// Returns a warning if so many voters are unreachable that one more failure would cost the majority.
     fn no_spare_voter(&self) -> Option<Problem> {
         let voters = &self.membership.voters;
         let absent = || self.peers.iter().filter(|peer| !peer.is_connected && voters.contains(&peer.member));
-        let (first, reachable) = (absent().next()?.member, voters.len() - absent().count());
+        let first = absent().next()?.member;
+        let reachable = voters.len() - absent().count();
+        let majority = voters.len() / 2 + 1;
+        if reachable != majority || self.stopped.is_some() {
+            return None;
+        }
+
         let name = self.name_of(first);
-        let way_out = match self.votes.count {
+        let advice = match self.votes.count {
             Some(_) => "another member, which takes its vote".to_owned(),
             None => format!(
                 "another member after `spinney member remove {first}`; if members come and go, use setting `voters`"
@@ -286,14 +311,14 @@ impl ClusterStatus {
         };
         let text = format!(
             "only {reachable} of {} voters are reachable, so one more failure stops the cluster: start {name} again, or \
-             {way_out}",
+             {advice}",
             voters.len()
         );
-        (reachable == voters.len() / 2 + 1 && self.stopped.is_none())
-            .then(|| Problem::new(ProblemKind::NoSpareVoter, text))
+        Some(Problem::new(ProblemKind::NoSpareVoter, text))
     }
 
-    /// Standbys that have run, and are not connected. With the setting `voters`, most of them have been replaced for good.
+    /// Iterates over the standbys that once joined but are not connected now. Most of them have been replaced
+    /// for good. Yields nothing without the setting `voters`.
     pub(crate) fn absent_standbys(&self) -> impl Iterator<Item = MemberId> {
         let has_run =
             |member| self.membership.contacts.get(member).is_some_and(|known| !known.name.is_empty());
@@ -319,13 +344,13 @@ pub(crate) struct PeerStatus {
     pub(crate) is_connected: bool,
     /// Version of the protocol on the last connection to the member; 0 if there has been none.
     pub(crate) version: u16,
-    /// Its last connection, if it runs, but a connection was refused.
+    /// If the member is running but the last connection with it was refused, the reason.
     pub(crate) refused: Option<RefusedConnection>,
     /// Log index up to which the member has acknowledged entries. Only the leader knows it.
     pub(crate) matched: Option<LogIndex>,
-    /// Whether the member lacks many entries.
+    /// True if the member is far behind the leader's log. Only the leader can tell.
     pub(crate) is_lagging: bool,
-    /// Reason why its log has no space for data, if it has reported one.
+    /// If the member has reported that its log is full, the reason.
     pub(crate) why_full: Option<String>,
 }
 
@@ -360,7 +385,8 @@ pub(crate) struct SharedStatus {
     snapshot: AtomicU64,
     snapshot_term: AtomicU64,
     is_taking_snapshot: AtomicBool,
-    /// Log time minus this member's clock, in milliseconds. Negative values wrap around.
+    /// The cluster-wide time with which leaders stamp entries, minus this member's clock, in milliseconds. A
+    /// negative offset wraps around.
     log_time_offset: AtomicU64,
 }
 
@@ -386,7 +412,8 @@ impl SharedStatus {
         self.cluster.lock().clone()
     }
 
-    /// Reads the status without a copy. The driver may wait meanwhile.
+    /// Locks the status to read it without copying it. Release the guard quickly, because it can block the
+    /// driver.
     pub(super) fn lock(&self) -> parking_lot::MutexGuard<'_, ClusterStatus> {
         self.cluster.lock()
     }
@@ -425,13 +452,14 @@ impl SharedStatus {
         self.snapshot_term.store(term.get(), Ordering::Relaxed);
     }
 
-    /// Offers URLs that the member publishes, unless its config has any.
+    /// Passes on the URLs at which this process serves HTTP clients. The member advertises them to the
+    /// cluster unless client URLs are configured.
     #[cfg(feature = "http")]
     pub(crate) fn offer_client_urls(&self, urls: Vec<String>) {
         self.cluster.lock().offered_client_urls = urls;
     }
 
-    /// Returns the URLs that were offered since the last call.
+    /// Takes the URLs that were passed to `offer_client_urls`. The list is empty if there are no new ones.
     pub(super) fn take_offered_client_urls(&self) -> Vec<String> {
         std::mem::take(&mut self.cluster.lock().offered_client_urls)
     }
@@ -440,7 +468,8 @@ impl SharedStatus {
         self.progress.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Number of calls of [`SharedStatus::note_progress`].
+    /// Returns a counter that grows while this member receives entries or a snapshot, and when it has joined
+    /// again. Compare two values to see whether catching up is making progress.
     pub(super) fn progress(&self) -> usize {
         self.progress.load(Ordering::Relaxed)
     }
@@ -450,7 +479,8 @@ impl SharedStatus {
         self.applied_term.store(applied.term.get(), Ordering::Relaxed);
     }
 
-    /// Stores the current log time, as an offset from `clock`.
+    /// Stores the cluster-wide time with which leaders stamp entries. It is stored as an offset from `clock`,
+    /// so that it keeps advancing between calls.
     pub(super) fn set_log_time(&self, clock: &Clock, log_time: Timestamp) {
         let offset = log_time.get().wrapping_sub(clock.now().get());
         self.log_time_offset.store(offset, Ordering::Relaxed);

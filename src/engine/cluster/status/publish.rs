@@ -1,4 +1,5 @@
-//! The driver publishes the status of its member and of the peers after each turn.
+//! Copies the state of the driver into the status that other threads read, each time the driver has handled
+//! events.
 
 use std::sync::Arc;
 
@@ -8,13 +9,14 @@ use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId, Term};
 use crate::base::problem::{Problem, ProblemKind};
 use crate::consensus::raft::Role;
-use crate::engine::cluster::driver::local::Local;
+use crate::engine::cluster::driver::local::LocalMember;
 
-/// Problem of a member that other members refuse, because they have seen a newer process of it.
+/// The text of the problem that is reported when peers refuse this process because they have seen a newer
+/// process of the same member.
 const LATER_BOOT: &str = "other members refuse this process, because they have seen a newer one of this member: a \
                           server runs with a copy of the data directory; stop this process, and do not start it again";
 
-/// Part of the status whose change is published at once. The rest is published at each tick.
+/// The values whose change causes the status to be published immediately, instead of at the next tick.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct PublishedState {
     role: Role,
@@ -26,7 +28,7 @@ struct PublishedState {
     has_failed: bool,
 }
 
-/// Memory of what was published last.
+/// Publishes the member's status, and remembers what it published last in order to detect changes.
 #[derive(Default)]
 pub(crate) struct Publisher {
     published: Option<PublishedState>,
@@ -35,13 +37,14 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Lets the next call publish everything, as for a new member.
+    /// Makes the next [`publish`](Self::publish) treat everything as changed. Needed when the member gets a
+    /// new id.
     pub(crate) fn publish_all_again(&mut self) {
         self.published = None;
     }
 
     /// Publishes the status: counters always, the rest at each tick and when [`PublishedState`] has changed.
-    pub(crate) fn publish(&mut self, local: &mut Local, is_tick: bool) {
+    pub(crate) fn publish(&mut self, local: &mut LocalMember, is_tick: bool) {
         let raft = local.replica.raft();
         let new = PublishedState {
             role: raft.role(),
@@ -52,12 +55,15 @@ impl Publisher {
             is_membership_applied: raft.applied().index >= raft.membership_index(),
             has_failed: local.replica.failure().is_some(),
         };
+
         let now = local.clock.read();
         local.status.set_log_time(&local.clock, local.replica.log_time(now));
         local.status.set_counters(local.requests.len(), &local.replica);
         if self.published == Some(new) && !is_tick {
             return;
         }
+
+        // React to what has changed since the status was last published.
         let before = self.published.replace(new);
         let has_new_membership = before.is_none_or(|before| before.membership != new.membership);
         if has_new_membership || before.is_some_and(|before| !before.is_membership_applied) {
@@ -70,41 +76,54 @@ impl Publisher {
         let raft = local.replica.raft();
         local.standing.forked_members.retain(|member| raft.membership().contains(*member));
         let has_new_leader = new.leader.is_some() && has_leader_changed;
-        let (peers, mut problems) = (peer_statuses(local), local.health.problems(now.running));
+
+        // Collect the new values first, so that the status is locked only briefly.
+        let peers = peer_statuses(local);
+        let mut problems = local.health.problems(now.running);
         if local.endpoint.has_later_boot() {
             problems.push(Problem::new(ProblemKind::LaterBoot, LATER_BOOT));
         }
         problems.extend(snapshot_problems(local));
         problems.extend(fork_problems(local));
-        let (why_full, refusal) = (local.replica.space_report().full.clone(), local.replica.why_read_only());
+        let why_full = local.replica.space_report().full.clone();
+        let refusal = local.replica.why_read_only();
         let traffic = local.stats.traffic(now.running);
+
         local.status.update(|status| {
-            (status.role, status.term, status.leader) = (new.role, new.term, new.leader);
+            status.role = new.role;
+            status.term = new.term;
+            status.leader = new.leader;
             status.membership_index = new.membership;
             status.is_membership_committed = new.is_membership_committed;
             if has_new_membership {
                 status.membership = Arc::new(raft.membership().clone());
             }
-            (status.peers, status.problems) = (peers, problems);
+            status.peers = peers;
+            status.problems = problems;
             status.bootstrap_waiting_for = raft.bootstrap_waiting_for();
             status.waiting.clone_from(&local.standing.waiting);
             status.votes = local.votes.status(raft);
             status.traffic = Arc::new(traffic);
-            (status.syncs, status.commits) = (local.health.syncs, local.health.commits);
-            (status.why_full, status.refusal) = (why_full, refusal);
+            status.syncs = local.health.syncs;
+            status.commits = local.health.commits;
+            status.why_full = why_full;
+            status.refusal = refusal;
             status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);
         });
         #[cfg(feature = "tracing")]
         self.reported.update(local.status.get().problems(local.replica.identity().member));
+
+        // Retry the requests that were waiting for a leader.
         if has_new_leader {
             local.requests.resume();
         }
     }
 }
 
-/// Reports the loss of writes that only a forked member has, until that member is replaced or removed.
-fn fork_problems(local: &Local) -> Vec<Problem> {
+/// Returns a problem for each member whose log has diverged from ours, because the writes that only it stores
+/// may be lost. The problem is reported until that member is replaced or removed.
+fn fork_problems(local: &LocalMember) -> Vec<Problem> {
     if local.has_stopped() {
         return Vec::new();
     }
@@ -121,11 +140,15 @@ fn fork_problems(local: &Local) -> Vec<Problem> {
 }
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.
-fn snapshot_problems(local: &Local) -> Vec<Problem> {
-    let (raft, snapshot) = (local.replica.raft(), local.replica.last_snapshot().index);
+fn snapshot_problems(local: &LocalMember) -> Vec<Problem> {
+    let raft = local.replica.raft();
+    let snapshot = local.replica.last_snapshot().index;
     let problem_of = |(&member, addresses): (&MemberId, &MemberAddresses)| {
         let needs_snapshot = raft.matched(member).is_some_and(|matched| matched < snapshot);
-        let error = local.endpoint.bulk_error(member).filter(|_| needs_snapshot)?;
+        let error = local.endpoint.bulk_error(member)?;
+        if !needs_snapshot {
+            return None;
+        }
         let name = &addresses.name;
         let text = format!(
             "member {name} needs a snapshot, but cannot be reached at its address, {error}: restart it with one \
@@ -137,10 +160,11 @@ fn snapshot_problems(local: &Local) -> Vec<Problem> {
     members.filter(|(member, _)| local.sessions.contains_key(member)).filter_map(problem_of).collect()
 }
 
-fn peer_statuses(local: &Local) -> Vec<PeerStatus> {
+fn peer_statuses(local: &LocalMember) -> Vec<PeerStatus> {
     let raft = local.replica.raft();
     let status_of = |member| {
-        let (is_connected, matched) = (local.sessions.contains_key(&member), raft.matched(member));
+        let is_connected = local.sessions.contains_key(&member);
+        let matched = raft.matched(member);
         PeerStatus {
             member,
             is_connected,

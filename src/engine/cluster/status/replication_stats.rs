@@ -1,8 +1,8 @@
 //! Replication statistics: number, size and latency of messages with log entries.
 //!
-//! Heartbeats do not count. For each follower, the leader measures the latency of one message at a time: the
-//! next one is measured after that one was acknowledged. So it reads the clock rarely. Rates are those of the
-//! last complete second.
+//! Heartbeats are not counted. To avoid reading the clock often, the leader times only one message per
+//! follower, and starts timing another once that message is acknowledged. Rates refer to the last complete
+//! second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,13 +25,13 @@ pub struct Traffic {
     pub followers: BTreeMap<MemberId, Follower>,
 }
 
-/// Messages with entries in one direction.
+/// Counts and rates of the messages that carry log entries, either sent or received.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Flow {
     /// Number of messages.
     pub messages: u64,
-    /// Size of the messages.
+    /// Total size of the messages, in bytes.
     pub bytes: u64,
     /// Messages per second, in the last complete second.
     pub messages_per_second: f64,
@@ -39,7 +39,7 @@ pub struct Flow {
     pub bytes_per_second: f64,
 }
 
-/// Replication to one follower.
+/// Statistics about the replication from this member to one follower.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Follower {
@@ -78,7 +78,8 @@ pub(crate) struct StatsRecorder {
 /// Latency samples of one follower.
 #[derive(Debug, Default)]
 struct Samples {
-    /// Last log index of the message that is measured, and the time at which it was sent.
+    /// The message whose latency is being measured: the log index of its last entry, and the time when it was
+    /// sent.
     in_flight: Option<(LogIndex, Duration)>,
     count: f64,
     /// Mean in seconds. `squares` is the sum of squared differences from it (Welford, 1962).
@@ -86,7 +87,7 @@ struct Samples {
     squares: f64,
 }
 
-/// Values at the start of the current second.
+/// The totals at the start of the current one-second window, from which the rates are calculated.
 #[derive(Debug, Default)]
 struct Window {
     began: Duration,

@@ -1,4 +1,5 @@
-//! Random orders of arrivals, batches, refusals and timeouts.
+//! Checks that writes keep their order and deadlines under random sequences of arrivals, batches, refusals
+//! and timeouts.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -8,13 +9,13 @@ use crate::engine::Clock;
 use crate::engine::result::oneshot::Oneshot;
 
 #[derive(Clone, Debug)]
-enum Step {
-    /// A write arrives with this many milliseconds left.
+enum RequestStep {
+    /// A write arrives whose deadline is this many milliseconds away.
     Write(u64),
     /// A request for the leader arrives.
     Ask,
-    Begin(Kind),
-    /// The replica answers all that it has, with or without a leader.
+    Begin(RequestKind),
+    /// The replica answers all requests in progress. Without a leader, it refuses them.
     Answer {
         has_leader: bool,
     },
@@ -22,19 +23,19 @@ enum Step {
     Wait(u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = RequestStep> {
     prop_oneof![
-        3 => (0_u64..100).prop_map(Step::Write),
-        1 => Just(Step::Ask),
-        2 => Just(Step::Begin(Kind::Write)),
-        1 => Just(Step::Begin(Kind::ToLeader)),
-        2 => any::<bool>().prop_map(|has_leader| Step::Answer { has_leader }),
-        2 => Just(Step::Resume),
-        1 => (0_u64..40).prop_map(Step::Wait),
+        3 => (0_u64..100).prop_map(RequestStep::Write),
+        1 => Just(RequestStep::Ask),
+        2 => Just(RequestStep::Begin(RequestKind::Write)),
+        1 => Just(RequestStep::Begin(RequestKind::ToLeader)),
+        2 => any::<bool>().prop_map(|has_leader| RequestStep::Answer { has_leader }),
+        2 => Just(RequestStep::Resume),
+        1 => (0_u64..40).prop_map(RequestStep::Wait),
     ]
 }
 
-/// Write of a caller. Its command is its position among the writes.
+/// A write that the test has submitted. Its command is a single byte: its index in `Model::writes`.
 struct Write {
     deadline: Instant,
     result: Arc<Oneshot<Answer>>,
@@ -45,32 +46,35 @@ struct Model {
     requests: PendingRequests,
     now: Instant,
     writes: Vec<Write>,
-    /// Tokens that the replica has, each with the position of its write if it is one.
+    /// The tokens of the requests in progress. For a write, the second value is its index in `writes`.
     with_replica: Vec<(u64, Option<usize>)>,
     applied: Vec<usize>,
 }
 
 impl Model {
-    fn run(&mut self, step: &Step) {
+    fn run(&mut self, step: &RequestStep) {
         match *step {
-            Step::Write(left) => {
+            RequestStep::Write(left) => {
                 let (responder, result) = Responder::new();
                 let command = [u8::try_from(self.writes.len()).unwrap()].into();
                 let deadline = self.now + Duration::from_millis(left);
                 self.requests.add(PendingRequest::Write { command, responder }, deadline);
                 self.writes.push(Write { deadline, result, is_with_replica: false });
             }
-            Step::Ask => {
-                let (request, (responder, _)) = (Request::Transfer(None), Responder::new());
+            RequestStep::Ask => {
+                let request = Request::Transfer(None);
+                let (responder, _) = Responder::new();
                 self.requests
                     .add(PendingRequest::AskLeader { request, responder }, self.requests.deadline(self.now));
             }
-            Step::Begin(kind) => {
-                self.requests.begin(kind, self.now).into_iter().for_each(|input| self.give(input))
+            RequestStep::Begin(kind) => {
+                for input in self.requests.begin(kind, self.now) {
+                    self.give(input);
+                }
             }
-            Step::Answer { has_leader } => self.answer(has_leader),
-            Step::Resume => self.requests.resume(),
-            Step::Wait(time) => self.now += Duration::from_millis(time),
+            RequestStep::Answer { has_leader } => self.answer(has_leader),
+            RequestStep::Resume => self.requests.resume(),
+            RequestStep::Wait(time) => self.now += Duration::from_millis(time),
         }
         self.expire();
     }
@@ -98,7 +102,9 @@ impl Model {
             if has_leader {
                 self.applied.extend(position);
             } else {
-                position.into_iter().for_each(|position| self.writes[position].is_with_replica = false);
+                if let Some(position) = position {
+                    self.writes[position].is_with_replica = false;
+                }
                 self.requests.park(token, request, deadline);
             }
         }
@@ -112,7 +118,8 @@ impl Model {
             if let Some(result) = write.result.wait(|| Some(Duration::ZERO)) {
                 let Err(Error::Unavailable { may_have_applied, .. }) = result else { panic!("{result:?}") };
                 assert_eq!(may_have_applied, write.is_with_replica);
-                // It stays ready for later checks.
+                // `wait` took the result out. Put one back, so that later checks still see the write as
+                // finished.
                 write.result.send(Err(Error::TimedOut));
             }
         }
@@ -123,9 +130,17 @@ proptest! {
     #[test]
     fn writes_keep_their_order_and_their_deadline(steps in vec(step(), 0..60)) {
         let requests = PendingRequests::new(Duration::from_millis(100));
-        let (writes, with_replica, applied) = Default::default();
-        let mut model = Model { requests, now: Clock::instant(), writes, with_replica, applied };
-        steps.iter().chain([&Step::Wait(100)]).for_each(|step| model.run(step));
+        let mut model = Model {
+            requests,
+            now: Clock::instant(),
+            writes: Vec::new(),
+            with_replica: Vec::new(),
+            applied: Vec::new(),
+        };
+        for step in &steps {
+            model.run(step);
+        }
+        model.run(&RequestStep::Wait(100));
         prop_assert!(model.applied.is_sorted(), "{:?}", model.applied);
         prop_assert!(model.requests.is_empty());
     }
