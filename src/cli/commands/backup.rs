@@ -18,8 +18,10 @@ pub(crate) fn run(backup: &Backup) -> Result<(), Failure> {
             "--wal-dir and --backup-wal-dir are not supported: the log is part of the data directory",
         ));
     }
-    let (from, to) = (directory("data-dir", &backup.data_dir)?, directory("backup-dir", &backup.backup_dir)?);
+    let from = directory("data-dir", &backup.data_dir)?;
+    let to = directory("backup-dir", &backup.backup_dir)?;
     reject_etcd_directory(from)?;
+
     let (info, warnings) = copy(from, to).map_err(|error| match error {
         Error::Log(WalError::InUse { .. }) => Failure::plain(format_args!(
             "{}; use `spinney snapshot save` for a running server",
@@ -27,8 +29,12 @@ pub(crate) fn run(backup: &Backup) -> Result<(), Failure> {
         )),
         _ => not_a_data_directory(&error).unwrap_or_else(|| Failure::plain(explain(&error))),
     })?;
-    warnings.iter().for_each(|warning| eprintln!("{warning}"));
-    let (from, to) = (from.display(), to.display());
+
+    for warning in &warnings {
+        eprintln!("{warning}");
+    }
+    let from = from.display();
+    let to = to.display();
     let keys = count(info.files, "key", "keys");
     eprintln!("copied {from} to {to}: {keys}; the next index is {}", info.index.next().get());
     Ok(())
@@ -41,14 +47,17 @@ fn directory<'a>(flag: &str, path: &'a Path) -> Result<&'a Path, Failure> {
     Ok(path)
 }
 
-/// Copies the data directory `from` to `to`. A temporary file gets all data first, so that damaged data
-/// leaves no partial copy. It is on the disk of the copy, since /tmp may be small or missing. Also returns the
-/// warnings of the store.
+/// Copies the data directory `from` to `to`. Returns a summary of the copy, and the warnings from opening
+/// `from`.
+///
+/// All data goes to a temporary file first, so that a damaged source leaves no partial copy behind. That file
+/// is created on the same disk as `to`, because /tmp may be small or missing.
 fn copy(from: &Path, to: &Path) -> Result<(BackupInfo, Vec<String>), Error> {
     let write_error =
         |source| Error::Backup { what: "cannot write a temporary file".to_owned(), source: Some(source) };
     let place = to.ancestors().find(|place| place.is_dir()).unwrap_or(Path::new("."));
     let mut image = tempfile::tempfile_in(place).map_err(write_error)?;
+
     let store = Store::open_read_only(from)?;
     let mut writer = BufWriter::new(&mut image);
     store.backup(&mut writer)?;
@@ -56,6 +65,7 @@ fn copy(from: &Path, to: &Path) -> Result<(BackupInfo, Vec<String>), Error> {
     drop(writer);
     let warnings = store.status().warnings;
     drop(store);
+
     image.rewind().map_err(write_error)?;
     Ok((Store::restore(BufReader::new(image), to)?, warnings))
 }

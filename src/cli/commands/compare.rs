@@ -1,4 +1,5 @@
-//! Comparison of servers for `cluster-health`: whether they are members of one cluster, and agree.
+//! Compares the statuses of servers for `cluster-health`, to find out whether they belong to the same cluster
+//! and agree about its state. Each function returns the lines to print.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,15 @@ pub(super) struct ServerStatus {
     pub(super) url: String,
     cluster: String,
     member: String,
-    /// Start of the server.
+    /// The time at which the server started. It distinguishes two processes that claim to be the same member.
     started: String,
     leader: Option<String>,
     term: u64,
     /// Position of the last applied log entry.
     applied: u64,
-    /// Reason why its log has no space for data.
+    /// If the server's log has no space for more data, the reason why.
     full: Option<String>,
-    /// Whether the member is new, and gets a vote when it has caught up.
+    /// Whether the member has just joined, and will become a voter once it has caught up with the leader.
     #[serde(default)]
     awaits_vote: bool,
     #[serde(default)]
@@ -35,11 +36,14 @@ pub(super) fn different_clusters(servers: &[ServerStatus]) -> Vec<String> {
     if clusters.len() < 2 {
         return Vec::new();
     }
-    let lines =
-        clusters.iter().map(|(cluster, urls)| format!("cluster {cluster} is served by {}", urls.join(" ")));
-    let different =
+
+    let heading =
         format!("these are {} different clusters, which do not see each other's writes:", clusters.len());
-    std::iter::once(different).chain(lines).collect()
+    let mut lines = vec![heading];
+    for (cluster, urls) in &clusters {
+        lines.push(format!("cluster {cluster} is served by {}", urls.join(" ")));
+    }
+    lines
 }
 
 /// Lists the members whose logs have no space for data.
@@ -48,44 +52,59 @@ pub(super) fn full_logs(servers: &[ServerStatus]) -> Vec<String> {
     full.map(|(member, why)| format!("the log of member {member} is full: {why}")).collect()
 }
 
-/// Lists the members that have no vote yet. Until they have, they do not replace a member that stops.
+/// Lists the new members that are not voters yet. Until they are, they cannot help to keep a majority if
+/// another member stops.
 pub(super) fn new_members(servers: &[ServerStatus]) -> Vec<String> {
     let new = servers.iter().filter(|server| server.awaits_vote);
     new.map(|server| format!("member {} is new: it gets a vote when it has caught up", server.member))
         .collect()
 }
 
-/// Lists the problems with the number of voters, as the first member that has any reports them.
+/// Lists the warnings about the cluster's number of voters. Only the first server that reports any is quoted.
 pub(super) fn voter_problems(servers: &[ServerStatus]) -> Vec<String> {
-    let reporter = servers.iter().filter(|server| !server.voter_problems.is_empty()).take(1);
-    let lines = reporter
-        .flat_map(|server| server.voter_problems.iter().map(move |problem| (&server.member, problem)));
-    lines.map(|(member, problem)| format!("member {member} warns: {problem}")).collect()
+    let Some(server) = servers.iter().find(|server| !server.voter_problems.is_empty()) else {
+        return Vec::new();
+    };
+    let member = &server.member;
+    server.voter_problems.iter().map(|problem| format!("member {member} warns: {problem}")).collect()
 }
 
-/// Lists the members of one cluster that disagree about the leader, or are behind. `before` has the statuses
-/// of a moment ago: by now, each member should have applied what any member had applied then.
+/// Lists the members that run twice, disagree with their cluster about the leader, or lag behind.
+///
+/// `before` contains the statuses from a moment ago. A member lags behind if it has still not applied the log
+/// entries that another member had applied by then.
 pub(super) fn differences(before: &[ServerStatus], now: &[ServerStatus]) -> Vec<String> {
     let mut lines = Vec::new();
     for (at, server) in now.iter().enumerate() {
         let ServerStatus { cluster, member, url, term, applied, .. } = server;
-        let others = |other: &&ServerStatus| other.cluster == *cluster;
-        if let Some(other) = now[..at]
+        let in_same_cluster = |other: &&ServerStatus| other.cluster == *cluster;
+
+        let duplicate = now[..at]
             .iter()
-            .filter(others)
-            .find(|other| other.member == *member && other.started != server.started)
-        {
+            .filter(in_same_cluster)
+            .find(|other| other.member == *member && other.started != server.started);
+        if let Some(other) = duplicate {
             lines.push(format!("two servers are member {member}: {} and {url}", other.url));
-        } else if let Some(other) = now.iter().find(others).filter(|first| first.leader != server.leader) {
+        } else if let Some(other) = now.iter().find(in_same_cluster)
+            && other.leader != server.leader
+        {
             let follows = |server: &ServerStatus| match &server.leader {
                 Some(leader) => format!("follows {leader} in term {}", server.term),
                 None => format!("knows no leader in term {}", server.term),
             };
-            let (one, two) = (follows(other), follows(server));
-            lines.push(format!("member {} {one}, member {member} {two}", other.member));
+            lines.push(format!(
+                "member {} {}, member {member} {}",
+                other.member,
+                follows(other),
+                follows(server)
+            ));
         }
-        let furthest = before.iter().rev().filter(others).max_by_key(|other| other.applied);
-        if let Some(other) = furthest.filter(|other| other.applied > *applied) {
+
+        // `max_by_key` returns the last of equal items, so reverse the order to name the first such server.
+        let furthest = before.iter().rev().filter(in_same_cluster).max_by_key(|other| other.applied);
+        if let Some(other) = furthest
+            && other.applied > *applied
+        {
             let missing = other.applied - applied;
             lines.push(format!(
                 "member {member} is {missing} log entries behind member {}, in term {term}",
@@ -147,7 +166,8 @@ mod tests {
     fn members_that_disagree_or_are_behind_are_listed() {
         let before = [server("a", "c1", "1"), server("b", "c1", "2"), server("c", "c1", "3")];
         let mut now = before.clone();
-        (now[1].leader, now[1].term) = (None, 5);
+        now[1].leader = None;
+        now[1].term = 5;
         now[2].applied = 40;
         assert_eq!(
             differences(&before, &now),
@@ -158,7 +178,7 @@ mod tests {
         );
         now[1] = server("b", "c1", "1");
         assert_eq!(differences(&before[..2], &now[..2]), ["two servers are member 1: a and b"]);
-        // A member that has just applied more is no sign that the others are behind.
+        // If one member has only just applied more entries, the others do not count as lagging.
         let mut ahead = before.clone();
         ahead[0].applied = 120;
         assert!(differences(&before, &ahead).is_empty());

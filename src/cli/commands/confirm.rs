@@ -11,15 +11,17 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
             "nothing was changed: there is no terminal to ask for confirmation; use --yes to go ahead",
         ));
     }
+
     let mut out = io::stdout();
     write!(out, "{question} [y/N] ").and_then(|()| out.flush()).map_err(|error| {
         Failure::plain(format_args!(
             "nothing was changed: cannot ask for confirmation: {error}; use --yes to go ahead"
         ))
     })?;
+
     let mut answer = String::new();
     if io::stdin().lock().read_line(&mut answer)? == 0 {
-        // The cursor is still behind the question.
+        // The input ended without a line break, so the cursor is still on the line of the question.
         eprintln!();
     }
     if matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes") {

@@ -24,6 +24,7 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
     let key = edit.key.as_encoded_bytes();
     let shown = edit.key.to_string_lossy();
     let shown = terminal::name(&shown);
+
     let get = Get { key, quorum: true, ..Get::default() };
     let mut before = match cluster.get(&get, context.deadline()) {
         Ok(answer) if answer.node.dir => {
@@ -31,23 +32,30 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
                 "{shown} is a directory; use `spinney export` and `spinney import`"
             )));
         }
-        // The response has U+FFFD for invalid bytes, and the editor would write that back.
+        // The server has replaced the bytes that are not UTF-8 with U+FFFD. Writing that text back would
+        // corrupt the value.
         Ok(answer) if answer.node.is_value_damaged => {
             return Err(Failure::plain(format_args!(
                 "nothing was changed: the value of {shown} is not UTF-8; use `spinney set {shown} < FILE` to replace it"
             )));
         }
         Ok(answer) => Some(answer.node),
+        // Code 100 is "Key not found". The user then starts with an empty text, and saving it creates the
+        // key.
         Err(error) if error.code() == Some(100) => None,
         Err(error) => return Err(Failure::server(&error)),
     };
+
     let value = before.as_ref().map(|node| node.value.clone()).unwrap_or_default();
-    let file = write(&value)
+    let file = write_temp_file(&value)
         .map_err(|error| Failure::plain(format_args!("cannot write a temporary file: {error}")))?;
+
+    // Each iteration opens the editor once. It repeats if the value is rejected and the user wants to fix it.
     loop {
         interrupt::leave_to_editor()?;
         open_editor(&file)?;
         interrupt::explain(format!("{shown} may be unchanged: the edited text is in {}", file.display()))?;
+
         let after =
             fs::read(&file).map_err(|error| Failure::plain(format_args!("{}: {error}", file.display())))?;
         let after = without_added_newline(&value, &after);
@@ -56,7 +64,8 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
             return Ok(());
         }
         if after.is_empty() && before.is_none() {
-            // The editor was closed without a text, for example since the name of the key is mistyped.
+            // The user closed the editor without typing anything, perhaps because the key was mistyped. Do
+            // not create the key.
             return Err(Failure::plain(format_args!(
                 "nothing was changed: {shown} does not exist, and the text is empty; use `spinney set {shown} ''` for an empty \
                  value"
@@ -68,11 +77,12 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
                 "{shown} was not changed: the text is not UTF-8. The edited text is in {kept}"
             )));
         }
-        let put = guarded(key, after, before.as_ref());
+
+        let put = conditional_put(key, after, before.as_ref());
         let answer = match cluster.put(&put, context.deadline()) {
             Ok(answer) => answer,
             Err(error) if is_refused(&error) && wants_to_edit_again(&Failure::server(&error)) => continue,
-            Err(error) => return Err(kept(&shown, file, &error)),
+            Err(error) => return Err(write_failure(&shown, file, &error)),
         };
 
         let print = || {
@@ -89,8 +99,9 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
             }
         }
 
-        // Taking the edit back has given the old value a new index, which the next write has to expect. If another
-        // client has changed the value since, the old index stays, so that the next write reports the conflict.
+        // The rejected edit was rolled back, which gave the old value a new index. The next compare-and-swap
+        // has to expect that index. But if another client has changed the value since, keep the old index, so
+        // that the next write reports the conflict.
         if let Some(before) = &mut before
             && let Ok(current) = cluster.get(&get, context.deadline())
             && current.node.value == before.value
@@ -100,21 +111,25 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
     }
 }
 
-/// Whether a guard has refused the value. Invalid requests have the same code, so the text decides.
+/// Returns whether the write was rejected by a guard, a validation rule that a program has installed in the
+/// store. Malformed requests use the same error code, so this inspects the message.
 fn is_refused(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(refusal) if refusal.cause.starts_with("refused: "))
 }
 
-/// Shows why a guard has refused the value, and asks whether to open the editor again.
+/// Shows why the new value was rejected, and asks whether to open the editor again. Returns false if there is
+/// no terminal to ask on.
 fn wants_to_edit_again(refusal: &Failure) -> bool {
     io::stdin().is_terminal()
         && io::stderr().write_all(refusal.text().as_bytes()).is_ok()
         && confirm("Edit the text again?").is_ok()
 }
 
-/// Returns the failure of a write. The edited text is kept in `file`.
-fn kept(shown: &str, file: TempPath, error: &ClientError) -> Failure {
+/// Builds the error message for a failed write. Keeps the temporary `file` and names it in the message, so
+/// that the user does not lose the edited text.
+fn write_failure(shown: &str, file: TempPath, error: &ClientError) -> Failure {
     let kept = keep(file);
+    // These codes are etcd's "Compare failed" and "Key already exists".
     let is_conflict = matches!(error.code(), Some(101 | 105));
     let reason = if is_conflict { ": another client has changed it meanwhile" } else { "" };
     let failure = Failure::server(error);
@@ -123,13 +138,14 @@ fn kept(shown: &str, file: TempPath, error: &ClientError) -> Failure {
     Failure::with_code(text, exit::SERVER_ERROR)
 }
 
-/// Keeps the edited text, and returns the path of its file.
+/// Prevents the temporary file with the edited text from being deleted, and returns its path for a message.
 fn keep(file: TempPath) -> String {
     file.keep().map_or_else(|error| format!("lost: {error}"), |path| path.display().to_string())
 }
 
-/// Returns a write that fails if another client has changed the key, and that keeps the TTL.
-fn guarded<'a>(key: &'a [u8], value: &'a [u8], before: Option<&Node>) -> Put<'a> {
+/// Builds a write that keeps the key's TTL, and fails if another client has changed the key since it was read
+/// as `before`. If `before` is `None`, the key must still not exist.
+fn conditional_put<'a>(key: &'a [u8], value: &'a [u8], before: Option<&Node>) -> Put<'a> {
     let put = Put { key, value: Some(value), ..Put::default() };
     match before {
         Some(node) => Put { prev_index: node.modified_index, ttl: node.ttl, ..put },
@@ -137,7 +153,7 @@ fn guarded<'a>(key: &'a [u8], value: &'a [u8], before: Option<&Node>) -> Put<'a>
     }
 }
 
-fn write(value: &str) -> io::Result<TempPath> {
+fn write_temp_file(value: &str) -> io::Result<TempPath> {
     let mut file = tempfile::Builder::new().prefix("spinney-").suffix(".txt").tempfile()?;
     file.write_all(value.as_bytes())?;
     file.flush()?;
@@ -153,11 +169,13 @@ fn open_editor(file: &Path) -> Result<(), Failure> {
         ));
     }
     let editor = editor.unwrap_or_else(|| "vi".into());
-    // The shell splits the variable, since editors may have flags, such as `code --wait`. The trap keeps Ctrl-C from
-    // ending the shell. It has no effect on the editor.
+
+    // Run the editor through a shell, because the variable may include flags, as in `code --wait`. The trap
+    // keeps Ctrl-C from ending that shell, and has no effect on the editor.
     let mut script = OsString::from("trap : INT; ");
     script.push(&editor);
     script.push(" \"$1\"");
+
     let status = Command::new("sh").arg("-c").arg(script).arg("sh").arg(file).status();
     let status = status.map_err(|error| Failure::plain(format_args!("cannot run the editor: {error}")))?;
     if status.success() {
@@ -167,16 +185,15 @@ fn open_editor(file: &Path) -> Result<(), Failure> {
     Err(Failure::plain(format_args!("nothing was changed: the editor {editor} failed ({status})")))
 }
 
-/// Removes the line break that editors add to the last line, if the value had none. It stays if a value of
-/// one line now has several.
+/// Removes the final line break that many editors add, if the original value did not end with one. The line
+/// break is kept if the user has turned a single-line value into several lines.
 fn without_added_newline<'a>(before: &str, after: &'a [u8]) -> &'a [u8] {
-    // Editors of Windows add `\r\n`.
-    match after.strip_suffix(b"\r\n").or_else(|| after.strip_suffix(b"\n")) {
-        Some(shorter) if !before.ends_with('\n') && (before.contains('\n') || !shorter.contains(&b'\n')) => {
-            shorter
-        }
-        _ => after,
-    }
+    // Editors on Windows add `\r\n`.
+    let Some(shorter) = after.strip_suffix(b"\r\n").or_else(|| after.strip_suffix(b"\n")) else {
+        return after;
+    };
+    let became_multiline = !before.contains('\n') && shorter.contains(&b'\n');
+    if before.ends_with('\n') || became_multiline { after } else { shorter }
 }
 
 #[cfg(test)]

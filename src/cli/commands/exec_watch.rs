@@ -18,7 +18,8 @@ use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::{Failure, exit};
 use crate::cli::signals::{self, Signal};
 
-/// Time between SIGTERM and SIGKILL for the running programs.
+/// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
+/// killed.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(context: &CommandContext, watch: &ExecWatch) -> Result<(), Failure> {
@@ -27,16 +28,18 @@ pub(crate) fn run(context: &CommandContext, watch: &ExecWatch) -> Result<(), Fai
         return Err(Failure::arguments("key and command to exec required"));
     }
     let key = context::key(watch.key.as_ref())?;
+
     let programs = Arc::<Programs>::default();
     let running = Arc::clone(&programs);
     signals::handle(move |signal| {
         running.end();
         match signal {
-            // The exit code of etcdctl.
+            // etcdctl also exits with status 0 after Ctrl-C.
             Signal::Interrupt => process::exit(0),
             Signal::Terminate => signal.end(),
         }
     })?;
+
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     let failure = loop {
         match watcher.next() {
@@ -53,8 +56,8 @@ pub(crate) fn run(context: &CommandContext, watch: &ExecWatch) -> Result<(), Fai
     Err(failure)
 }
 
-/// Running programs. Each has its own process group, so that signals also reach the processes that it has
-/// started.
+/// The programs that `exec-watch` has started and that are still running. Each runs in its own process group,
+/// so that signals also reach its child processes.
 #[derive(Default)]
 struct Programs {
     running: Mutex<Vec<Pid>>,
@@ -62,7 +65,8 @@ struct Programs {
 }
 
 impl Programs {
-    /// Starts the program and returns. The next change may start another one before it ends.
+    /// Starts `program` with the change in its environment variables, and does not wait for it. So the next
+    /// change may start another instance while this one is still running.
     fn start(self: &Arc<Self>, program: &[OsString], answer: &Answer) -> Result<(), Failure> {
         let (name, arguments) = program.split_first().expect("`run` has checked that there is a program");
         let mut running = self.running.lock();
@@ -85,6 +89,7 @@ impl Programs {
             eprint!("fork/exec {}: {why}", name.to_string_lossy());
             Failure::silent(exit::BAD_ARGUMENTS)
         })?;
+
         running.push(Pid::from_child(&child));
         let programs = Arc::clone(self);
         let wait = move || programs.wait_for(child);
@@ -99,7 +104,8 @@ impl Programs {
         self.program_ended.notify_all();
     }
 
-    /// Sends SIGTERM to the programs and waits for them. After [`END_TIMEOUT`], it kills the others.
+    /// Sends SIGTERM to all running programs, and waits for them to exit. Kills any that are still running
+    /// after [`END_TIMEOUT`].
     fn end(&self) {
         let mut running = self.running.lock();
         let signal = |running: &[Pid], signal| {

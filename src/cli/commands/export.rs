@@ -7,31 +7,34 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::Failure;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
-use crate::cli::transfer::backend::{Backend, Found};
-use crate::cli::transfer::current::{Content, Current};
+use crate::cli::transfer::backend::{Backend, StoredSubtree};
+use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
 use crate::cli::transfer::formats::{self, Metadata, Variables};
 use crate::compat::url::clean_path;
 use crate::state::tree::v3::ESCAPE;
 
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
-    let key = directory(&export.key)?;
+    let key = normalize_key(&export.key)?;
     let shown = terminal::name(&key);
     if export.env_prefix.is_some() && export.format != TextFormat::Env {
         return Err(Failure::plain("--env-prefix is for .env files; remove it, or set --format env"));
     }
+
     let backend = Backend::open_read_only(context, export.data_dir.as_deref())?;
-    let Found { node, index, has_hidden } = backend.read(&key, true)?;
+    let StoredSubtree { node, index, has_hidden } = backend.read(&key, true)?;
     let Some(node) = node else {
         return Err(Failure::plain(format_args!("{shown} does not exist")));
     };
     if !node.is_dir() {
         return Err(Failure::plain(format_args!("{shown} is a value, not a directory; use `spinney get`")));
     }
+
     let mut exporter = Exporter {
         directory: key.trim_end_matches('/'),
         format: export.format,
         all: export.all,
+        // Only Spinney can list hidden keys, so this tells it apart from etcd.
         has_leases: has_hidden,
         with_ttl: export.all || export.with_ttl,
         metadata: Metadata { index: Some(index), ..Metadata::default() },
@@ -40,9 +43,13 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failu
     let document = exporter.document(node).ok_or_else(|| Failure::plain("the key is not UTF-8"))?;
     let Exporter { metadata, omitted, .. } = exporter;
     let (text, notes) =
-        file(export, &key, &document, &metadata).map_err(|error| Failure::plain(error.at(&key)))?;
+        format_file(export, &key, &document, &metadata).map_err(|error| Failure::plain(error.at(&key)))?;
     io::stdout().write_all(text.as_bytes())?;
-    notes.iter().for_each(|note| eprintln!("{note}"));
+
+    // Tell the user what the file lacks. This goes to stderr, so that it does not end up in the file.
+    for note in &notes {
+        eprintln!("{note}");
+    }
     omitted.report();
     if export.with_ttl && !export.all && !metadata.ttl.is_empty() {
         let keys = count(metadata.ttl.len(), "key", "keys");
@@ -62,26 +69,33 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failu
     Ok(())
 }
 
-/// Formats the keys of the directory `key`. Returns the text, and notes about it.
-fn file(
+/// Formats the exported directory `key` in the requested format. Returns the file's text, and notes for the
+/// user about how keys were converted into variables.
+fn format_file(
     export: &Export,
     key: &str,
     document: &Document,
     metadata: &Metadata,
 ) -> Result<(String, Vec<String>), FormatError> {
-    let metadata = export.all.then_some(metadata);
+    let metadata = if export.all { Some(metadata) } else { None };
+
+    // A .env file is flat, so subdirectories require names such as `PREFIX__DB__URL`.
     let needs_prefix = export.format == TextFormat::Env && document.has_directories();
-    let default_prefix = formats::default_prefix(key).filter(|_| needs_prefix);
+    let default_prefix = if needs_prefix { formats::default_prefix(key) } else { None };
     let Some(prefix) = export.env_prefix.as_ref().or(default_prefix.as_ref()) else {
         return Ok((formats::write(document, metadata, export.format, export.lists)?, Vec::new()));
     };
+
     let variables = Variables::of(document, prefix)?;
     let Variables { empty, respelled, .. } = &variables;
-    if let Some(path) = empty.iter().chain(respelled).next().filter(|_| export.all) {
+    if export.all
+        && let Some(path) = empty.first().or(respelled.first())
+    {
         let reason =
             "--all makes an exact copy, but variables lose empty keys, capitals and -; use --format yaml";
         return Err(FormatError::new(reason).below(path));
     }
+
     let keys = |paths: &[String]| list(&paths.iter().map(|path| below(key, path)).collect::<Vec<_>>());
     let mut notes = Vec::new();
     if export.env_prefix.is_none() {
@@ -94,7 +108,8 @@ fn file(
         notes.push(format!("omitted {number} ({}): an empty variable counts as unset", keys(empty)));
     }
     if !respelled.is_empty() {
-        let (number, keys) = (count(respelled.len(), "key has", "keys have"), keys(respelled));
+        let number = count(respelled.len(), "key has", "keys have");
+        let keys = keys(respelled);
         notes.push(format!(
             "{number} capitals or - ({keys}): where such a key is missing, `import` creates it in lower case and with _"
         ));
@@ -102,8 +117,8 @@ fn file(
     Ok((formats::write_variables(&variables, metadata, prefix)?, notes))
 }
 
-/// Returns the key in an argument, without `.`, `..` and a slash at the end.
-pub(super) fn directory(argument: &std::ffi::OsStr) -> Result<String, Failure> {
+/// Normalises a key from the command line: resolves `.` and `..`, and removes a trailing slash.
+pub(super) fn normalize_key(argument: &std::ffi::OsStr) -> Result<String, Failure> {
     let Some(argument) = argument.to_str() else {
         return Err(Failure::plain("the key is not UTF-8"));
     };
@@ -113,8 +128,8 @@ pub(super) fn directory(argument: &std::ffi::OsStr) -> Result<String, Failure> {
     Ok(if trimmed.is_empty() { "/".to_owned() } else { trimmed.to_owned() })
 }
 
-/// Rejects an empty key, for commands that change all keys below a directory. It comes from an unset variable of a script,
-/// and would stand for the whole store.
+/// Rejects an empty key, for commands that change everything below a directory. An empty argument usually
+/// comes from an unset variable in a script, and would otherwise select the whole store.
 pub(super) fn reject_empty_key(argument: &std::ffi::OsStr) -> Result<(), Failure> {
     if argument.is_empty() {
         return Err(Failure::plain("nothing was changed: the key is empty; use / for all keys"));
@@ -122,14 +137,16 @@ pub(super) fn reject_empty_key(argument: &std::ffi::OsStr) -> Result<(), Failure
     Ok(())
 }
 
-/// Converts the content of a store to that of a file.
+/// Converts the keys read from a store into a document to export, and records their TTLs and the keys that it
+/// leaves out.
 struct Exporter<'a> {
     /// Exported directory, without a slash at the end.
     directory: &'a str,
     format: TextFormat,
     /// Whether hidden keys are included.
     all: bool,
-    /// Whether the source is Spinney, where a renewed key belongs to the lease of a process.
+    /// Whether keys with a renewed TTL are marked in the metadata as belonging to a running process. This is
+    /// true for an export from Spinney, and false for one from etcd.
     has_leases: bool,
     /// Whether keys with a TTL are included.
     with_ttl: bool,
@@ -137,14 +154,16 @@ struct Exporter<'a> {
     omitted: OmittedKeys,
 }
 
-/// Keys that an exported file lacks.
+/// The keys that an export leaves out, grouped by the reason.
 #[derive(Default)]
 struct OmittedKeys {
-    /// Number of keys with a TTL.
+    /// The number of keys that were left out because they have a TTL.
     with_ttl: usize,
-    /// Number of keys that belong to leases of etcd's v3 API. An import would make them permanent.
+    /// The number of keys that were left out because they are attached to a lease of etcd's v3 API. Importing
+    /// them would make them permanent.
     leased: usize,
-    /// Hidden keys, without the keys below them.
+    /// The keys that were left out because their name begins with `_`. For a directory, the keys below it are
+    /// not listed.
     hidden: Vec<String>,
     /// Keys that the format cannot represent, with the reason.
     not_representable: Vec<(String, &'static str)>,
@@ -152,7 +171,7 @@ struct OmittedKeys {
 
 impl Exporter<'_> {
     /// Converts a node with all nodes below it. Returns `None` if the node is omitted.
-    fn document(&mut self, node: Current) -> Option<Document> {
+    fn document(&mut self, node: StoredNode) -> Option<Document> {
         if node.is_key_damaged {
             return self.omit(&node, "its name is not UTF-8");
         }
@@ -162,12 +181,14 @@ impl Exporter<'_> {
         if self.has_leases && node.is_renewed() {
             self.metadata.renewed.push(self.path(&node));
         }
+
         match node.content {
-            Content::Directory(nodes) => {
+            StoredContent::Directory(nodes) => {
                 let mut children = Children::new();
                 for node in nodes {
                     let name = name(&node.key).to_owned();
-                    // No key is hidden for clients of the v3 API. A variable cannot have such a name.
+                    // The escaped name of a v3 key begins with `_`, but is not hidden from v3 clients, so it
+                    // is exported. The exception is a .env file, because a variable cannot have such a name.
                     let is_v3 = name.starts_with(ESCAPE) && self.format != TextFormat::Env;
                     if !self.all && name.starts_with('_') && !is_v3 {
                         self.omitted.hidden.push(node.key);
@@ -175,19 +196,19 @@ impl Exporter<'_> {
                         self.omitted.leased += 1;
                     } else if !self.with_ttl && node.ttl.is_some() {
                         self.omitted.with_ttl += 1;
-                    } else {
-                        children.extend(self.document(node).map(|document| (name, document)));
+                    } else if let Some(document) = self.document(node) {
+                        children.insert(name, document);
                     }
                 }
                 Some(Document::Directory(children))
             }
-            Content::Value(value)
+            StoredContent::Value(value)
                 if formats::supports_bytes(self.format) || str::from_utf8(&value).is_ok() =>
             {
                 Some(Document::Value(value))
             }
-            Content::Value(_) => self.omit(&node, "its value is not UTF-8; use --format yaml"),
-            Content::Damaged(_) => {
+            StoredContent::Value(_) => self.omit(&node, "its value is not UTF-8; use --format yaml"),
+            StoredContent::Damaged(_) => {
                 let reason = "its value is not UTF-8, which servers cannot send; use `spinney export --data-dir DIR \
                               --format yaml`";
                 self.omit(&node, reason)
@@ -196,11 +217,12 @@ impl Exporter<'_> {
     }
 
     /// Returns the path of a node below the exported directory.
-    fn path(&self, node: &Current) -> String {
+    fn path(&self, node: &StoredNode) -> String {
         node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/').to_owned()
     }
 
-    fn omit(&mut self, node: &Current, reason: &'static str) -> Option<Document> {
+    /// Records that `node` cannot be exported, and why. Always returns `None`.
+    fn omit(&mut self, node: &StoredNode, reason: &'static str) -> Option<Document> {
         for leaf in node.leaves() {
             self.metadata.omitted.push(self.path(leaf));
         }
@@ -229,17 +251,20 @@ impl OmittedKeys {
     }
 }
 
-/// Prints the names of users and roles to stderr. No exported file contains them.
+/// Warns on stderr that the store's users and roles were not exported, and lists their names. No export ever
+/// contains them.
 fn report_users_and_roles(backend: &Backend<'_>) {
     let [users, roles] = match backend.users_and_roles() {
         Ok(names) => names,
         Err(error) => return eprintln!("omitted users and roles, if there are any: {error}"),
     };
-    let kinds = [(users, "user", "users"), (roles, "role", "roles")];
-    let kinds = kinds.iter().filter(|(names, ..)| !names.is_empty());
-    let kinds =
-        kinds.map(|(names, one, many)| format!("{} ({})", count(names.len(), one, many), list(names)));
-    let kinds: Vec<_> = kinds.collect();
+
+    let mut kinds = Vec::new();
+    for (names, one, many) in [(users, "user", "users"), (roles, "role", "roles")] {
+        if !names.is_empty() {
+            kinds.push(format!("{} ({})", count(names.len(), one, many), list(&names)));
+        }
+    }
     if !kinds.is_empty() {
         let kinds = kinds.join(" and ");
         eprintln!(

@@ -1,7 +1,7 @@
 //! `cluster-health`: checks the health of each member, as etcdctl does, and compares the members.
 //!
-//! An endpoint may belong to another cluster, and a member may be cut off from the others. Neither has to
-//! show in the health of a single member.
+//! The comparison is needed because an endpoint may belong to a different cluster, or a member may be cut off
+//! from the others, while each server still reports itself as healthy.
 
 use std::io::{self, Write as _};
 use std::thread;
@@ -16,13 +16,15 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::interrupt;
 
-/// Time in which a healthy member applies what others have applied already.
+/// If the members disagree, wait this long before comparing them again. It is enough for a healthy member to
+/// apply the log entries that the others have applied already.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<(), Failure> {
     if health.forever {
         interrupt::exit_cleanly()?;
     }
+
     // /health needs no authentication, so the requests have no credentials.
     let transport = context.transport()?;
     let cluster = context.cluster_as_given()?;
@@ -33,11 +35,15 @@ pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<()
             return Err(Failure::server(&error));
         }
     };
+
     loop {
         let mut urls = Vec::new();
         let healthy = check_all(&transport, &members, &mut urls)?;
-        urls.extend(cluster.urls().into_iter().filter(|url| !urls.contains(url)).collect::<Vec<_>>());
+        // Also compare the endpoints that the user gave, because they may belong to a different cluster.
+        let other_urls: Vec<_> = cluster.urls().into_iter().filter(|url| !urls.contains(url)).collect();
+        urls.extend(other_urls);
         let agree = compare(&transport, &urls)?;
+
         let verdict = match healthy {
             0 => "unavailable",
             healthy if healthy == members.len() && agree => "healthy",
@@ -48,6 +54,7 @@ pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<()
         if !health.forever {
             return if verdict == "healthy" { Ok(()) } else { Err(Failure::silent(exit::NOT_HEALTHY)) };
         }
+
         writeln!(out, "\nnext check after 10 second...\n")?;
         out.flush()?;
         drop(out);
@@ -64,7 +71,8 @@ fn check_all(transport: &Transport, members: &[Member], urls: &mut Vec<String>) 
     Ok(healthy)
 }
 
-/// Checks a member at one URL after the other, until it responds. Prints the result.
+/// Tries each URL of `member` until one responds, and adds that URL to `urls`. Prints the result, and returns
+/// whether the member is healthy.
 fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Result<bool, Failure> {
     let mut out = io::stdout().lock();
     let Member { id, client_urls, .. } = member;
@@ -72,6 +80,7 @@ fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Resu
         writeln!(out, "member {id} is unreachable: no available published client urls")?;
         return Ok(false);
     }
+
     for url in client_urls {
         match unhealthy_reason(transport, url) {
             Ok(reason) => {
@@ -91,16 +100,17 @@ fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Resu
     Ok(false)
 }
 
-/// Requests `/health` from the member at `url`. Returns `None` if it is healthy. Otherwise returns the reason
-/// after a colon, or nothing if the member has not given one.
+/// Requests `/health` from the member at `url`. Returns `None` if the member is healthy. Otherwise returns a
+/// suffix for the output line: `: REASON`, or an empty string if the member gave no reason.
 fn unhealthy_reason(transport: &Transport, url: &str) -> Result<Option<String>, String> {
     let endpoint = Endpoint::parse(url)?;
     let reply = transport.send(&endpoint, &Request::new("GET", "/health"), Deadline::NEVER);
     let reply = reply.map_err(|error| match error {
-        // Go's client adds the request to the message.
+        // Match etcdctl's output, in which Go's HTTP client puts the request before the error.
         ClientError::Connection { what, .. } => format!("Get \"{url}/health\": {what}"),
         error => error.to_string(),
     })?;
+
     let answer: Value = serde_json::from_slice(&reply.body).map_err(|error| error.to_string())?;
     let health = &answer["health"];
     if health == "true" || *health == Value::Bool(true) {
@@ -110,12 +120,13 @@ fn unhealthy_reason(transport: &Transport, url: &str) -> Result<Option<String>, 
     Ok(Some(reason.map(|reason| format!(": {reason}")).unwrap_or_default()))
 }
 
-/// Compares the servers at these URLs, and prints what is wrong. Returns whether nothing is.
+/// Compares the statuses of the servers at `urls`, and prints any problems. Returns true if there are none.
 fn compare(transport: &Transport, urls: &[String]) -> Result<bool, Failure> {
     let mut servers = statuses(transport, urls);
     let mut lines = different_clusters(&servers);
     if !differences(&servers, &servers).is_empty() {
-        // The difference may come from an election or a write in progress.
+        // The difference may be transient, caused by an election or a write in progress. Wait, and compare
+        // again.
         thread::sleep(CATCH_UP_TIME);
         let before = std::mem::replace(&mut servers, statuses(transport, urls));
         lines.extend(differences(&before, &servers));
@@ -123,13 +134,16 @@ fn compare(transport: &Transport, urls: &[String]) -> Result<bool, Failure> {
     lines.extend(full_logs(&servers));
     lines.extend(new_members(&servers));
     lines.extend(voter_problems(&servers));
+
     let mut out = io::stdout().lock();
-    lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    for line in &lines {
+        writeln!(out, "{line}")?;
+    }
     Ok(lines.is_empty())
 }
 
-/// Requests the statuses of the servers at these URLs. Those that do not respond, or do not have this
-/// request, are left out.
+/// Fetches the status of each server in `urls`. Skips servers that do not respond, or that do not support
+/// Spinney's status route.
 fn statuses(transport: &Transport, urls: &[String]) -> Vec<ServerStatus> {
     let status = |url: &String| {
         let endpoint = Endpoint::parse(url).ok()?;

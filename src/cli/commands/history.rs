@@ -1,4 +1,7 @@
-//! `history` and `revert`: list the edits of a key or directory, and restore it.
+//! `history` lists the edits of a key or directory, and `revert` restores it to an earlier state.
+//!
+//! A *change* affects one key. An *edit* is a group of changes that were made together, with their time,
+//! author and note.
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
@@ -25,33 +28,43 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
     let mask = Mask::new(context, &cluster, key)?;
     let read = |edits| -> Result<_, Failure> {
         let found = match cluster.history(key, true, edits, context.deadline()) {
-            // The user may have the permission to read this key, but not those below it.
+            // Code 110 means that permission was denied. The user may be allowed to read the key itself but
+            // not the keys below it, so retry without recursion.
             Err(error) if error.code() == Some(110) => cluster.history(key, false, edits, context.deadline()),
             found => found,
         };
         let mut found = found.map_err(|error| Failure::server(&error))?;
-        hide(&mask, found.edits.iter_mut().flat_map(|edit| &mut edit.changes).chain(&mut found.changes));
+        redact_secrets(
+            &mask,
+            found.edits.iter_mut().flat_map(|edit| &mut edit.changes).chain(&mut found.changes),
+        );
         Ok(found)
     };
+
     let edits = if history.changes { Vec::new() } else { read(true)?.edits };
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
         writeln!(out, "{}", output::json(&client::History { edits, ..read(false)? }))?;
         return Ok(out.flush()?);
     }
+
     for edit in edits.iter().rev() {
         write!(out, "{DIMMED}{}{DIMMED:#}", seconds(&edit.time))?;
         if let (Some(kind), Some(author)) = (&edit.author_kind, &edit.author) {
             write!(out, "  {} {}", terminal::name(kind), terminal::name(author))?;
         }
-        edit.note.iter().try_for_each(|note| write!(out, "  {}", terminal::quoted(note.as_bytes())))?;
+        if let Some(note) = &edit.note {
+            write!(out, "  {}", terminal::quoted(note.as_bytes()))?;
+        }
         writeln!(out)?;
         show(&mut out, &edit.changes, "  ")?;
     }
     if !edits.is_empty() {
         return Ok(out.flush()?);
     }
-    // Keys with a TTL have only changes, and so have all keys of an earlier server.
+
+    // There are no edits to show, so fall back to the list of recent changes. No edits are recorded for keys
+    // with a TTL, and older servers record none at all.
     let found = read(false)?;
     show(&mut out, &found.changes, "")?;
     out.flush()?;
@@ -66,6 +79,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Fa
     reject_empty_key(&revert.key)?;
     let cluster = context.cluster()?;
     let mask = Mask::new(context, &cluster, revert.key.as_encoded_bytes())?;
+
     let reverted = cluster.revert(revert.key.as_encoded_bytes(), revert.to, context.import_deadline());
     let shown = revert.key.to_string_lossy();
     let shown = terminal::name(&shown);
@@ -77,7 +91,8 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Fa
         let text = format!("{}The change may have been made; `spinney history` shows it.", failure.text());
         Failure::with_code(text, failure.code())
     })?;
-    hide(&mask, reverted.changes.iter_mut());
+    redact_secrets(&mask, reverted.changes.iter_mut());
+
     let is_missing = || {
         let get = Get { key: revert.key.as_encoded_bytes(), ..Get::default() };
         cluster.get(&get, context.deadline()).is_err_and(|error| error.code() == Some(100))
@@ -99,14 +114,17 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Fa
         }
         out.flush()
     };
+
     let key = revert.key.as_encoded_bytes();
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, || after_change(print()))?)
 }
 
-/// Converts the error of a request for the state of `key` at an earlier index. If the history does not have the index,
-/// the text says how to find one that it has.
+/// Builds the error message for a request that asked for `key` at an earlier index. If that index is not in
+/// the server's history, the message explains how to list the available ones.
 pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> Failure {
     let failure = Failure::server(error);
+
+    // These codes are etcd's "Invalid field" and "The event in requested index is outdated and cleared".
     if !matches!(error.code(), Some(209 | 401)) {
         return failure;
     }
@@ -115,19 +133,23 @@ pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> Failure {
     Failure::with_code(text, failure.code())
 }
 
-/// Replaces the old and new values of secrets.
-fn hide<'a>(mask: &Mask, changes: impl Iterator<Item = &'a mut RecordedChange>) {
-    changes
-        .flat_map(|change| change.prev_node.iter_mut().chain([&mut change.node]))
-        .for_each(|node| mask.node(node));
+/// Redacts the old and new values in `changes` for the keys that are secrets.
+fn redact_secrets<'a>(mask: &Mask, changes: impl Iterator<Item = &'a mut RecordedChange>) {
+    for change in changes {
+        if let Some(previous) = &mut change.prev_node {
+            mask.node(previous);
+        }
+        mask.node(&mut change.node);
+    }
 }
 
-/// Returns a time without the fraction of a second, which is of no use to a reader.
+/// Shortens a UTC timestamp to whole seconds for display.
 fn seconds(time: &str) -> String {
     format!("{}Z", time.split(['.', 'Z']).next().unwrap_or_default())
 }
 
-/// Prints each change in a line after `margin`: index, time, action, key, and the new and old value.
+/// Prints one line per change, indented by `margin`, with the index, time, action, key, and the new and old
+/// value. Multi-line values are shown as a diff.
 fn show(out: &mut impl Write, changes: &[RecordedChange], margin: &str) -> io::Result<()> {
     let width = changes.last().map_or(0, |change| change.node.modified_index.to_string().len());
     for RecordedChange { action, node, prev_node, time } in changes {
@@ -138,21 +160,27 @@ fn show(out: &mut impl Write, changes: &[RecordedChange], margin: &str) -> io::R
             node.modified_index,
             terminal::name(&node.key)
         )?;
+
         let previous = prev_node.as_ref().filter(|previous| !previous.dir);
         let is_removal = matches!(action.as_str(), "delete" | "compareAndDelete" | "expire");
-        if let Some(old) =
-            previous.filter(|old| !is_removal && !node.dir && has_lines(&old.value, &node.value))
+        if let Some(old) = previous
+            && !is_removal
+            && !node.dir
+            && has_lines(&old.value, &node.value)
         {
             writeln!(out)?;
             show_lines(out, &old.value, &node.value)?;
             continue;
         }
+
         match previous.map(|previous| terminal::excerpt(previous.value.as_bytes())) {
             _ if node.dir => write!(out, "/")?,
             Some(previous) if is_removal => write!(out, ", was {previous}")?,
             previous => {
                 write!(out, " = {}", terminal::excerpt(node.value.as_bytes()))?;
-                previous.map_or(Ok(()), |previous| write!(out, ", was {previous}"))?;
+                if let Some(previous) = previous {
+                    write!(out, ", was {previous}")?;
+                }
             }
         }
         writeln!(out)?;

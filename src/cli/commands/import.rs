@@ -1,4 +1,4 @@
-//! `import`: changes the keys below a directory to those in a file.
+//! `import`: makes the keys below a directory match the content of a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -7,87 +7,106 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{self, Path};
 
 use super::confirm::confirm;
-use super::export::{directory, reject_empty_key};
+use super::export::{normalize_key, reject_empty_key};
 use crate::cli::args::{Import, ImportMode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::output::{after_change, before_change, count};
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, IndexChange, apply, check, transactions};
-use crate::cli::transfer::backend::{Backend, Found};
-use crate::cli::transfer::current::{Content as CurrentContent, Current};
+use crate::cli::transfer::backend::{Backend, StoredSubtree};
+use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, below, name};
-use crate::cli::transfer::formats::{self, Content, Doubt, Metadata, Selection};
+use crate::cli::transfer::formats::{self, Doubt, FileContent, Metadata, Selection};
 use crate::cli::transfer::moves::follow_moves;
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
 use crate::cli::transfer::report::{left_behind, show_kept, show_left_behind};
 use crate::cli::verdict::{self, Undo};
 
-/// Content of a file besides its keys, for [`import_source`].
+/// Everything that an import needs to know about a file, apart from its keys and values.
 #[derive(Default)]
-pub(super) struct Source {
-    /// Remaining TTLs, from a snapshot or a file of `export --all`. `None` for other files.
+pub(super) struct ImportSource {
+    /// The remaining TTLs of the keys, or `None` if the file does not record TTLs. Backups and files written
+    /// by `export --all` record them, but ordinary files do not.
     pub(super) lifetimes: Option<Lifetimes>,
-    /// Index of the store that the file is from. Only files of `export --all` and dumps of etcd have one.
+    /// The index of the store that the file was exported from. Only files written by `export --all` and dumps
+    /// of etcd record it.
     pub(super) index: Option<u64>,
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
+    /// Set if the file shows signs of being incomplete.
     pub(super) doubt: Option<Doubt>,
-    /// The only key or directory that the file covers, if that is not the whole target.
+    /// If the file is a dump of only one key or subdirectory within the target directory, this is that key.
+    /// `--prune` removes nothing outside of it.
     pub(super) scope: Option<String>,
-    /// Keys of the source that the file lacks, since they are not UTF-8.
+    /// The keys that the export left out of the file, because their name or value is not UTF-8.
     pub(super) omitted: Vec<String>,
-    /// Keys of the file whose TTL a client of the source renewed.
+    /// The keys in the file that a client was keeping alive by renewing their TTL at the time of the export.
     pub(super) renewed: BTreeSet<String>,
-    /// Whether the names of existing keys replace those of the file, which come from variables.
+    /// Whether the names in the file take the spelling of matching keys in the store. This is needed for
+    /// names derived from environment variables, which have lost their original case.
     pub(super) adapts_names: bool,
 }
 
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failure> {
     reject_empty_key(&import.key)?;
-    let key = directory(&import.key)?;
-    let Content { document, metadata, notes, doubt, scope, has_variable_names } = read(import, &key)?;
+    let key = normalize_key(&import.key)?;
+    let FileContent { document, metadata, notes, doubt, scope, has_variable_names } = read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let wanted = match document {
         Some(document) => document,
         None if complete => Document::Directory(Children::new()),
         None => {
-            let like = doubt
-                .filter(|doubt| *doubt == Doubt::NO_KEYS)
-                .map_or("after a failed export", |_| "a dump with a mistyped prefix");
+            let like = if doubt == Some(Doubt::NO_KEYS) {
+                "a dump with a mistyped prefix"
+            } else {
+                "after a failed export"
+            };
             let notes: String = notes.iter().map(|note| format!("{note}\n")).collect();
             return Err(Failure::plain(format_args!(
                 "{notes}nothing was changed: {file} is empty, as {like}; use --complete to import it as an empty directory"
             )));
         }
     };
+
     let mut backend = Backend::open(context, import.data_dir.as_deref())?;
-    // A file of `export --all` has the exact names.
+    // A file with metadata comes from `export --all`, which writes variables only if they preserve every name
+    // exactly.
     let adapts_names = has_variable_names && metadata.is_none();
     let lifetimes = metadata.as_ref().map(|metadata| lifetimes(&key, &metadata.ttl));
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
-    let source = Source { lifetimes, index, notes, doubt, scope, omitted, renewed, adapts_names };
+    let source = ImportSource { lifetimes, index, notes, doubt, scope, omitted, renewed, adapts_names };
     import_source(context, &mut backend, &key, &import.file, wanted, source, &import.mode)
 }
 
-/// Changes the keys below `key` to the `wanted` ones of `file`: prints the changes, asks for confirmation and applies
-/// them.
+/// Makes the keys below `key` match `wanted`, the content of `file`. Plans and prints the changes, asks the
+/// user for confirmation, and applies them.
 pub(super) fn import_source(
     context: &CommandContext,
     backend: &mut Backend<'_>,
     key: &str,
     file: &Path,
     mut wanted: Document,
-    source: Source,
+    source: ImportSource,
     mode: &ImportMode,
 ) -> Result<(), Failure> {
-    let Source { mut lifetimes, index: source_index, notes, doubt, scope, omitted, renewed, adapts_names } =
-        source;
+    let ImportSource {
+        mut lifetimes,
+        index: source_index,
+        notes,
+        doubt,
+        scope,
+        omitted,
+        renewed,
+        adapts_names,
+    } = source;
     let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete } = *mode;
-    let Found { node: mut current, index, .. } = backend.read(key, false)?;
+
+    // Read the stored keys, and adjust both sides so that they can be compared name by name.
+    let StoredSubtree { node: mut current, index, .. } = backend.read(key, false)?;
     if let Some(current) = &mut current {
         if adapts_names {
             formats::adapt_variables(&mut wanted, current);
@@ -99,23 +118,33 @@ pub(super) fn import_source(
         }
     }
     let left_behind = left_behind(omitted, current.as_ref());
-    // etcd has no leases. After the way back from Spinney, its clients go on to renew the copied keys.
+
+    // In Spinney, a key with a renewed TTL belongs to a lease, and is left alone. etcd's v2 API has no
+    // leases, so such keys are copied there: after a migration back to etcd, the clients continue to renew
+    // them.
     let has_renewed =
-        !renewed.is_empty() || current.iter().flat_map(Current::leaves).any(Current::is_renewed);
+        !renewed.is_empty() || current.iter().flat_map(StoredNode::leaves).any(StoredNode::is_renewed);
     let changes_renewed = has_renewed && backend.is_etcd();
-    // A file that is ahead of the store is no earlier export of it.
+    // If the file is an earlier export of this store, the owners of its renewed keys may be gone, so those
+    // keys are skipped. A file whose index is ahead of the store cannot be such an export.
     let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
     let rules =
         ImportRules { prune, lifetimes, copies_store: source_index.is_some(), changes_renewed, stale };
     let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(Failure::plain)?;
+
+    // The store's index must reach the index of the source, and any index in the name of an in-order key.
+    // `to` is `None` if it is high enough already.
     let to = source_index.max(last_created_in_order(&wanted)).filter(|to| *to > index);
 
+    // Show the plan to the user.
     let options = ApplyOptions { one_by_one, with_hidden: hidden };
     let mask = backend.mask(context, key)?;
     let show = || {
         let mut out = io::BufWriter::new(anstream::stdout().lock());
-        notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
-        if let Some(scope) = scope.as_ref().filter(|_| prune) {
+        for note in &notes {
+            writeln!(out, "{note}")?;
+        }
+        if prune && let Some(scope) = &scope {
             writeln!(out, "--prune applies only to {}, which the dump covers", terminal::name(scope))?;
         }
         plan.show(&mut out, &mask)?;
@@ -123,6 +152,7 @@ pub(super) fn import_source(
         show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,
+            // Some keys were skipped, so do not claim that the store matches the file.
             None if plan.steps.is_empty() && !(left_behind.is_empty() && plan.leased.is_empty()) => {}
             None if plan.steps.is_empty() => {
                 let is_same = plan.kept.is_empty() && plan.kept_bytes.is_empty();
@@ -145,6 +175,8 @@ pub(super) fn import_source(
         out.flush()
     };
     before_change(show())?;
+
+    // A dry run reports through its exit status whether the store differs from the file.
     if plan.steps.is_empty() && to.is_none() {
         return if dry_run && !left_behind.is_empty() {
             Err(Failure::silent(exit::BAD_ARGUMENTS))
@@ -152,13 +184,15 @@ pub(super) fn import_source(
             Ok(())
         };
     }
+
     check(backend, &plan.steps, options)?;
-    if let Some(doubt) = doubt.filter(|_| !complete) {
+    if !complete && let Some(doubt) = doubt {
         check_doubt(&plan, doubt, file)?;
     }
     if dry_run {
         return Err(Failure::silent(exit::BAD_ARGUMENTS));
     }
+
     if !yes {
         confirm(&format!("Make {}?", count(plan.steps.len(), "change", "changes")))?;
     }
@@ -167,7 +201,8 @@ pub(super) fn import_source(
     apply_and_report(context, backend, key, &plan, options, index_change)
 }
 
-/// Applies the changes below `key`, and prints the result and the verdict of the replicas.
+/// Applies the plan and prints the result. If running programs read their settings from the changed keys,
+/// also reports whether they accepted the new values.
 fn apply_and_report(
     context: &CommandContext,
     backend: &Backend<'_>,
@@ -176,7 +211,8 @@ fn apply_and_report(
     options: ApplyOptions,
     index_change: IndexChange,
 ) -> Result<(), Failure> {
-    // An import that fails halfway may have changed settings already. So the error is returned after the verdict.
+    // An import that fails halfway may have changed settings already. So hold back its error, and still ask
+    // whether the programs that use those settings accept them.
     let applied = apply(backend, &plan.steps, options, index_change);
     let undo = if applied.is_err() {
         Undo::Manual
@@ -200,7 +236,7 @@ fn apply_and_report(
     Ok(())
 }
 
-/// Rejects changes that lose data if `file` is incomplete.
+/// Fails if `file`, which looks incomplete, would cause keys to be removed or values to be emptied.
 fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path) -> Result<(), Failure> {
     let (loss, why) = match doubt {
         Doubt::Keys(why) | Doubt::Values(why) if plan.removals() > 0 => {
@@ -222,15 +258,19 @@ fn shown(file: &Path) -> path::Display<'_> {
     if file == Path::new("-") { Path::new("stdin").display() } else { file.display() }
 }
 
-/// Reads the file.
-fn read(import: &Import, key: &str) -> Result<Content, Failure> {
+/// Reads and parses the file to import, or stdin if the file name is `-`.
+fn read(import: &Import, key: &str) -> Result<FileContent, Failure> {
     let path = import.file.as_path();
     let wrong = |what: String| Failure::plain(format_args!("{}: {what}", shown(path)));
     let is_stdin = path == Path::new("-");
     if !is_stdin {
         check_path(path, &import.key).map_err(wrong)?;
     }
-    let format = import.format.map_or_else(|| formats::from_file_name(path), Ok).map_err(wrong)?;
+    let format = match import.format {
+        Some(format) => format,
+        None => formats::from_file_name(path).map_err(wrong)?,
+    };
+
     let bytes = if is_stdin {
         let mut bytes = Vec::new();
         io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
@@ -242,7 +282,8 @@ fn read(import: &Import, key: &str) -> Result<Content, Failure> {
     formats::read_selected(&text, format, key, selection).map_err(|error| wrong(error.at(key)))
 }
 
-/// Rejects a missing file, and a directory, before the name decides about the format.
+/// Fails if `path` is missing or is a directory. This runs before the format is inferred from the name, which
+/// would give a less helpful error. `key` is used to detect that the user swapped the two arguments.
 fn check_path(path: &Path, key: &OsStr) -> Result<(), String> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_dir() => Err("is a directory; name a file".to_owned()),
@@ -254,51 +295,75 @@ fn check_path(path: &Path, key: &OsStr) -> Result<(), String> {
     }
 }
 
-/// Converts TTLs by path below the directory `key` to TTLs by key.
+/// Converts a map of TTLs whose paths are relative to the directory `key` into one with full keys.
 fn lifetimes(key: &str, ttls: &BTreeMap<String, u64>) -> Lifetimes {
     ttls.iter().map(|(path, ttl)| (absolute(key, path), *ttl)).collect()
 }
 
-/// Returns the key for a `path` below the directory `key`. The empty path is the directory.
+/// Joins the directory `key` and the relative `path`. An empty path means the directory itself.
 fn absolute(key: &str, path: &str) -> String {
     if path.is_empty() { key.to_owned() } else { below(key, path) }
 }
 
-/// Returns the highest index in the name of a key that was created in order. New keys in such a directory
-/// need a higher index, to get a new name that sorts last.
+/// Returns the highest index among the names of the in-order keys in `document`, or `None` if there are none.
+///
+/// An in-order key, as used in queues, is named after the index at which it was created, padded to 20 digits.
+/// The store's index must be raised to this number, so that new keys sort after the imported ones.
 fn last_created_in_order(document: &Document) -> Option<u64> {
     const DIGITS: usize = 20;
-    // The second range has the indexes of restored stores. Other numbers are timestamps or the like.
+    // The first range covers ordinary indexes, and the second covers stores that were restored from a backup.
+    // A number outside both is probably something else, such as a timestamp.
     let is_index =
         |number: &u64| matches!(number, 0..=1_000_000_000_000 | 1_700_000_000_000_000..=0x20_0000_0000_0000);
     let Document::Directory(children) = document else { return None };
-    let index_of = |name: &str| name.parse().ok().filter(|index| name.len() == DIGITS && is_index(index));
-    children.iter().map(|(name, child)| index_of(name).max(last_created_in_order(child))).max().flatten()
+
+    let mut highest = None;
+    for (name, child) in children {
+        if name.len() == DIGITS
+            && let Ok(index) = name.parse()
+            && is_index(&index)
+        {
+            highest = highest.max(Some(index));
+        }
+        highest = highest.max(last_created_in_order(child));
+    }
+    highest
 }
 
-/// Leaves only the key `scope` in `current`, with the directories above it and the keys below it.
-fn narrow(current: &mut Current, scope: &str) {
-    let CurrentContent::Directory(nodes) = &mut current.content else { return };
+/// Removes everything from `current` except the key `scope`, its ancestors and its descendants.
+fn narrow(current: &mut StoredNode, scope: &str) {
+    let StoredContent::Directory(nodes) = &mut current.content else { return };
     nodes.retain(|node| {
         scope.strip_prefix(&node.key).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     });
-    nodes.iter_mut().filter(|node| node.key != scope).for_each(|node| narrow(node, scope));
+    for node in nodes {
+        if node.key != scope {
+            narrow(node, scope);
+        }
+    }
 }
 
-/// Adds the hidden keys that the file contains to `current`. Recursive reads of a directory omit hidden keys.
+/// Reads each hidden key that the file (`wanted`) mentions from the store, and adds it to `current`. This is
+/// necessary because a recursive read omits hidden keys, whose names begin with `_`.
 fn add_hidden(
     backend: &Backend<'_>,
     key: &str,
     wanted: &Document,
-    current: &mut Current,
+    current: &mut StoredNode,
 ) -> Result<(), Failure> {
-    let (Document::Directory(children), CurrentContent::Directory(nodes)) = (wanted, &mut current.content)
+    let (Document::Directory(children), StoredContent::Directory(nodes)) = (wanted, &mut current.content)
     else {
         return Ok(());
     };
-    for (child, _) in children.iter().filter(|(child, _)| child.starts_with('_')) {
-        nodes.extend(backend.read(&below(key, child), false)?.node);
+
+    for child in children.keys() {
+        if child.starts_with('_')
+            && let Some(node) = backend.read(&below(key, child), false)?.node
+        {
+            nodes.push(node);
+        }
     }
+
     for node in nodes {
         let child = name(&node.key).to_owned();
         if let Some(wanted) = children.get(&child) {

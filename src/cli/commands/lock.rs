@@ -1,4 +1,4 @@
-//! `lock`, which runs a command while it holds a lock, and `locks`, which lists them.
+//! `lock` runs a command while holding a lock, and `locks` lists the holders and waiters of locks.
 
 use std::io::{self, Write as _};
 use std::process;
@@ -15,22 +15,25 @@ use crate::locks::Lock;
 use crate::locks::listing::{self, State};
 use crate::store::{Store, Waiter};
 
-/// The command gets SIGTERM a fifth of the TTL before the lock counts as lost. More would shorten the outage that it
-/// survives. The supervisor learns of a renewal within a quarter of this margin.
+/// If the lock cannot be renewed, the command receives SIGTERM shortly before the lock expires. That margin
+/// is the TTL divided by this number. With a larger margin, shorter outages of the cluster would stop the
+/// command.
 const MARGIN_DIVISOR: u32 = 5;
 
 pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Ending, Failure> {
     let store = context.mirror(&[&flags.key])?;
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
-    let ending = acquire(&store, &mut wrapper, flags).and_then(|lock| match lock {
-        Some(lock) => hold(&store, &mut wrapper, flags, &lock),
-        None => Ok(wrapper.stopped_by.map_or(Ending::Code(exit::LOCK_BUSY), Ending::Signal)),
-    });
+    let ending = match acquire(&store, &mut wrapper, flags) {
+        Ok(Some(lock)) => hold(&store, &mut wrapper, flags, &lock),
+        Ok(None) => Ok(wrapper.stopped_by.map_or(Ending::Code(exit::LOCK_BUSY), Ending::Signal)),
+        Err(failure) => Err(failure),
+    };
     store.close_after_releases();
     ending
 }
 
-/// Waits for the lock. Returns `None` after a signal, or if `--try` does not find it free.
+/// Waits until the lock is acquired, and retries after transient errors. Returns `None` if a signal
+/// interrupts the wait, or if `--try` was given and the lock is taken.
 fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<Option<Lock>, Failure> {
     let lock = match flags.permits {
         Some(permits) => store.semaphore(&flags.key, permits.get()),
@@ -44,6 +47,7 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
         (lock, false) => Waiter::new(async { lock.acquire().await.map(Some) }),
     };
     let is_temporary = |kind| matches!(kind, ErrorKind::LeaseLost | ErrorKind::Unavailable);
+
     let mut waiter = enter();
     while wrapper.stopped_by.is_none() {
         match wrapper.poll(&mut waiter) {
@@ -59,19 +63,30 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
     Ok(None)
 }
 
-/// Runs the command. Its supervisor always knows until when the lock is certain to be held.
+/// Runs the command while `lock` is held, and returns how it ended. The supervisor process that runs the
+/// command is told regularly until when the lock is guaranteed, so that it can stop the command in time.
 fn hold(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -> Result<Ending, Failure> {
-    // The clock is read first, so a pause between the two calls makes the deadline earlier.
+    // Read the clock first. If the process is paused between the two calls, the deadline then comes out too
+    // early, which is safe, rather than too late.
     let deadline = || now() + lock.remaining();
     let token = [("SPINNEY_LOCK_TOKEN".to_owned(), lock.token().to_string().into())].into();
     let plan = Plan { deadline: Some(deadline()), margin: flags.ttl / MARGIN_DIVISOR, ..Plan::default() };
     let job = wrapper.start(&token, plan)?;
+
     let mut lost = Some(lock.lost());
     loop {
-        lost.take_if(|lost| wrapper.poll(lost).is_ready());
+        // Polling makes `wait` wake up when the lock is lost. A finished future is not polled again.
+        if let Some(waiter) = &mut lost
+            && wrapper.poll(waiter).is_ready()
+        {
+            lost = None;
+        }
+
+        // Send the deadline four times per margin, so that the supervisor learns of each renewal in time.
         job.send(Order::Deadline(deadline()));
         wrapper.wait(Some(&job), Some(now() + plan.margin / 4));
         wrapper.report(store);
+
         let Some(ending) = job.ending()? else { continue };
         if ending == Ending::Expired {
             note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));
@@ -83,17 +98,21 @@ fn hold(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -
 pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), Failure> {
     let store = context.mirror(&[&flags.dir])?;
     let entries = match store.latest().wait()?.get(&flags.dir) {
-        // The last release deletes the directory of a lock.
+        // A lock's directory is deleted when its last holder releases it, so a missing directory means no
+        // locks.
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         node => listing::list(&node?, store.now()),
     };
+
     let mut out = io::BufWriter::new(io::stdout().lock());
     if context.format == Format::Json {
         writeln!(out, "{}", output::json(&entries))?;
         return Ok(out.flush()?);
     }
+
     for entry in entries {
-        let (key, value) = (terminal::name(&entry.key), terminal::excerpt(entry.value.as_bytes()));
+        let key = terminal::name(&entry.key);
+        let value = terminal::excerpt(entry.value.as_bytes());
         let state = if entry.state == State::Holds { "holds" } else { "waits" };
         let age = entry.age_ms.map(|age| format!("  age {} s", age / 1000)).unwrap_or_default();
         match entry.mode.zip(entry.token) {

@@ -23,6 +23,7 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
     if !names.is_empty() {
         return Err(Failure::plain("No arguments accepted"));
     }
+
     let cluster = context.cluster()?;
     let deadline = context.deadline();
     let members = if with_roles { cluster.members_with_roles(deadline) } else { cluster.members(deadline) };
@@ -33,15 +34,18 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
         Err(_) if with_roles => None,
         Err(error) => return Err(Failure::plain(format_args!("Failed to get leader:  {error}"))),
     };
+
     let mut out = io::stdout().lock();
     for member in members {
-        let (id, peers) = (&member.id, member.peer_urls.join(","));
+        let id = &member.id;
+        let peers = member.peer_urls.join(",");
         let role = if with_roles { role_fields(&member)? } else { String::new() };
         if member.name.is_empty() {
             writeln!(out, "{id}[unstarted]: peerURLs={peers}{role}")?;
         } else {
-            let (name, clients, is_leader) =
-                (&member.name, member.client_urls.join(","), Some(id) == leader.as_ref());
+            let name = &member.name;
+            let clients = member.client_urls.join(",");
+            let is_leader = Some(id) == leader.as_ref();
             writeln!(
                 out,
                 "{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={is_leader}{role}"
@@ -66,11 +70,14 @@ fn add(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
     let [name, url] = names else {
         return Err(Failure::plain("Provide a name and a single member peerURL"));
     };
+
     let cluster = context.cluster()?;
     let deadline = context.deadline();
     let added = cluster.add_member(url, deadline).map_err(Failure::plain)?;
     let mut out = io::stdout().lock();
     writeln!(out, "Added member named {name} with ID {} to cluster", added.id)?;
+
+    // Print the environment variables with which to start the new member.
     let members = cluster.members(deadline).map_err(Failure::plain)?;
     let urls = members.iter().flat_map(|member| {
         let name = if member.id == added.id { name } else { &member.name };
@@ -87,6 +94,7 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
     let [wanted] = names else {
         return Err(Failure::plain("Provide a single member ID"));
     };
+
     let cluster = context.cluster()?;
     let deadline = context.deadline();
     let members = cluster.members(deadline);
@@ -95,7 +103,8 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
     })?;
     let Some(id) = find_id(&members, wanted) else {
         let mut message = format!("Couldn't find a member in the cluster with an ID of {wanted}.");
-        // For an id, the message is that of etcdctl.
+        // If the argument looks like an ID, the message stays exactly as in etcdctl. Otherwise it was meant
+        // as a name, so list the valid ones.
         if u64::from_str_radix(wanted, 16).is_err() {
             let label =
                 |member: &Member| if member.name.is_empty() { &member.id } else { &member.name }.clone();
@@ -104,6 +113,7 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
         }
         return Err(Failure::plain(message));
     };
+
     if let Err(error) = cluster.remove_member(id, deadline) {
         // etcdctl prints no line break here.
         eprint!("Received an error trying to remove member {id}: {error}");
@@ -126,11 +136,18 @@ fn update(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the id of the member that has `wanted` as its id, or else of the only one that has it as its name.
+/// Looks up a member by ID or, failing that, by name, and returns its ID. Returns `None` if no member
+/// matches, or if several share the name.
 fn find_id<'a>(members: &'a [Member], wanted: &str) -> Option<&'a str> {
+    if let Some(member) = members.iter().find(|member| member.id == wanted) {
+        return Some(&member.id);
+    }
+
     let named: Vec<_> = members.iter().filter(|member| !wanted.is_empty() && member.name == wanted).collect();
-    let by_name = named.first().copied().filter(|_| named.len() == 1);
-    members.iter().find(|member| member.id == wanted).or(by_name).map(|member| member.id.as_str())
+    match named[..] {
+        [member] => Some(&member.id),
+        _ => None,
+    }
 }
 
 pub(crate) fn transfer(context: &CommandContext, names: &[String]) -> Result<(), Failure> {

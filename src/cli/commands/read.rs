@@ -37,8 +37,10 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), Failure> {
         ..client::Get::default()
     };
     let answer = cluster.get(&request, context.deadline()).map_err(|error| Failure::server(&error))?;
+
     let mut out = io::BufWriter::new(io::stdout().lock());
     if context.format == Format::Simple {
+        // Escape control characters for a terminal, but give scripts the exact keys.
         let shown: fn(&str) -> Cow<'_, str> =
             if io::stdout().is_terminal() { terminal::name } else { |key| Cow::Borrowed(key) };
         if !answer.node.dir {

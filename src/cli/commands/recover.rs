@@ -1,4 +1,5 @@
-//! `recover`: makes a new cluster from the data directory of one member.
+//! `recover`: turns the data directory of one member into a new cluster, after the old cluster has lost its
+//! majority.
 
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -21,7 +22,9 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
         .map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;
     let mut out = anstream::stdout();
     before_change(describe(&recovery).iter().try_for_each(|line| writeln!(out, "{line}")))?;
-    // No error: the directory may be a copy that is meant for another network.
+
+    // Warn if another member still seems to be running. This is not an error, because the directory may be a
+    // copy that is meant for a different network.
     for member in &recovery.lost {
         if let Some(address) = member.peer_addresses.iter().find(|address| accepts_connections(address)) {
             eprintln!(
@@ -31,13 +34,16 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
             );
         }
     }
+
     if recover.dry_run {
         return Err(Failure::silent(exit::BAD_ARGUMENTS));
     }
     if !recover.yes {
         confirm("Make a new cluster of this member alone?")?;
     }
-    let (name, member) = (recovery.name.clone(), recovery.member);
+
+    let name = recovery.name.clone();
+    let member = recovery.member;
     let BackupInfo { cluster, index, .. } = recovery.recover().map_err(failed)?;
     let next = index.next().get();
     after_change(writeln!(
@@ -47,13 +53,15 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
     ))
 }
 
-/// Returns whether a process listens at `address`. To ask which one would need the secret and the certificates.
+/// Returns whether any process listens at `address`. Checking that it really is a member would require the
+/// cluster's secret and certificates.
 fn accepts_connections(address: &str) -> bool {
     let mut candidates = address.to_socket_addrs().into_iter().flatten();
     candidates.any(|candidate| TcpStream::connect_timeout(&candidate, CONNECT_TIMEOUT).is_ok())
 }
 
-/// Returns a line for each member and each part of the data that is kept or lost.
+/// Describes which members and data a recovery will keep and which it will lose, as lines to show to the
+/// user.
 pub(in crate::cli) fn describe(recovery: &ClusterRecovery) -> Vec<String> {
     let ClusterRecovery { cluster, member, name, lost, index, files, unconfirmed, is_incomplete, .. } =
         recovery;

@@ -1,4 +1,5 @@
-//! `register`: keeps a key while a command runs and a check passes.
+//! `register`: announces a service by keeping a key alive for as long as its command runs and its health
+//! check passes.
 
 use std::process::Stdio;
 use std::task::Poll;
@@ -14,31 +15,48 @@ use crate::store::{Store, Waiter};
 
 pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<Ending, Failure> {
     let mut store = context.mirror(&[&flags.key])?;
-    // Refuses a TTL that is too short before the command starts.
+    // Take a lease and drop it at once, so that a TTL that is too short is rejected before the command
+    // starts.
     drop(store.lease(flags.ttl).wait()?);
-    let ending = keep(context, &mut store, flags);
+    let ending = keep_registered(context, &mut store, flags);
     store.close_after_releases();
     ending
 }
 
-fn keep(context: &CommandContext, store: &mut Store, flags: &Register) -> Result<Ending, Failure> {
+/// Starts the command, if there is one, and keeps the key registered until the command ends. Without a
+/// command, it runs until a signal arrives.
+fn keep_registered(context: &CommandContext, store: &mut Store, flags: &Register) -> Result<Ending, Failure> {
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
-    let start = |_| wrapper.start(&[].into(), Plan::default());
-    let job = flags.supervision.command.first().map(start).transpose()?;
-    let mut check = Check { running: None, next_at: now(), has_passed: None };
-    let (mut claim, mut is_first) = (Claim::Absent(now()), true);
+    let job = if flags.supervision.command.is_empty() {
+        None
+    } else {
+        Some(wrapper.start(&[].into(), Plan::default())?)
+    };
+
+    let mut check = HealthCheck { running: None, next_at: now(), has_passed: None };
+    let mut claim = Claim::Absent(now());
+    // True until the key has been registered once.
+    let mut is_first = true;
     loop {
-        // This command takes nothing from the store, so it can announce its service to a cluster that was set up anew.
+        // If the cluster has lost its data or was set up anew, reconnect and register again. This is safe
+        // because `register` does not depend on anything that it has read from the store.
         if wrapper.reconnect(store, &flags.key) {
             claim = Claim::Absent(now());
         }
+
         let next_check = check.advance(&wrapper, flags)?;
-        // After SIGTERM, clients should go elsewhere while the command finishes its requests.
+        // Remove the key as soon as SIGTERM arrives, so that clients go elsewhere while the command finishes
+        // its requests.
         let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();
         claim =
             if is_wanted { claim.advance(&wrapper, store, flags, is_first)? } else { Claim::Absent(now()) };
-        is_first &= !matches!(claim, Claim::Held(..));
-        wrapper.wait(job.as_ref(), next_check.into_iter().chain([now() + RETRY_PAUSE]).min());
+        if matches!(claim, Claim::Held(..)) {
+            is_first = false;
+        }
+
+        let next_retry = now() + RETRY_PAUSE;
+        let wake_at = next_check.map_or(next_retry, |next_check| next_check.min(next_retry));
+        wrapper.wait(job.as_ref(), Some(wake_at));
         let ending = match &job {
             Some(job) => job.ending()?,
             None => wrapper.stopped_by.map(Ending::Signal),
@@ -49,19 +67,25 @@ fn keep(context: &CommandContext, store: &mut Store, flags: &Register) -> Result
     }
 }
 
-/// State of the key. Dropping it deletes the key.
+/// The state of the key that announces the service. Dropping the claim deletes the key if this process holds
+/// it.
 enum Claim {
+    /// The request that registers the key is in progress.
     Writing(Waiter<Registration>),
+    /// The key is registered. The waiter completes when the registration is lost.
     Held(Waiter<Loss>, Registration),
-    /// The key is not written before this time.
+    /// The key is not registered. The next attempt is due at this time on the monotonic clock.
     Absent(Duration),
-    /// Another client has written the key. The next look at it is at this time.
+    /// Another client has overwritten the key. At this time on the monotonic clock, check whether it is free
+    /// again.
     Taken(Duration),
 }
 
 impl Claim {
-    /// Returns the next state that has to wait for something. Only the first registration can fail: a later error must
-    /// not stop a service.
+    /// Advances the registration as far as possible without blocking, and returns the new state.
+    ///
+    /// An error is returned only if the key has never been registered (`first`). Later errors are printed and
+    /// retried, because they must not stop a running service.
     fn advance(
         mut self,
         wrapper: &Wrapper,
@@ -69,7 +93,8 @@ impl Claim {
         flags: &Register,
         first: bool,
     ) -> Result<Self, Failure> {
-        let (Register { key, value, ttl, .. }, later) = (flags, now() + RETRY_PAUSE);
+        let Register { key, value, ttl, .. } = flags;
+        let later = now() + RETRY_PAUSE;
         loop {
             self = match &mut self {
                 Self::Writing(waiter) => match wrapper.poll(waiter) {
@@ -97,16 +122,17 @@ impl Claim {
     }
 }
 
-/// State of `--check`.
-struct Check {
+/// Periodically runs the health check, which is the shell command given with `--check`.
+struct HealthCheck {
     running: Option<Job>,
     next_at: Duration,
-    /// Result of the last check that has ended.
+    /// Whether the most recent check passed, or `None` if no check has finished yet.
     has_passed: Option<bool>,
 }
 
-impl Check {
-    /// Takes the result of a check, and starts one that is due. Returns the time of the next start, if it is known.
+impl HealthCheck {
+    /// Collects the result of a finished check, and starts the next check if it is due. Returns the time at
+    /// which to call this again, or `None` if an earlier check is still running or none is configured.
     fn advance(&mut self, wrapper: &Wrapper, flags: &Register) -> Result<Option<Duration>, Failure> {
         let Some(text) = &flags.check else { return Ok(None) };
         if let Some(job) = &self.running {
@@ -120,11 +146,13 @@ impl Check {
         if now() < self.next_at {
             return Ok(Some(self.next_at));
         }
+
         let words = ["/bin/sh".into(), "-c".into(), text.clone()];
         let mut command = wrapper.command(&words[0])?;
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let plan = Plan { deadline: Some(now() + flags.ttl), ..Plan::default() };
-        // A machine that is short of processes keeps its service, and the result of the last check.
+        // If the check cannot be started, for example because the machine has run out of processes, keep the
+        // previous result and retry later. A healthy service thus stays registered.
         self.running = Job::start(command, &words, plan).map_err(note).ok();
         self.next_at = now() + RETRY_PAUSE;
         Ok(Some(self.next_at))

@@ -59,6 +59,7 @@ fn remove(context: &CommandContext, role: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Grants a role access to a path if `grant` is true, and revokes that access otherwise.
 fn change(context: &CommandContext, change: &GrantRole, grant: bool) -> Result<(), Failure> {
     let path = change.path.as_deref().unwrap_or_default();
     if path.is_empty() {
@@ -75,10 +76,12 @@ fn change(context: &CommandContext, change: &GrantRole, grant: bool) -> Result<(
         _ => return Err(Failure::plain("Please specify exactly one of --read, --write or --readwrite")),
     };
     let role = name(&change.names)?;
+
     let cluster = context.cluster_for_auth()?;
     let deadline = context.deadline();
     let before = cluster.role(role, deadline).map_err(Failure::plain)?;
     let after = cluster.grant_role(role, path, access, grant, deadline).map_err(Failure::plain)?;
+
     let mut out = io::stdout().lock();
     if before == after {
         let done = if grant { "granted" } else { "revoked" };

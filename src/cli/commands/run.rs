@@ -1,4 +1,4 @@
-//! `run`: runs a command with the keys of a directory as variables.
+//! `run`: runs a command with the keys of a directory as its environment variables.
 
 use std::future::poll_fn;
 use std::os::unix::process::CommandExt as _;
@@ -20,40 +20,53 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
     let Some(prefix) = run.prefix.clone().or_else(|| default_prefix(&dir)) else {
         return Err(Failure::plain(format_args!("the name of {dir} is no prefix; set --prefix")));
     };
+
     let store = context.mirror(&[&dir])?;
     let read = |store: &Store| match store.get(&dir).map_err(|error| explain(&error))? {
         directory if directory.is_dir() => variables::read(&directory, &prefix, &run.allow),
         _ => Err(format!("{dir} is a file; --env takes a directory")),
     };
     let watch = store.watch(&dir).recursive().start()?;
-    // Without a leader, a new mirror has old content.
+    // Wait until the leader confirms that the mirrored keys are current. A server without a leader may have
+    // sent stale ones.
     store.latest().wait()?;
     let mut variables = read(&store).map_err(Failure::plain)?;
+
     let words = &run.supervision.command;
     let Some(on_change) = run.on_change else {
+        // Without --on-change there is nothing to supervise, so replace this process with the command. `exec`
+        // returns only if it fails.
         let mut command = Command::new(&words[0]);
         context.share_connection(command.envs(&variables), run.supervision.passes_password_to(&words[0]))?;
         return Ok(wrap::cannot_run(&words[0], &command.args(&words[1..]).exec()));
     };
 
-    let (mut wrapper, mut debounce) = (Wrapper::new(context, &run.supervision)?, run.quiet.debounce());
-    let (mut job, mut is_restarting) = (wrapper.start(&variables, Plan::default())?, false);
+    let mut wrapper = Wrapper::new(context, &run.supervision)?;
+    let mut debounce = run.quiet.debounce();
+    let mut job = wrapper.start(&variables, Plan::default())?;
+    let mut is_restarting = false;
     loop {
         wrapper.report(&store);
         while let Poll::Ready(Some(_)) = wrapper.poll(poll_fn(|task| watch.poll_recv(task))) {
             debounce.change(now());
         }
-        // A problem of the mirror wakes no watch.
+
+        // Wake up regularly even if no key changes, because connection problems trigger no watch event but
+        // have to be reported.
         wrapper.wait(Some(&job), debounce.deadline().or(Some(now() + RETRY_PAUSE)));
         match job.ending()? {
             Some(_) if is_restarting && wrapper.stopped_by.is_none() => {
-                // The changes that came while the old command was ending need no second restart.
+                // Read the keys again, so that changes made while the old command was shutting down do not
+                // cause a second restart.
                 variables = read(&store).unwrap_or(variables);
-                (job, is_restarting) = (wrapper.start(&variables, Plan::default())?, false);
+                job = wrapper.start(&variables, Plan::default())?;
+                is_restarting = false;
             }
             Some(ending) => return Ok(ending),
             None => {}
         }
+
+        // React to changed keys only once they have settled, and not during a shutdown.
         if !debounce.take(now()) || wrapper.stopped_by.is_some() {
             continue;
         }
@@ -66,7 +79,8 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
             }
             (Ok(new), OnChange::Restart) => {
                 note(format_args!("{dir} has changed: restarting the command"));
-                (variables, is_restarting) = (new, true);
+                variables = new;
+                is_restarting = true;
                 job.send(Order::Stop);
             }
         }

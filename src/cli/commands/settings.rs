@@ -1,4 +1,8 @@
-//! `settings`: shows on which members an edit of their settings is active, and where their values come from.
+//! `settings`: shows which version of their settings the running programs use, and where each value comes
+//! from.
+//!
+//! A *replica* is one running instance of such a program. It is either a member of the cluster, or a mirror
+//! that follows a member.
 
 use std::io::{self, Write as _};
 
@@ -14,19 +18,23 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
     let cluster = context.cluster()?;
     let found = cluster.settings(settings.dir.as_encoded_bytes(), context.deadline());
     let found = found.map_err(|error| Failure::server(&error))?;
+
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
         writeln!(out, "{}", output::json(&found))?;
         return Ok(out.flush()?);
     }
+
     if found.members.is_empty() {
         let dir = settings.dir.to_string_lossy();
         let outline = cluster.outline(dir.as_bytes(), context.deadline()).unwrap_or_default();
         let known: Vec<_> = outline.directories.iter().map(ToString::to_string).collect();
         let hint = format!("; replicas report only while they run, and have used {}", terminal::list(&known));
-        let (dir, hint) = (terminal::name(&dir), if known.is_empty() { "" } else { &hint });
+        let dir = terminal::name(&dir);
+        let hint = if known.is_empty() { "" } else { &hint };
         return Err(Failure::plain(format_args!("no member has settings in {dir}{hint}")));
     }
+
     for member in &found.members {
         let guard = if member.has_guard { "guard" } else { "no guard" };
         let lost = if member.is_reachable { "" } else { ", not reachable" };
@@ -34,7 +42,8 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
         writeln!(out, "{name}: index {} is in force, {guard}{lost}", member.index)?;
         if let Some(problem) = &member.problem {
             let reason = terminal::lines(&problem.reason);
-            // A problem with the replica's own file is reported with the index of the active value.
+            // If the problem's index is newer than the settings in use, the replica has rejected an edit in
+            // the store. Otherwise, the problem is in its local settings file.
             let refused = if problem.index > member.index {
                 format!("index {}", problem.index)
             } else {
@@ -47,7 +56,8 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
     Ok(out.flush()?)
 }
 
-/// Prints each key with its origins, and the keys that no replica knows.
+/// Prints each setting with the places that its value comes from, followed by the keys that no running
+/// program recognises.
 fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
     let total: u64 = found.members.iter().map(|row| row.mirrors.max(1)).sum();
     let width = found.keys.keys().map(|key| terminal::name(key).chars().count()).max().unwrap_or(0).min(60);
@@ -56,6 +66,8 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
         write!(out, "{:width$}", terminal::name(key))?;
         for (origin, list) in origins {
             write!(out, "  {}", terminal::name(origin))?;
+
+            // Name the replicas only if some of them take the value from elsewhere.
             if list.iter().map(|some| some.mirrors.max(1)).sum::<u64>() < total {
                 let names: Vec<_> = list.iter().map(|some| replicas(&some.member, some.mirrors)).collect();
                 write!(out, " ({})", names.join(", "))?;
@@ -63,6 +75,7 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
         }
         writeln!(out)?;
     }
+
     for (key, nearest) in &found.unknown {
         writeln!(out, "no replica knows {}{}", terminal::name(key), hint(nearest.as_ref()))?;
     }
@@ -85,7 +98,8 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the end of the line about an unknown key, which suggests the `nearest` known one.
+/// Returns a "did you mean" suffix that suggests `nearest`, the known key most similar to an unknown one. The
+/// suffix is empty if there is no such key.
 fn hint(nearest: Option<&Key>) -> String {
     match nearest {
         Some(nearest) => format!(": did you mean {}?", terminal::name(nearest)),
@@ -93,7 +107,8 @@ fn hint(nearest: Option<&Key>) -> String {
     }
 }
 
-/// Returns the name of a member, or of that many of its mirrors.
+/// Returns a label for the output: the member's name if `mirrors` is 0, and otherwise a phrase such as "3
+/// mirrors of NAME".
 fn replicas(member: &str, mirrors: u64) -> String {
     match mirrors {
         0 => terminal::name(member).into_owned(),

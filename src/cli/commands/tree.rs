@@ -14,9 +14,9 @@ use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::state::tree::v3;
 
-/// Style of directories, which is that of `ls`.
+/// Directories are shown in bold blue, as in the Unix command `ls`.
 const DIRECTORY: Style = AnsiColor::Blue.on_default().bold();
-/// Style of lines and remarks.
+/// The style of the tree's branch lines, and of annotations such as TTLs.
 const DIMMED: Style = Style::new().dimmed();
 
 pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> {
@@ -28,6 +28,7 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
     if !tree.all && remove_hidden(&mut answer.node) && io::stderr().is_terminal() {
         eprintln!("names that begin with _ are hidden: --all shows them");
     }
+
     let mask = &Mask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
@@ -36,11 +37,13 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
         writeln!(out, "{}", output::json(&answer))?;
         return Ok(out.flush()?);
     }
+
     let root = &answer.node;
     let name = if root.key.is_empty() { "/" } else { &root.key };
     describe(&mut out, root, name, tree, mask)?;
     let mut drawing = Drawing { out, tree, mask, directories: 0, values: 0 };
     drawing.children(root, "", 1)?;
+
     let Drawing { mut out, directories, values, .. } = drawing;
     if root.dir {
         writeln!(
@@ -53,7 +56,8 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
     Ok(out.flush()?)
 }
 
-/// Removes the hidden nodes below `node`, except those that only a client of the v3 API writes. Returns whether there were any.
+/// Removes the hidden nodes below `node`, whose names begin with `_`. Keeps nodes whose name begins with `_`
+/// only because it encodes a key of the v3 API. Returns whether anything was removed.
 fn remove_hidden(node: &mut Node) -> bool {
     let before = node.nodes.len();
     node.nodes.retain(|child| {
@@ -67,7 +71,8 @@ fn remove_hidden(node: &mut Node) -> bool {
     has_removed
 }
 
-/// Removes from `node` what the drawing omits: nodes more than `depth` levels below it, and values.
+/// Applies the display options to JSON output: removes the nodes more than `depth` levels below `node`, and
+/// clears all values if `keys_only` is set.
 fn prune(node: &mut Node, depth: Option<usize>, keys_only: bool) {
     if keys_only {
         node.value.clear();
@@ -80,7 +85,7 @@ fn prune(node: &mut Node, depth: Option<usize>, keys_only: bool) {
     }
 }
 
-/// Output of the command, with the number of printed nodes.
+/// Draws a tree of keys, and counts its directories and values for the summary line.
 struct Drawing<'a, W> {
     out: W,
     tree: &'a Tree,
@@ -96,11 +101,18 @@ impl<W: Write> Drawing<'_, W> {
         while let Some(child) = children.next() {
             let is_last = children.peek().is_none();
             let (branch, below) = if is_last { ("└── ", "    ") } else { ("├── ", "│   ") };
-            *if child.dir { &mut self.directories } else { &mut self.values } += 1;
+            if child.dir {
+                self.directories += 1;
+            } else {
+                self.values += 1;
+            }
+
+            // Nodes beyond the depth limit are not drawn, but still count in the summary.
             if self.tree.depth.is_some_and(|depth| level > depth) {
                 self.children(child, margin, level + 1)?;
                 continue;
             }
+
             write!(self.out, "{DIMMED}{margin}{branch}{DIMMED:#}")?;
             let name = child.key.rsplit('/').next().unwrap_or_default();
             describe(&mut self.out, child, name, self.tree, self.mask)?;
@@ -110,7 +122,8 @@ impl<W: Write> Drawing<'_, W> {
     }
 }
 
-/// Prints the line of a node: its name, value, key in the v3 API and remaining TTL.
+/// Prints one line for a node, with its name, value and remaining TTL. If the v3 API knows the node under a
+/// different key, that key is shown as well.
 fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree, mask: &Mask) -> io::Result<()> {
     let name = terminal::name(name);
     if node.dir {
@@ -122,7 +135,9 @@ fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree, mask: &M
             write!(out, " = {}", mask.excerpt(&node.key, node.value.as_bytes()))?;
         }
     }
-    if let Some(key) = v3::other_key(&node.key).filter(|_| !node.dir) {
+    if !node.dir
+        && let Some(key) = v3::other_key(&node.key)
+    {
         write!(out, " {DIMMED}(v3 key {}){DIMMED:#}", terminal::quoted(&key))?;
     }
     if node.ttl > 0 {

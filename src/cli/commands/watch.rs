@@ -14,6 +14,7 @@ pub(crate) fn run(context: &CommandContext, watch: &Watch) -> Result<(), Failure
     let cluster = context.cluster()?;
     let key = context::key(watch.key.as_ref())?;
     interrupt::exit_cleanly()?;
+
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     loop {
         let answer = watcher.next().map_err(|error| Failure::server(&error))?;

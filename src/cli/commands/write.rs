@@ -69,8 +69,8 @@ fn put_directory(context: &CommandContext, directory: &Directory, exist: Exist) 
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
 }
 
-/// Converts an index from a flag. As in etcdctl, a negative number wraps around to an index that no change
-/// has.
+/// Converts an index given on the command line to `u64`. As in etcdctl, a negative number wraps around to a
+/// huge index, which matches no change.
 pub(super) fn index(number: i64) -> u64 {
     number.cast_unsigned()
 }

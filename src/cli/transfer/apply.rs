@@ -3,159 +3,192 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::slice;
 
-use super::backend::{Backend, Refusal};
-use super::plan::Step;
+use super::backend::{ApplyError, Backend};
+use super::plan::ImportStep;
 use crate::cli::failure::{Failure, exit};
 use crate::cli::interrupt;
 use crate::cli::output::count;
 use crate::cli::terminal;
 
-/// Maximum size of the changes in one transaction, in bytes. If a server accepts less, later transactions are
-/// smaller.
+/// The maximum total size of the changes in one transaction, in bytes. If the server rejects a transaction as
+/// too large, the import retries with smaller ones.
 const TRANSACTION_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum size of the changes that are checked together, in bytes.
+/// The maximum total size of the changes that are sent to the server for a dry run, in bytes. Changes beyond
+/// this size are validated only when they are applied.
 const CHECKED_BYTES_MAX: usize = 10 << 20;
 
-/// Maximum number of writes that raise the index of a server that cannot skip indexes.
+/// Some servers, such as etcd, cannot jump to a higher index, so the import raises their index with dummy
+/// writes. If that would take more writes than this, the import reports an error instead.
 const RAISING_WRITES_MAX: u64 = 100_000;
 
-/// Warning if the history cannot be ended. Writes could do that, but etcd needs a minute for 1,000 with a password.
+/// The warning to print if the server's history of changes could not be cleared after an import. Dummy writes
+/// could push the old changes out, but etcd takes a minute for 1,000 writes that carry a password.
 const HISTORY_STAYS: &str = "warning: the history of this server was not ended: restart clients that watch with an index of the source";
 
 /// Options for applying changes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ApplyOptions {
-    /// Whether each change is a request of its own, for servers without transactions.
+    /// Whether to send each change in a separate request, for servers that do not support transactions.
     pub(crate) one_by_one: bool,
     /// Whether directories are removed together with the hidden keys in them.
     pub(crate) with_hidden: bool,
 }
 
 impl ApplyOptions {
+    /// Returns the size limit of a batch of changes. A limit of 0 results in one change per batch.
     fn bytes_max(self) -> usize {
         if self.one_by_one { 0 } else { TRANSACTION_BYTES_MAX }
     }
 }
 
-/// Returns the number of transactions for the changes.
-pub(crate) fn transactions(mut steps: &[Step], options: ApplyOptions) -> usize {
-    let mut pieces = 0;
+/// Returns how many transactions it takes to apply `steps`.
+pub(crate) fn transactions(mut steps: &[ImportStep], options: ApplyOptions) -> usize {
+    let mut batches = 0;
     while !steps.is_empty() {
-        steps = &steps[piece_len(steps, options.bytes_max())..];
-        pieces += 1;
+        steps = &steps[batch_len(steps, options.bytes_max())..];
+        batches += 1;
     }
-    pieces
+    batches
 }
 
-/// Checks the changes before any of them is made, so that the user sees a problem first, such as the refusal of a
-/// guard. If the changes take several transactions, each one is checked together with those before it.
-pub(crate) fn check(backend: &Backend<'_>, steps: &[Step], options: ApplyOptions) -> Result<(), Failure> {
-    // The server checks the rest when they are made: the first change after these needs a request of its own.
+/// Validates the changes in a dry run on the server, so that the user learns of a problem before anything is
+/// written. For example, a program may have installed a guard that rejects one of the new values.
+///
+/// If the changes take several transactions, each dry run also includes all earlier transactions, because
+/// their changes have not been applied yet.
+pub(crate) fn check(
+    backend: &Backend<'_>,
+    steps: &[ImportStep],
+    options: ApplyOptions,
+) -> Result<(), Failure> {
+    // A dry run is a transaction, so it has to stop at the first change that a transaction cannot express.
+    // The server validates the remaining changes when they are applied.
     let steps = &steps[..steps.iter().take_while(|step| step.fits_json()).count()];
     check_large_values(backend, steps)?;
-    let (mut end, mut bytes) = (0, 0);
+
+    let mut end = 0;
+    let mut bytes = 0;
     while end < steps.len() {
         let len =
-            if options.one_by_one { steps.len() } else { piece_len(&steps[end..], TRANSACTION_BYTES_MAX) };
-        bytes += steps[end..end + len].iter().map(Step::size).sum::<usize>();
+            if options.one_by_one { steps.len() } else { batch_len(&steps[end..], TRANSACTION_BYTES_MAX) };
+        bytes += steps[end..end + len].iter().map(ImportStep::size).sum::<usize>();
         end += len;
         if bytes > CHECKED_BYTES_MAX {
             return Ok(());
         }
+
         match backend.check(&steps[..end], options.with_hidden) {
             Ok(()) => {}
-            // Then each transaction is checked when it is made.
-            Err(Refusal::TooLarge(_) | Refusal::Broken(_)) => return Ok(()),
-            Err(Refusal::Unconfirmed(failure)) => {
-                return Err(explain(Refusal::Failed(failure), 0, steps.len()));
+            // The dry run is probably too large for the server. Skip it, because the server also validates
+            // each transaction when it is applied.
+            Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) => return Ok(()),
+            // A dry run writes nothing, so the message must not say that changes may have been made.
+            Err(ApplyError::Unconfirmed(failure)) => {
+                return Err(explain(ApplyError::Failed(failure), 0, steps.len()));
             }
-            Err(refusal) => return Err(explain(refusal, 0, steps.len())),
+            Err(error) => return Err(explain(error, 0, steps.len())),
         }
     }
     Ok(())
 }
 
-/// Checks each value that is a request of its own. If the server refuses one, no other change is made before.
-fn check_large_values(backend: &Backend<'_>, steps: &[Step]) -> Result<(), Failure> {
+/// Does a dry run of each change that is too large to share a transaction. If the server rejects the size of
+/// such a value, the import thus fails before it has changed anything.
+fn check_large_values(backend: &Backend<'_>, steps: &[ImportStep]) -> Result<(), Failure> {
     for step in steps.iter().filter(|step| step.size() > TRANSACTION_BYTES_MAX) {
-        // Other reasons may end with the changes before this one.
-        if let Err(refusal @ Refusal::ValueTooLarge(_)) = backend.check(slice::from_ref(step), false) {
-            return Err(explain(refusal, 0, steps.len()));
+        // Ignore other errors, because they may go away once the preceding changes have been applied.
+        if let Err(error @ ApplyError::ValueTooLarge(_)) = backend.check(slice::from_ref(step), false) {
+            return Err(explain(error, 0, steps.len()));
         }
     }
     Ok(())
 }
 
-/// The index of the store before an import, and its minimum afterwards.
+/// Describes how an import changes the store's index, the counter that increases with every change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexChange {
+    /// The index before the import.
     pub(crate) from: u64,
+    /// The index that the store must at least reach, or `None` if its index is high enough already.
     pub(crate) to: Option<u64>,
-    /// Whether the file has the index of its store. To the clients of that store, the indexes in the history stand
-    /// for other changes.
+    /// Whether to clear the store's history of changes. This is necessary if the file records the index of
+    /// its source store: clients that move over from there would mistake the indexes in the history for the
+    /// ones they know.
     pub(crate) ends_history: bool,
 }
 
-/// Applies the changes and returns the index afterwards. A transaction fails if another client has changed
-/// one of its keys.
+/// Applies the changes in as few transactions as possible, and returns the store's new index. A transaction
+/// fails if another client has changed one of its keys since the import read them.
 pub(crate) fn apply(
     backend: &Backend<'_>,
-    steps: &[Step],
+    steps: &[ImportStep],
     options: ApplyOptions,
     IndexChange { from, to, ends_history }: IndexChange,
 ) -> Result<u64, Failure> {
-    let (mut rest, mut bytes_max, mut index) = (steps, options.bytes_max(), from);
-    // The last transaction raises the index, so that no other client can create a key in order before that.
+    let mut rest = steps;
+    let mut bytes_max = options.bytes_max();
+    let mut index = from;
+    // The index is raised in the last transaction rather than after it. Otherwise, another client could
+    // create an in-order key in between, and its name would get an index that is too low.
     let mut to_in_transaction = to;
-    let mut progress = Progress::new(steps.len());
-    // Whether the connection broke since the last result. A retry then reports another error, though the changes may have
-    // been made.
+    let mut progress = ProgressBar::new(steps.len());
+    // True if the connection has broken since the last successful transaction. The server may have applied
+    // the changes anyway, so an error of the retry does not prove that nothing was written.
     let mut is_unconfirmed = false;
+
     while !rest.is_empty() {
-        let (piece, after) = rest.split_at(piece_len(rest, bytes_max));
-        let to = to_in_transaction.filter(|_| after.is_empty());
-        let applied = backend.apply(piece, options.with_hidden, to);
-        is_unconfirmed |= matches!(applied, Err(Refusal::Broken(_)));
+        let (batch, after) = rest.split_at(batch_len(rest, bytes_max));
+        let to = if after.is_empty() { to_in_transaction } else { None };
+        let applied = backend.apply(batch, options.with_hidden, to);
+        is_unconfirmed |= matches!(applied, Err(ApplyError::Broken(_)));
         match applied {
             Ok(last) => {
                 is_unconfirmed = false;
-                (rest, index) = (after, last);
-                let (done, all) = (steps.len() - rest.len(), steps.len());
+                rest = after;
+                index = last;
+                let done = steps.len() - rest.len();
+                let all = steps.len();
                 progress.show(done);
                 if done < all {
                     let line_break = if progress.is_drawn { "\n" } else { "" };
-                    // The import goes on if the system cannot handle signals.
+                    // Prepare the message for Ctrl-C. If no signal handler can be installed, continue without
+                    // it.
                     let _ = interrupt::explain(format!(
                         "{line_break}at least {done} of {all} changes were made; run the same command again to make the rest"
                     ));
                 }
             }
-            Err(Refusal::FixedIndex) => to_in_transaction = None,
-            Err(Refusal::TooLarge(_) | Refusal::Broken(_)) if piece.len() > 1 => {
-                bytes_max = piece.iter().map(Step::size).sum::<usize>() / 2;
+            // Retry the batch without raising the index. That is done separately after the loop.
+            Err(ApplyError::FixedIndex) => to_in_transaction = None,
+            // The batch may be too large for this server, so retry with half its size.
+            Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) if batch.len() > 1 => {
+                bytes_max = batch.iter().map(ImportStep::size).sum::<usize>() / 2;
             }
             Err(
-                Refusal::TooLarge(failure)
-                | Refusal::Broken(failure)
-                | Refusal::Conflict(failure)
-                | Refusal::Failed(failure),
+                ApplyError::TooLarge(failure)
+                | ApplyError::Broken(failure)
+                | ApplyError::Conflict(failure)
+                | ApplyError::Failed(failure),
             ) if is_unconfirmed => {
                 drop(progress);
-                return Err(explain(Refusal::Unconfirmed(failure), steps.len() - rest.len(), steps.len()));
+                return Err(explain(ApplyError::Unconfirmed(failure), steps.len() - rest.len(), steps.len()));
             }
-            Err(refusal) => {
+            Err(error) => {
                 drop(progress);
-                return Err(explain(refusal, steps.len() - rest.len(), steps.len()));
+                return Err(explain(error, steps.len() - rest.len(), steps.len()));
             }
         }
     }
     drop(progress);
+
     let index = match to {
         Some(to) if index < to => raise_index(backend, index, to)?,
         _ => index,
     };
-    // This fails in etcd, and for a user with the rights for one directory. The keys are imported all the same.
+
+    // An empty transaction that sets the index clears the history. It fails in etcd, and for a user who may
+    // write only one directory. That is just a warning, because the keys have been imported.
     if ends_history && backend.apply(&[], false, Some(index)).is_err() {
         // Continue if stderr is closed.
         let _ = writeln!(io::stderr(), "{HISTORY_STAYS}");
@@ -163,13 +196,14 @@ pub(crate) fn apply(
     Ok(index)
 }
 
-/// Raises the index without other changes, and returns it.
+/// Raises the store's index to at least `to`, and returns the new index. Falls back to dummy writes if the
+/// server cannot skip indexes.
 fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, Failure> {
     match backend.apply(&[], false, Some(to)) {
-        Err(Refusal::FixedIndex | Refusal::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
+        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
             backend.write_until(to)
         }
-        Err(Refusal::FixedIndex | Refusal::NoTransactions) => Err(Failure::with_code(
+        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) => Err(Failure::with_code(
             format_args!(
                 "the keys were imported, but the index is {from}, lower than {to} in the source, and this server cannot skip \
                  indexes: watchers with an index from the source wait without an error until they read their keys again, and \
@@ -177,23 +211,30 @@ fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, Failure
             ),
             exit::SERVER_ERROR,
         )),
-        result => result.map_err(|refusal| explain(refusal, 0, 0)),
+        result => result.map_err(|error| explain(error, 0, 0)),
     }
 }
 
-/// Returns the number of changes at the start of `steps` that fit into one transaction.
-fn piece_len(steps: &[Step], bytes_max: usize) -> usize {
+/// Returns how many changes from the start of `steps` fit into one transaction. The result is at least 1,
+/// because a change that fits into no transaction is sent by itself.
+fn batch_len(steps: &[ImportStep], bytes_max: usize) -> usize {
     let mut bytes = 0;
-    let fits = |step: &&Step| {
+    let mut len = 0;
+    for step in steps {
         bytes += step.size();
-        bytes <= bytes_max && step.fits_json()
-    };
-    steps.iter().take_while(fits).count().max(1)
+        if bytes > bytes_max || !step.fits_json() {
+            break;
+        }
+        len += 1;
+    }
+    len.max(1)
 }
 
-fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {
-    if let Refusal::Unconfirmed(failure) = &refusal {
-        let (text, rest) = (failure.text().trim_end(), all - done);
+/// Builds the error message for an import that failed after `done` of its `all` changes were applied.
+fn explain(error: ApplyError, done: usize, all: usize) -> Failure {
+    if let ApplyError::Unconfirmed(failure) = &error {
+        let text = failure.text().trim_end();
+        let rest = all - done;
         return Failure::with_code(
             format_args!(
                 "{} may have been made, since the server has sent no result: {text}\nRun the same command again to make those \
@@ -203,21 +244,22 @@ fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {
             failure.code(),
         );
     }
-    let (text, code) = match refusal {
-        Refusal::TooLarge(failure)
-        | Refusal::ValueTooLarge(failure)
-        | Refusal::Broken(failure)
-        | Refusal::Unconfirmed(failure)
-        | Refusal::Failed(failure) => (failure.text().to_owned(), failure.code()),
-        Refusal::Conflict(failure) => {
+
+    let (text, code) = match error {
+        ApplyError::TooLarge(failure)
+        | ApplyError::ValueTooLarge(failure)
+        | ApplyError::Broken(failure)
+        | ApplyError::Unconfirmed(failure)
+        | ApplyError::Failed(failure) => (failure.text().to_owned(), failure.code()),
+        ApplyError::Conflict(failure) => {
             let hint = "Another client has changed the key meanwhile; run the same command again.";
             (format!("{}\n{hint}", failure.text().trim_end()), failure.code())
         }
-        Refusal::NoTransactions | Refusal::FixedIndex => {
+        ApplyError::NoTransactions | ApplyError::FixedIndex => {
             let text = "this server has no transactions; use --one-by-one to make each change by itself";
             (text.to_owned(), exit::SERVER_ERROR)
         }
-        Refusal::NotEmpty { key } => {
+        ApplyError::NotEmpty { key } => {
             let key = terminal::name(&key);
             let text = format!(
                 "the directory {key} is not empty: it has hidden keys, whose names begin with _, or another client has \
@@ -226,6 +268,7 @@ fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {
             (text, exit::SERVER_ERROR)
         }
     };
+
     let text = text.trim_end();
     if done == 0 {
         return Failure::with_code(format_args!("nothing was changed: {text}"), code);
@@ -238,32 +281,35 @@ fn explain(refusal: Refusal, done: usize, all: usize) -> Failure {
 }
 
 /// Progress bar for changes that take several transactions. It is drawn on stderr, if that is a terminal.
-struct Progress {
+struct ProgressBar {
     all: usize,
     is_terminal: bool,
     is_drawn: bool,
 }
 
-impl Progress {
+impl ProgressBar {
     fn new(all: usize) -> Self {
         Self { all, is_terminal: io::stderr().is_terminal(), is_drawn: false }
     }
 
     fn show(&mut self, done: usize) {
-        // With the numbers, the line is shorter than a narrow terminal. There, a longer one would be repeated.
+        // The bar is short so that the whole line fits into a narrow terminal. A line that wraps cannot be
+        // redrawn in place.
         const WIDTH: usize = 10;
         if !self.is_terminal || (done == self.all && !self.is_drawn) {
             return;
         }
+
         self.is_drawn = true;
         let filled = WIDTH * done / self.all;
-        let (bar, all) = ("#".repeat(filled) + &" ".repeat(WIDTH - filled), self.all);
+        let bar = "#".repeat(filled) + &" ".repeat(WIDTH - filled);
+        let all = self.all;
         // Continue if stderr is closed.
         let _ = write!(io::stderr(), "\r[{bar}] {done} of {all} changes");
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressBar {
     fn drop(&mut self) {
         if self.is_drawn {
             let _ = writeln!(io::stderr());

@@ -1,4 +1,4 @@
-//! Current content of a server or a data directory.
+//! The keys that a store currently contains, in the same form for a server and for a data directory.
 
 use super::document::name;
 use crate::base::model::ids::Timestamp;
@@ -7,13 +7,14 @@ use crate::base::node::leased::{is_contender, is_renewed};
 use crate::cli::client;
 use crate::compat::key_encoding;
 
-/// A key with all keys below it.
+/// A key as it was read from the store, together with all keys below it.
 #[derive(Debug)]
-pub(crate) struct Current {
+pub(crate) struct StoredNode {
     pub(crate) key: String,
-    /// Whether the key is not UTF-8. `key` then has U+FFFD for invalid bytes, and cannot be used in requests.
+    /// True if the stored key is not valid UTF-8. In that case, `key` contains U+FFFD in place of the invalid
+    /// bytes, and cannot be used in requests.
     pub(crate) is_key_damaged: bool,
-    pub(crate) content: Content,
+    pub(crate) content: StoredContent,
     /// Index of the change that created the key.
     pub(crate) created: u64,
     /// Index of the last change.
@@ -24,23 +25,25 @@ pub(crate) struct Current {
     pub(crate) has_lease: bool,
 }
 
+/// The value of a stored key, or its children if it is a directory.
 #[derive(Debug)]
-pub(crate) enum Content {
-    Directory(Vec<Current>),
+pub(crate) enum StoredContent {
+    Directory(Vec<StoredNode>),
     Value(Vec<u8>),
-    /// A value that is not UTF-8, from a server's response, which has U+FFFD for invalid bytes.
+    /// A value that is not valid UTF-8 and was read from a server. The server's response contains U+FFFD in
+    /// place of the invalid bytes, so the original value is unknown.
     Damaged(String),
 }
 
-impl From<client::Node> for Current {
+impl From<client::Node> for StoredNode {
     fn from(node: client::Node) -> Self {
         let ttl = node.seconds_left();
         let content = match node {
             client::Node { dir: true, nodes, .. } => {
-                Content::Directory(nodes.into_iter().map(Self::from).collect())
+                StoredContent::Directory(nodes.into_iter().map(Self::from).collect())
             }
-            client::Node { is_value_damaged: true, value, .. } => Content::Damaged(value),
-            client::Node { value, .. } => Content::Value(value.into_bytes()),
+            client::Node { is_value_damaged: true, value, .. } => StoredContent::Damaged(value),
+            client::Node { value, .. } => StoredContent::Value(value.into_bytes()),
         };
         Self {
             key: node.key,
@@ -54,9 +57,10 @@ impl From<client::Node> for Current {
     }
 }
 
-impl Current {
-    /// Converts a node of a data directory. `now` is the current log time. `hidden` includes hidden keys, but
-    /// not the users and roles.
+impl StoredNode {
+    /// Converts a node that was read from a data directory. Remaining TTLs are computed from `now`, the
+    /// store's current time. If `hidden` is set, hidden keys are included, except for the server's own data
+    /// such as users and roles.
     pub(crate) fn of(node: &node::Node, now: Timestamp, hidden: bool) -> Self {
         let is_included =
             |child: &&node::Node| !child.is_hidden() || hidden && !key_encoding::is_own(child.key());
@@ -66,9 +70,9 @@ impl Current {
             key: String::from_utf8_lossy(&key).into_owned(),
             is_key_damaged: str::from_utf8(&key).is_err(),
             content: if node.is_dir() {
-                Content::Directory(children.map(|child| Self::of(child, now, hidden)).collect())
+                StoredContent::Directory(children.map(|child| Self::of(child, now, hidden)).collect())
             } else {
-                Content::Value(node.value().to_vec())
+                StoredContent::Value(node.value().to_vec())
             },
             created: node.created().get(),
             modified: node.modified().get(),
@@ -81,15 +85,16 @@ impl Current {
     }
 
     pub(crate) fn is_dir(&self) -> bool {
-        matches!(self.content, Content::Directory(_))
+        matches!(self.content, StoredContent::Directory(_))
     }
 
-    /// Returns whether the key is a value whose TTL a client has renewed, such as a registration.
+    /// Returns whether the key is a value whose TTL a client has renewed, as a service does to stay
+    /// registered.
     pub(crate) fn is_renewed(&self) -> bool {
         !self.is_dir() && is_renewed(self.ttl.is_some(), self.created, self.modified)
     }
 
-    /// Returns whether the key holds a lock, or waits for it.
+    /// Returns whether the key represents a process that holds a lock or is waiting for one.
     pub(crate) fn is_contender(&self) -> bool {
         is_contender(name(&self.key), self.value())
     }
@@ -97,17 +102,20 @@ impl Current {
     /// Returns the values and empty directories at and below this node.
     pub(crate) fn leaves(&self) -> Vec<&Self> {
         match &self.content {
-            Content::Directory(nodes) if !nodes.is_empty() => nodes.iter().flat_map(Self::leaves).collect(),
+            StoredContent::Directory(nodes) if !nodes.is_empty() => {
+                nodes.iter().flat_map(Self::leaves).collect()
+            }
             _ => vec![self],
         }
     }
 
-    /// Returns the value. It is empty for a directory, and has U+FFFD for bytes that the server did not send.
+    /// Returns the value, which is empty for a directory. If a server could not send the value because it is
+    /// not UTF-8, the invalid bytes appear as U+FFFD.
     pub(crate) fn value(&self) -> &[u8] {
         match &self.content {
-            Content::Directory(_) => b"",
-            Content::Value(value) => value,
-            Content::Damaged(text) => text.as_bytes(),
+            StoredContent::Directory(_) => b"",
+            StoredContent::Value(value) => value,
+            StoredContent::Damaged(text) => text.as_bytes(),
         }
     }
 
@@ -115,9 +123,9 @@ impl Current {
     pub(crate) fn is_text(&self) -> bool {
         !self.is_key_damaged
             && match &self.content {
-                Content::Directory(_) => true,
-                Content::Value(value) => str::from_utf8(value).is_ok(),
-                Content::Damaged(_) => false,
+                StoredContent::Directory(_) => true,
+                StoredContent::Value(value) => str::from_utf8(value).is_ok(),
+                StoredContent::Damaged(_) => false,
             }
     }
 }

@@ -1,4 +1,5 @@
-//! Content of a file: keys and values without indexes and TTLs.
+//! [`Document`] is the tree of names and values in an imported or exported file, independent of the file's
+//! format. It contains no indexes or TTLs.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,17 +15,19 @@ pub(crate) type Children = BTreeMap<String, Document>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "cli"), allow(unreachable_pub, reason = "the fuzz targets need the whole program"))]
 pub enum Document {
-    /// Value in UTF-8. Only YAML can hold other bytes.
+    /// The value of a key. It is usually UTF-8, because YAML is the only format that can be written with
+    /// other bytes.
     Value(Vec<u8>),
     /// Children by name.
     Directory(BTreeMap<String, Self>),
 }
 
-/// Error of reading or writing a file.
+/// An error in parsing or formatting a file, with the key that caused it, if any.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FormatError {
     reason: String,
-    /// Names on the path to the invalid key, from the last one to the first.
+    /// The path of the invalid key, innermost name first. Each directory adds its name as the error
+    /// propagates up.
     names: Vec<String>,
 }
 
@@ -33,8 +36,8 @@ impl Document {
         Self::Value(text.into().into_bytes())
     }
 
-    /// Returns the directory for a list, with the children `0`, `1`, `2` and so on. etcdtool uses the same
-    /// names.
+    /// Converts a list into a directory with the children `0`, `1`, `2` and so on. The program etcdtool
+    /// stores lists in the same way.
     pub(crate) fn list(elements: impl IntoIterator<Item = Self>) -> Self {
         let numbered = elements.into_iter().enumerate();
         Self::Directory(numbered.map(|(number, element)| (number.to_string(), element)).collect())
@@ -45,7 +48,8 @@ impl Document {
         children.values().any(|child| matches!(child, Self::Directory(_)))
     }
 
-    /// Returns the elements of the list, if the directory has the names of [`Document::list`].
+    /// If this is a directory whose children are named `0`, `1`, `2` and so on without gaps, returns them in
+    /// that order. Returns `None` otherwise, and for an empty directory.
     pub(crate) fn elements(&self) -> Option<Vec<&Self>> {
         let Self::Directory(children) = self else { return None };
         if children.is_empty() {
@@ -55,9 +59,11 @@ impl Document {
     }
 }
 
-/// Returns the children for the fields of an object, in any order.
+/// Converts the fields of an object into the children of a directory. The result does not depend on the order
+/// of the fields.
 pub(crate) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, FormatError> {
-    // A path continues in an existing directory. A plain name after it would seem to occur twice.
+    // Add plain names before paths. The path `a/b` can extend an existing directory `a`, but adding `a` after
+    // `a/b` would be reported as a duplicate.
     let (paths, names): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| name.contains('/'));
     let mut children = Children::new();
     for (name, child) in names.into_iter().chain(paths) {
@@ -66,8 +72,8 @@ pub(crate) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, F
     Ok(children)
 }
 
-/// Adds a child. A name with slashes is a path: `a/b` is `b` in the directory `a`. Fails if the name occurs twice,
-/// or is not allowed in a key.
+/// Adds a child. A name with slashes is a path: `a/b` is `b` in the directory `a`. Fails if the name
+/// occurs twice, or is not allowed in a key.
 pub(crate) fn add(children: &mut Children, name: String, child: Document) -> Result<(), FormatError> {
     if name.contains('/') {
         let path = name.strip_prefix('/').unwrap_or(&name);
@@ -84,8 +90,8 @@ pub(crate) fn add(children: &mut Children, name: String, child: Document) -> Res
     }
 }
 
-/// Adds a child at a path, and creates the directories above it. The children of a new directory are merged
-/// into an existing one.
+/// Adds `child` at `path`, and creates any missing directories on the way. If `child` is a directory and one
+/// exists at `path` already, the two are merged.
 fn add_at(children: &mut Children, path: &str, child: Document) -> Result<(), FormatError> {
     if let Some((name, rest)) = path.split_once('/') {
         return add_at(directory(children, name)?, rest, child).map_err(|error| error.below(name));
@@ -93,9 +99,10 @@ fn add_at(children: &mut Children, path: &str, child: Document) -> Result<(), Fo
     match child {
         Document::Directory(new) if children.contains_key(path) => {
             let existing = directory(children, path)?;
-            let mut new = new.into_iter();
-            new.try_for_each(|(name, child)| add_at(existing, &name, child))
-                .map_err(|error| error.below(path))
+            for (name, child) in new {
+                add_at(existing, &name, child).map_err(|error| error.below(path))?;
+            }
+            Ok(())
         }
         child => add(children, path.to_owned(), child),
     }
@@ -113,12 +120,12 @@ fn directory<'a>(children: &'a mut Children, name: &str) -> Result<&'a mut Child
     }
 }
 
-/// Returns the number of levels that a name adds: one, or more if it is a path.
+/// Returns how many levels of nesting a field name stands for: 1 for `a`, and 3 for the path `a/b/c`.
 pub(crate) fn levels(name: &str) -> usize {
     name.strip_prefix('/').unwrap_or(name).split('/').count()
 }
 
-/// Rejects a level below the maximum depth of keys.
+/// Fails if the nesting depth `level` exceeds the maximum depth of a key.
 pub(crate) fn check_level(level: usize) -> Result<(), FormatError> {
     if level > KEY_PARTS_MAX {
         return Err(FormatError::new(format_args!(
@@ -160,13 +167,15 @@ impl FormatError {
         self
     }
 
-    /// Adds `name` before the path of the error.
+    /// Records that the error occurred at or below the child `name`, by prepending `name` to the error's
+    /// path.
     pub(crate) fn below(mut self, name: &str) -> Self {
         self.names.push(name.to_owned());
         self
     }
 
-    /// Returns the message with the full key, if the file has the content of the directory `key`.
+    /// Formats the error, beginning with the full key that caused it. `key` is the directory that is being
+    /// imported or exported.
     pub(crate) fn at(&self, key: &str) -> String {
         if self.names.is_empty() {
             return self.reason.clone();

@@ -1,11 +1,18 @@
-//! Import and export: documents, their formats, and how one is written to a store.
+//! Transfers keys between files and a store, for the commands `import`, `export` and `snapshot restore`.
 //!
 //! ```text
 //!   import   file ─► formats/ ─► document ─┬─► plan ─► report, apply ─► backend/
 //!                    backend/ ─► current ──┘
 //!   export   backend/ ─► current ─► document ─► formats/ ─► file
 //! ```
-//! A backend is a server or a data directory. `formats/` and `plan` are pure.
+//!
+//! - A [`document`] is the tree of names and values in a file. [`formats`] parses and writes it.
+//! - A [`backend`] is the store: a running server, or a data directory. [`current`] represents its keys.
+//! - A [`plan`] lists the changes that make the store match the document. [`apply`] makes these changes, and
+//!   [`report`] tells the user which keys were left alone.
+//!
+//! Parsing and planning never access a file or a store. Start reading at `import_source` in
+//! `cli/commands/import.rs`, which calls the modules in order.
 
 pub(super) mod apply;
 pub(super) mod backend;

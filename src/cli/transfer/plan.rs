@@ -1,62 +1,71 @@
-//! Compares the current keys with those in a file.
+//! Plans an import: compares the keys in the store with the keys in a file, and lists the changes to make.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use anstyle::{AnsiColor, Style};
+use anstyle::AnsiColor;
 
-use super::current::{Content, Current};
-use super::document::{self, Document};
+use super::current::{StoredContent, StoredNode};
+use super::document::{self, Children, Document};
 use crate::base::node::leased::is_contender;
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::state::tree::v3::ESCAPE;
 
-/// Remaining TTLs in seconds, by key. Other keys have no TTL.
+/// Maps each key that expires to its remaining TTL in seconds.
 pub(crate) type Lifetimes = BTreeMap<String, u64>;
 
-/// Seconds by which a current TTL may be longer than that in a file of `export --all`: a copied key expires
-/// later than the original, by the time that the copy took.
+/// A stored TTL still counts as equal to the TTL in an exported file if it is at most this many seconds
+/// longer. A key copied by an earlier import expires later than its original, because copying takes time.
 const TTL_EXCESS_MAX: u64 = 5;
-/// Seconds by which it may be shorter: time passes between the export and the import. Small, since the
-/// difference may also come from a client that has refreshed the original since it was copied.
+/// A stored TTL still counts as equal to the TTL in an exported file if it is at most this many seconds
+/// shorter, because time passes between export and import. The tolerance is small, because a shorter TTL can
+/// also mean that a client has refreshed the original key since it was copied.
 const TTL_DEFICIT_MAX: u64 = 1;
 
-/// Rules of an import.
+/// The options that decide which keys an import may change or remove.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportRules {
     /// Whether keys that are not in the file are removed.
     pub(crate) prune: bool,
-    /// Remaining TTLs in a snapshot or in a file of `export --all`. `None` for other files, which have no
-    /// TTLs, and may have U+FFFD for invalid bytes.
+    /// The remaining TTLs recorded in a backup, a dump of etcd's v2 API, or a file written by `export --all`.
+    /// This is `None` for ordinary files, which say nothing about TTLs, and may contain U+FFFD in place of
+    /// bytes that are not UTF-8.
     pub(crate) lifetimes: Option<Lifetimes>,
-    /// Whether the target becomes a copy of a running store, from a file of `export --all`. The current TTLs
-    /// then change to those in the file, and `prune` also removes keys with a TTL.
+    /// Whether the import makes an exact copy of another store, as with a file written by `export --all`. If
+    /// so, stored TTLs are adjusted to match the file, and `prune` also removes keys with a TTL.
     pub(crate) copies_store: bool,
-    /// Whether renewed keys of the target change as other keys do. In Spinney they belong to leases, and stay.
+    /// Whether the import may change stored keys whose TTL a client has renewed. This is allowed only in
+    /// etcd. In Spinney, such keys belong to the lease of a running process, and are left alone.
     pub(crate) changes_renewed: bool,
-    /// Keys of the file that are not written, since their leases may have ended after the export.
+    /// Keys in the file that must not be written, because the process that kept them alive may have stopped
+    /// since the export.
     pub(crate) stale: BTreeSet<String>,
 }
 
-/// Changes of an import, in an order in which they can be applied.
+/// The changes that an import will make, and the keys that it will leave alone.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportPlan {
-    pub(crate) steps: Vec<Step>,
-    /// Keys that are not in the file and are not removed, without the keys below them.
+    /// The changes, in an order in which they can be applied.
+    pub(crate) steps: Vec<ImportStep>,
+    /// Stored keys that are missing from the file but are not removed. For a directory, the keys below it are
+    /// not listed.
     pub(crate) kept: Vec<String>,
-    /// Keys with the value in the file that expire, since they have a TTL, though the file has none.
+    /// Stored keys that already have the value from the file, and so are not rewritten, but that have a TTL.
+    /// They will still expire, although the file gives them no TTL.
     pub(crate) expiring: Vec<String>,
-    /// Keys that `--prune` does not remove because they are not UTF-8: most formats cannot represent them.
+    /// Stored keys that `--prune` spares because their name or value is not UTF-8. Most formats cannot
+    /// represent such keys, so their absence from the file means nothing.
     pub(crate) kept_bytes: Vec<String>,
-    /// Keys of locks and leases that differ from the file, and are not changed.
+    /// Keys that differ between the file and the store, but are skipped because they belong to a lock or a
+    /// lease.
     pub(crate) leased: Vec<String>,
     rules: ImportRules,
 }
 
-/// Change of a key.
+/// One change of an import, which creates, updates or removes a key.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct ImportStep {
     pub(crate) key: String,
     pub(crate) is_dir: bool,
     /// Current value. `None` for a directory or a missing key.
@@ -67,46 +76,48 @@ pub(crate) struct Step {
     ttl_before: Option<u64>,
     /// New TTL in seconds.
     pub(crate) ttl: Option<u64>,
-    pub(crate) guard: Guard,
+    pub(crate) precondition: Precondition,
 }
 
-/// Condition of a change. It fails if another client has changed the key since it was read.
+/// The state that a key must be in for a change to be applied. It prevents an import from overwriting what
+/// another client has written since the key was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Guard {
-    /// The key is missing.
+pub(crate) enum Precondition {
+    /// The key must not exist.
     Absent,
-    /// The last change of the key has this index.
+    /// The key must have been modified last at this index.
     Index(u64),
-    /// The key is an empty directory.
+    /// The key must be an empty directory. This is used to remove a directory.
     Empty,
-    /// The key is a directory.
+    /// The key must be a directory. This is used to change the TTL of a directory.
     Directory,
 }
 
-impl Step {
+impl ImportStep {
     pub(crate) fn is_removal(&self) -> bool {
         self.after.is_none()
     }
 
-    /// Whether the change can be in the transaction of a server, which is JSON. A value that is not UTF-8 needs a
-    /// request of its own, and so does a new TTL of a directory.
+    /// Returns whether the change can be part of a transaction, which is sent to a server as JSON. Writing a
+    /// value that is not UTF-8 requires a separate request, and so does changing the TTL of a directory.
     pub(crate) fn fits_json(&self) -> bool {
         let is_text = self.after.as_ref().is_none_or(|value| str::from_utf8(value).is_ok());
-        is_text && self.guard != Guard::Directory
+        is_text && self.precondition != Precondition::Directory
     }
 
-    /// Returns the size of the change and its condition in a transaction, in bytes, rounded up.
+    /// Estimates how many bytes the change and its precondition take in a transaction, erring on the high
+    /// side.
     pub(crate) fn size(&self) -> usize {
         2 * self.key.len() + self.after.as_ref().map_or(0, Vec::len) + 24
     }
 }
 
 impl ImportPlan {
-    /// Compares `now`, the current content of `key`, with `wanted`. Fails if a value has to replace a directory, or
-    /// the other way round, and the old node may not be removed.
+    /// Plans the changes that turn `now`, the stored content of `key`, into `wanted`. Fails if a value has to
+    /// replace a directory, or the other way round, and the rules do not allow removing the old node.
     pub(crate) fn new(
         key: &str,
-        now: Option<&Current>,
+        now: Option<&StoredNode>,
         wanted: &Document,
         rules: ImportRules,
     ) -> Result<Self, String> {
@@ -125,22 +136,40 @@ impl ImportPlan {
         self.steps.iter().filter(|step| step.before.is_some() && step.after.is_some()).count()
     }
 
-    /// Returns the new keys below `key` that are hidden, because a name on their path begins with `_`. There are none in
-    /// a copy, where they are hidden in the source, too. The names of v3 keys do not count.
+    /// Returns the keys that the import creates below `key` and that listings will hide, because a name on
+    /// their path begins with `_`. Escaped names of v3 keys do not count.
+    ///
+    /// The result is empty for a backup or a full export, because such keys were hidden in the original
+    /// store, too.
     pub(crate) fn new_hidden_keys(&self, key: &str) -> Vec<String> {
-        let above = key.trim_end_matches('/').len();
-        let is_new = |step: &&Step| self.rules.lifetimes.is_none() && step.guard == Guard::Absent;
-        let new = self.steps.iter().filter(is_new).map(|step| &step.key);
+        if self.rules.lifetimes.is_some() {
+            return Vec::new();
+        }
+
+        let prefix_len = key.trim_end_matches('/').len();
         let is_hidden = |name: &str| name.starts_with('_') && !name.starts_with(ESCAPE);
-        new.filter(|key| key[above..].split('/').any(is_hidden)).cloned().collect()
+        let mut hidden = Vec::new();
+        for step in &self.steps {
+            if step.precondition == Precondition::Absent && step.key[prefix_len..].split('/').any(is_hidden) {
+                hidden.push(step.key.clone());
+            }
+        }
+        hidden
     }
 
-    fn compare(&mut self, key: &str, now: Option<&Current>, wanted: &Document) -> Result<(), String> {
+    /// Plans the changes for `key` and everything below it. `now` is `None` if the key is not in the store.
+    fn compare(&mut self, key: &str, now: Option<&StoredNode>, wanted: &Document) -> Result<(), String> {
+        // The keys of locks and leases are never changed. They are only reported if they differ.
         if now.is_some_and(|node| self.is_leased(node)) || self.is_leased_in_file(key, wanted) {
-            let is_same = |node: &Current| matches!(wanted, Document::Value(value) if value == node.value());
-            self.leased.extend((!now.is_some_and(is_same)).then(|| key.to_owned()));
+            let is_same =
+                |node: &StoredNode| matches!(wanted, Document::Value(value) if value == node.value());
+            if !now.is_some_and(is_same) {
+                self.leased.push(key.to_owned());
+            }
             return Ok(());
         }
+
+        // A value cannot overwrite a directory, or the other way round, so the old node has to go first.
         let now = match now {
             Some(node) if node.is_dir() != matches!(wanted, Document::Directory(_)) => {
                 self.remove_replaced(key, node)?;
@@ -148,16 +177,25 @@ impl ImportPlan {
             }
             now => now,
         };
-        let children = match wanted {
-            Document::Value(value) => {
-                self.value(key, now, value);
-                return Ok(());
-            }
-            Document::Directory(children) => children,
-        };
-        let (mut existing, mut damaged) = (BTreeMap::<&str, &Current>::new(), BTreeSet::new());
+
+        match wanted {
+            Document::Value(value) => self.compare_value(key, now, value),
+            Document::Directory(children) => self.compare_directory(key, now, children)?,
+        }
+        Ok(())
+    }
+
+    /// Plans the changes that give the directory `key` the `children` from the file.
+    fn compare_directory(
+        &mut self,
+        key: &str,
+        now: Option<&StoredNode>,
+        children: &Children,
+    ) -> Result<(), String> {
+        let mut existing: BTreeMap<&str, &StoredNode> = BTreeMap::new();
+        let mut damaged = BTreeSet::new();
         match now.map(|now| &now.content) {
-            Some(Content::Directory(nodes)) => {
+            Some(StoredContent::Directory(nodes)) => {
                 for node in nodes {
                     let name = document::name(&node.key);
                     if node.is_key_damaged {
@@ -170,43 +208,61 @@ impl ImportPlan {
                     }
                 }
             }
+            // Writing a key creates the directories above it. So a new directory requires its own step only
+            // if it is empty or gets a TTL.
             _ if children.is_empty() || self.ttl(key).is_some() => {
-                self.step(key, true, None, None, Some(Vec::new()), Guard::Absent)
+                self.add_step(key, true, None, None, Some(Vec::new()), Precondition::Absent)
             }
             _ => {}
         }
-        if let Some(now) = now.filter(|now| self.rules.copies_store && self.ttl_differs(key, now)) {
-            self.step(key, true, None, now.ttl, Some(Vec::new()), Guard::Directory);
+
+        if let Some(now) = now
+            && self.rules.copies_store
+            && self.ttl_differs(key, now)
+        {
+            self.add_step(key, true, None, now.ttl, Some(Vec::new()), Precondition::Directory);
         }
-        // In an exported file, U+FFFD in a name stands for invalid bytes of an existing key. It is no new
-        // key.
+
+        // If a stored name is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
+        // bytes. Skip such a name, so that it does not create a second key.
         for (name, child) in children.iter().filter(|(name, _)| !damaged.contains(name.as_str())) {
             self.compare(&document::below(key, name), existing.get(name.as_str()).copied(), child)?;
         }
         Ok(())
     }
 
-    fn value(&mut self, key: &str, now: Option<&Current>, value: &[u8]) {
+    /// Plans a write of `value` to `key`, unless the stored value and TTL match the file already.
+    fn compare_value(&mut self, key: &str, now: Option<&StoredNode>, value: &[u8]) {
         let Some(node) = now else {
-            return self.step(key, false, None, None, Some(value.to_vec()), Guard::Absent);
+            return self.add_step(key, false, None, None, Some(value.to_vec()), Precondition::Absent);
         };
-        // In an exported file, U+FFFD in a value stands for invalid bytes of the current value. It is no new
-        // value.
-        let is_same_text = || {
+
+        // If a stored value is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
+        // bytes. That lossy copy must not overwrite the original.
+        let is_lossy_copy = || {
             self.rules.lifetimes.is_none()
                 && !node.is_text()
                 && String::from_utf8_lossy(value).contains('\u{fffd}')
         };
-        if node.value() != value && !is_same_text() || self.ttl_differs(key, node) {
+        let value_differs = node.value() != value && !is_lossy_copy();
+        if value_differs || self.ttl_differs(key, node) {
             let before = Some(node.value().to_vec());
-            self.step(key, false, before, node.ttl, Some(value.to_vec()), Guard::Index(node.modified));
+            self.add_step(
+                key,
+                false,
+                before,
+                node.ttl,
+                Some(value.to_vec()),
+                Precondition::Index(node.modified),
+            );
         } else if self.rules.lifetimes.is_none() && node.ttl.is_some() {
             self.expiring.push(key.to_owned());
         }
     }
 
-    /// Removes a node that a node of the other kind replaces.
-    fn remove_replaced(&mut self, key: &str, node: &Current) -> Result<(), String> {
+    /// Plans the removal of a stored directory that the file replaces with a value, or the other way round.
+    /// Fails if the rules do not allow removing all of it.
+    fn remove_replaced(&mut self, key: &str, node: &StoredNode) -> Result<(), String> {
         let (now, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
         let key = terminal::name(key);
         if !self.rules.prune {
@@ -221,9 +277,10 @@ impl ImportPlan {
         Ok(())
     }
 
-    /// Removes a node that is not in the file, with all keys below it. Returns whether the whole node is
-    /// removed: keys that are kept also keep the directories above them.
-    fn remove_or_keep(&mut self, node: &Current) -> bool {
+    /// Handles a stored node that is not in the file: plans to remove it and its descendants as far as the
+    /// rules allow, and records the keys that stay. Returns true if the whole node is removed. A directory
+    /// stays if any key below it does.
+    fn remove_or_keep(&mut self, node: &StoredNode) -> bool {
         if !self.rules.prune || node.ttl.is_some() && !self.rules.copies_store {
             self.kept.push(node.key.clone());
             return false;
@@ -236,25 +293,33 @@ impl ImportPlan {
             self.kept_bytes.push(node.key.clone());
             return false;
         }
-        let Content::Directory(nodes) = &node.content else {
+
+        let StoredContent::Directory(nodes) = &node.content else {
             let before = Some(node.value().to_vec());
-            self.step(&node.key, false, before, node.ttl, None, Guard::Index(node.modified));
+            self.add_step(&node.key, false, before, node.ttl, None, Precondition::Index(node.modified));
             return true;
         };
-        // `count` visits all children, where `all` would stop at the first one that is kept.
-        let kept = nodes.iter().filter(|child| !self.remove_or_keep(child)).count();
-        if kept == 0 {
-            self.step(&node.key, true, None, node.ttl, None, Guard::Empty);
+
+        let mut becomes_empty = true;
+        for child in nodes {
+            if !self.remove_or_keep(child) {
+                becomes_empty = false;
+            }
         }
-        kept == 0
+        if becomes_empty {
+            self.add_step(&node.key, true, None, node.ttl, None, Precondition::Empty);
+        }
+        becomes_empty
     }
 
-    /// Returns whether a key of the target belongs to a lock or a lease. A change would end that.
-    fn is_leased(&self, node: &Current) -> bool {
+    /// Returns whether a stored key belongs to a lock or a lease. Changing such a key would take it away from
+    /// its holder.
+    fn is_leased(&self, node: &StoredNode) -> bool {
         node.has_lease || node.is_contender() || node.is_renewed() && !self.rules.changes_renewed
     }
 
-    /// Returns whether a key of the file belongs to a lock or a lease. A copy would stand for a holder that may be gone.
+    /// Returns whether a key in the file belonged to a lock or a lease when it was exported. Importing such a
+    /// key would make it look held by a process that may no longer exist.
     fn is_leased_in_file(&self, key: &str, wanted: &Document) -> bool {
         let Document::Value(value) = wanted else { return false };
         is_contender(document::name(key), value) || self.rules.stale.contains(key)
@@ -266,7 +331,7 @@ impl ImportPlan {
     }
 
     /// Returns whether the current TTL of `node` has to change.
-    fn ttl_differs(&self, key: &str, node: &Current) -> bool {
+    fn ttl_differs(&self, key: &str, node: &StoredNode) -> bool {
         match (self.ttl(key), node.ttl) {
             _ if self.rules.lifetimes.is_none() => false,
             (Some(wanted), Some(ttl)) if self.rules.copies_store => {
@@ -276,29 +341,41 @@ impl ImportPlan {
         }
     }
 
-    fn step(
+    /// Appends a change to the plan. Unless the change is a removal, its new TTL comes from the file.
+    fn add_step(
         &mut self,
         key: &str,
         is_dir: bool,
         before: Option<Vec<u8>>,
         ttl_before: Option<u64>,
         after: Option<Vec<u8>>,
-        guard: Guard,
+        precondition: Precondition,
     ) {
-        let ttl = after.as_ref().and_then(|_| self.ttl(key));
-        self.steps.push(Step { key: key.to_owned(), is_dir, before, after, ttl_before, ttl, guard });
+        let ttl = if after.is_some() { self.ttl(key) } else { None };
+        self.steps.push(ImportStep {
+            key: key.to_owned(),
+            is_dir,
+            before,
+            after,
+            ttl_before,
+            ttl,
+            precondition,
+        });
     }
 
     /// Prints the changes as a diff.
     pub(crate) fn show(&self, out: &mut impl Write, mask: &Mask) -> io::Result<()> {
-        let (red, green) =
-            (Style::new().fg_color(Some(AnsiColor::Red.into())), AnsiColor::Green.on_default());
+        let red = AnsiColor::Red.on_default();
+        let green = AnsiColor::Green.on_default();
         let seconds = |ttl: &Option<u64>| ttl.map_or_else(String::new, |ttl| format!(" ({ttl} s left)"));
-        for Step { key, is_dir, before, after, ttl_before, ttl, guard } in &self.steps {
-            let (excerpt, key) = (|value| mask.excerpt(key, value), terminal::name(key));
-            let (left_before, left) = (seconds(ttl_before), seconds(ttl));
+
+        for ImportStep { key, is_dir, before, after, ttl_before, ttl, precondition } in &self.steps {
+            let excerpt = |value| mask.excerpt(key, value);
+            let key = terminal::name(key);
+            let left_before = seconds(ttl_before);
+            let left = seconds(ttl);
             if *is_dir {
-                if matches!(guard, Guard::Empty | Guard::Directory) {
+                if matches!(precondition, Precondition::Empty | Precondition::Directory) {
                     writeln!(out, "{red}- {key}/{left_before}{red:#}")?;
                 }
                 if after.is_some() {
@@ -323,9 +400,9 @@ mod tests {
     use crate::cli::args::TextFormat;
     use crate::cli::transfer::formats;
 
-    fn file(key: &str, value: &[u8], modified: u64) -> Current {
-        let content = Content::Value(value.to_vec());
-        Current {
+    fn file(key: &str, value: &[u8], modified: u64) -> StoredNode {
+        let content = StoredContent::Value(value.to_vec());
+        StoredNode {
             key: key.to_owned(),
             is_key_damaged: false,
             content,
@@ -336,11 +413,11 @@ mod tests {
         }
     }
 
-    fn directory(key: &str, nodes: Vec<Current>) -> Current {
-        Current { content: Content::Directory(nodes), ..file(key, b"", 1) }
+    fn directory(key: &str, nodes: Vec<StoredNode>) -> StoredNode {
+        StoredNode { content: StoredContent::Directory(nodes), ..file(key, b"", 1) }
     }
 
-    fn plan(now: Option<&Current>, wanted: &str, prune: bool) -> Result<Vec<String>, String> {
+    fn plan(now: Option<&StoredNode>, wanted: &str, prune: bool) -> Result<Vec<String>, String> {
         let wanted = formats::read(wanted, TextFormat::Json, "/d").unwrap().document.unwrap();
         let plan = ImportPlan::new("/d", now, &wanted, ImportRules { prune, ..ImportRules::default() })?;
         let mut shown = Vec::new();
@@ -378,7 +455,7 @@ mod tests {
 
     #[test]
     fn keys_with_a_ttl_stay_with_their_directories() {
-        let lease = Current { ttl: Some(9), ..file("/d/e/lease", b"me", 7) };
+        let lease = StoredNode { ttl: Some(9), ..file("/d/e/lease", b"me", 7) };
         let now = directory("/d", vec![directory("/d/e", vec![lease, file("/d/e/f", b"1", 8)])]);
         assert_eq!(plan(Some(&now), "{}", true).unwrap(), ["- /d/e/f = \"1\""]);
         assert!(plan(Some(&now), r#"{"e": 1}"#, true).unwrap_err().contains("TTL"));
@@ -388,7 +465,7 @@ mod tests {
     fn a_copy_keeps_a_ttl_that_differs_by_the_time_of_copying() {
         let wanted = formats::read(r#"{"lock": "me"}"#, TextFormat::Json, "/d").unwrap().document.unwrap();
         let changes = |existing, in_file| {
-            let lock = Current { ttl: Some(existing), ..file("/d/lock", b"me", 7) };
+            let lock = StoredNode { ttl: Some(existing), ..file("/d/lock", b"me", 7) };
             let lifetimes = Some(Lifetimes::from([("/d/lock".to_owned(), in_file)]));
             let rules = ImportRules { prune: true, lifetimes, copies_store: true, ..ImportRules::default() };
             ImportPlan::new("/d", Some(&directory("/d", vec![lock])), &wanted, rules).unwrap().steps.len()
@@ -399,7 +476,7 @@ mod tests {
 
     #[test]
     fn renewed_keys_are_left_alone_unless_the_rules_allow_a_change() {
-        let renewed = |key| Current { ttl: Some(9), created: 6, ..file(key, b"me", 7) };
+        let renewed = |key| StoredNode { ttl: Some(9), created: 6, ..file(key, b"me", 7) };
         let now = directory(
             "/d",
             vec![renewed("/d/a"), renewed("/d/b"), directory("/d/e", vec![renewed("/d/e/f")])],
@@ -424,9 +501,11 @@ mod tests {
 
     #[test]
     fn keys_and_values_that_are_not_utf8_stay() {
-        let damaged =
-            Current { content: Content::Damaged("Z\u{fffd}rich".to_owned()), ..file("/d/b", b"", 6) };
-        let name = Current { is_key_damaged: true, ..file("/d/c\u{fffd}", b"1", 7) };
+        let damaged = StoredNode {
+            content: StoredContent::Damaged("Z\u{fffd}rich".to_owned()),
+            ..file("/d/b", b"", 6)
+        };
+        let name = StoredNode { is_key_damaged: true, ..file("/d/c\u{fffd}", b"1", 7) };
         let now = directory("/d", vec![file("/d/a", b"Z\xfcrich", 5), damaged, name, file("/d/d", b"1", 8)]);
         assert_eq!(plan(Some(&now), "{}", true).unwrap(), ["- /d/d = \"1\""]);
         let shown = "{\"a\": \"Z\u{fffd}rich\", \"b\": \"Z\u{fffd}rich\", \"d\": 1}";

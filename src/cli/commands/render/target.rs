@@ -1,13 +1,16 @@
-//! [`Target`]: the file that `render` replaces.
+//! Replaces the output file of `render` atomically, and keeps track of it in hidden files in the same
+//! directory.
 //!
 //! ```text
 //!   NAME                  the file, after following symbolic links
-//!   .spinney-new.NAME     its next content, during the check
-//!   .spinney-state.NAME   a `State`, as JSON; its lock orders the processes that write NAME
-//!   .spinney-store.NAME   the lineage of the store that was rendered
+//!   .spinney-new.NAME     the new content, while the --check command examines it
+//!   .spinney-state.NAME   a `RenderState` as JSON; a process locks this file before it writes NAME
+//!   .spinney-store.NAME   the lineage, which identifies the store that NAME was rendered from
 //! ```
-//! The lineage has a file of its own, because version 0.3 overwrites only the first 128 bytes of the state. It counts only
-//! while there is a state, so removing that one file lets an operator render another store.
+//!
+//! The lineage is kept in a separate file, because version 0.3 overwrites only the first 128 bytes of the
+//! state file. It is ignored unless a state has been recorded. So an operator who wants to render from a
+//! different store only has to remove the state file.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -20,29 +23,33 @@ use tempfile::NamedTempFile;
 use crate::base::model::lineage::Lineage;
 use crate::base::os::calls::inherit_owner;
 
-/// Size of the state file. It is constant and less than a sector, so one write replaces it as a whole.
+/// The state file is padded to this size. The size is constant and smaller than a disk sector, so a single
+/// write replaces the whole content.
 const STATE_BYTES: usize = 128;
 
-/// Knowledge that has to survive a restart.
+/// What `render` has to remember about an output file across restarts.
 #[derive(Clone, Copy, Default, PartialEq, Deserialize, Serialize)]
-pub(super) struct State {
-    /// Index of the newest view that was rendered.
+pub(super) struct RenderState {
+    /// The highest store index from which the file has been rendered. Older data is refused.
     pub(super) index: u64,
-    /// Index at which the file was replaced, until a reload has succeeded.
+    /// Set while the `--reload` command still has to run successfully. It holds the store index at which the
+    /// file was replaced.
     pub(super) reload_for: Option<u64>,
 }
 
-/// The file, locked against other processes of `render`.
-pub(super) struct Target {
+/// The output file of `render`. While this value exists, it holds a lock that keeps other `render` processes
+/// from writing the file.
+pub(super) struct TargetFile {
     path: PathBuf,
-    pub(super) state: State,
+    pub(super) state: RenderState,
     pub(super) state_path: PathBuf,
     state_file: File,
 }
 
-impl Target {
+impl TargetFile {
+    /// Waits for the lock on the output file at `path`, and reads the state that earlier runs have recorded.
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
-        // This also refuses a loop of links.
+        // `try_exists` fails for a cycle of symbolic links, so the loop below terminates.
         if path.try_exists()? && !path.is_file() {
             return Err(io::Error::other("exists, and is not a file"));
         }
@@ -53,31 +60,35 @@ impl Target {
             }
             path.set_file_name(link);
         }
-        let (directory, name) = beside(&path, "state");
+
+        let (directory, name) = helper_file(&path, "state");
         let state_path = directory.join(name);
         let mut options = File::options();
         options.read(true).write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
         let state_file = options.open(&state_path)?;
         state_file.lock()?;
+
         let damaged = |_| io::Error::other(format!("{} is damaged; remove it", state_path.display()));
         let state = match state_file.metadata()?.len() {
-            0 => State::default(),
+            0 => RenderState::default(),
             _ => serde_json::from_reader(&state_file).map_err(damaged)?,
         };
         inherit_owner(&state_file, &fs::metadata(directory)?)?;
         Ok(Self { path, state, state_path, state_file })
     }
 
-    /// Writes `text` to a temporary file with the mode and owner of the target. Returns `None` if the target has it.
+    /// Writes `text` to a temporary file with the same permissions and owner as the output file. Returns
+    /// `None` if the output file already contains exactly this text.
     pub(super) fn stage(&self, text: &str) -> io::Result<Option<NamedTempFile>> {
-        let old = self.path.try_exists()?.then(|| fs::metadata(&self.path)).transpose()?;
+        let old = if self.path.try_exists()? { Some(fs::metadata(&self.path)?) } else { None };
         if old.is_some() && fs::read(&self.path)? == text.as_bytes() {
             return Ok(None);
         }
-        let (directory, name) = beside(&self.path, "new");
-        // A process that was killed may have left it.
+
+        let (directory, name) = helper_file(&self.path, "new");
+        // A process that was killed may have left its temporary file behind.
         let _ = fs::remove_file(directory.join(&name));
-        // Only the owner can read a temporary file.
+        // The temporary file starts out readable only by its owner.
         let mut new = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempfile_in(directory)?;
         new.write_all(text.as_bytes())?;
         if let Some(old) = old {
@@ -89,30 +100,39 @@ impl Target {
         Ok(Some(new))
     }
 
-    /// Records `state`, and then renames `new`. So a crash loses neither the index nor the need of a reload.
-    pub(super) fn replace(&mut self, new: NamedTempFile, state: State) -> io::Result<()> {
+    /// Replaces the output file with `new`. `state` is saved first, so that a crash right after the rename
+    /// loses neither the rendered index nor the pending reload.
+    pub(super) fn replace(&mut self, new: NamedTempFile, state: RenderState) -> io::Result<()> {
         let previous = self.state;
         self.record(state)?;
-        new.persist(&self.path).inspect_err(|_| drop(self.record(previous)))?;
-        // Some file systems cannot sync a directory, and need no sync.
+        if let Err(error) = new.persist(&self.path) {
+            // The output file is unchanged, so try to restore its state as well.
+            let _ = self.record(previous);
+            return Err(error.into());
+        }
+
+        // Make the rename durable. Ignore errors, because some file systems neither support nor need syncing
+        // a directory.
         let _ = File::open(self.path.with_file_name("")).and_then(|directory| directory.sync_all());
         Ok(())
     }
 
-    /// Reads the lineage of the store that was rendered last.
+    /// Reads the saved lineage, which identifies the store that the file was last rendered from. Returns
+    /// `None` if no lineage or no state has been saved.
     pub(super) fn lineage(&self) -> io::Result<Option<Lineage>> {
-        let (directory, name) = beside(&self.path, "store");
+        let (directory, name) = helper_file(&self.path, "store");
         let path = directory.join(name);
-        if self.state == State::default() || !path.try_exists()? {
+        if self.state == RenderState::default() || !path.try_exists()? {
             return Ok(None);
         }
         let damaged = |_| io::Error::other(format!("{} is damaged; remove it", path.display()));
         fs::read_to_string(&path)?.parse().map(Some).map_err(damaged)
     }
 
-    /// Records the lineage of the store that is rendered now. Call this before its state is recorded.
+    /// Saves the lineage, which identifies the store that the file is being rendered from. Call this before
+    /// saving the state with [`Self::record`] or [`Self::replace`].
     pub(super) fn record_lineage(&self, lineage: Option<&Lineage>) -> io::Result<()> {
-        let (directory, name) = beside(&self.path, "store");
+        let (directory, name) = helper_file(&self.path, "store");
         let path = directory.join(&name);
         match lineage {
             Some(lineage) if self.lineage()?.as_ref() != Some(lineage) => {
@@ -122,15 +142,18 @@ impl Target {
                 new.as_file().sync_all()?;
                 new.persist(path)?;
             }
-            // The operator has removed the state. The lineage that was left must not count for the new one.
-            None if self.state == State::default() && path.try_exists()? => fs::remove_file(path)?,
+            // The operator has removed the state file to switch stores, and the new store reports no lineage.
+            // Delete the old lineage, or it would apply again as soon as a state is saved.
+            None if self.state == RenderState::default() && path.try_exists()? => fs::remove_file(path)?,
             _ => {}
         }
         Ok(())
     }
 
-    pub(super) fn record(&mut self, state: State) -> io::Result<()> {
-        if std::mem::replace(&mut self.state, state) != state {
+    /// Saves `state` durably, unless it is unchanged.
+    pub(super) fn record(&mut self, state: RenderState) -> io::Result<()> {
+        if self.state != state {
+            self.state = state;
             let text = format!("{:STATE_BYTES$}", serde_json::to_string(&state)?);
             self.state_file.write_all_at(text.as_bytes(), 0)?;
             self.state_file.sync_data()?;
@@ -139,7 +162,7 @@ impl Target {
     }
 }
 
-/// Returns the directory of `path`, and the name of one of its hidden companions.
-fn beside(path: &Path, kind: &str) -> (PathBuf, String) {
+/// Returns the directory and the name of the helper file `.spinney-KIND.NAME` that belongs next to `path`.
+fn helper_file(path: &Path, kind: &str) -> (PathBuf, String) {
     (path.with_file_name(""), format!(".spinney-{kind}.{}", path.file_name().unwrap_or_default().display()))
 }

@@ -9,7 +9,8 @@ fn covers(prefixes: &[Key], key: &Key) -> bool {
     prefixes.iter().any(|prefix| key == prefix || key.is_below(prefix))
 }
 
-/// Returns the prefixes after a template has read `keys`, and checks each step.
+/// Simulates a template that reads `keys` in order, and returns the prefixes that end up mirrored. After each
+/// key, asserts that the prefixes cover everything read so far, and are no wider than necessary.
 fn after_reading(keys: impl IntoIterator<Item = String>) -> Vec<Key> {
     let mut prefixes = Vec::new();
     for key in keys.into_iter().map(|key| Key::parse(&key).unwrap()) {

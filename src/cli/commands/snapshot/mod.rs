@@ -1,4 +1,7 @@
 //! `snapshot`: saves, verifies and restores backups of a running server or cluster.
+//!
+//! As in etcdctl, a *snapshot* here is a backup of the whole store in a single file. [`save`] downloads one,
+//! [`status`] verifies it, and [`restore`] writes it to a new data directory or back to a running server.
 
 mod restore;
 mod save;
@@ -40,7 +43,7 @@ fn status(context: &CommandContext, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the failure of a command that cannot read the backup at `path`.
+/// Builds the error message for a backup file at `path` that could not be read.
 fn unreadable(path: &Path, error: &Error) -> Failure {
     match error {
         Error::Log(WalError::NotAFileOfOurs { .. }) => {

@@ -8,8 +8,8 @@ use crate::base::model::ids::Timestamp;
 use crate::base::node::leased::is_leased;
 use crate::base::node::{Children as Nodes, Node};
 use crate::cli::args::{ImportMode, SnapshotRestore};
-use crate::cli::commands::export::{directory, reject_empty_key};
-use crate::cli::commands::import::{Source, import_source};
+use crate::cli::commands::export::{normalize_key, reject_empty_key};
+use crate::cli::commands::import::{ImportSource, import_source};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, explain};
 use crate::cli::output::{after_change, count};
@@ -31,7 +31,7 @@ pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result
         }
         (None, Some(key)) => {
             reject_empty_key(key)?;
-            to_server(context, file, &directory(key)?, mode)
+            to_server(context, file, &normalize_key(key)?, mode)
         }
         (None, None) => Err(Failure::plain(
             "--data-dir or --prefix is missing: use --data-dir for a new data directory, or --prefix to restore one directory \
@@ -40,8 +40,8 @@ pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result
     }
 }
 
-/// Rejects several members. In etcd, the backup is restored for each member. Here, each one would be a
-/// separate cluster.
+/// Fails if `--initial-cluster` lists several members. With etcd, operators restore the same backup once for
+/// each member. With Spinney, each of those restores would create a separate cluster.
 fn reject_several_members(initial_cluster: Option<&str>) -> Result<(), Failure> {
     if !initial_cluster.is_some_and(|members| members.contains(',')) {
         return Ok(());
@@ -56,7 +56,8 @@ fn to_directory(path: &Path, directory: &Path) -> Result<(), Failure> {
     let (file, _) = open(path)?;
     let info = Store::restore(file, directory).map_err(|error| match &error {
         Error::Log(WalError::NotOurs { .. }) => Failure::plain(explain(&error)),
-        // The reader has this name, and files of the directory have others.
+        // Errors about the backup itself carry the placeholder path `backup`. Any other path refers to a file
+        // in the target directory.
         Error::Log(WalError::NotAFileOfOurs { path: file }) if file == Path::new("backup") => {
             unreadable(path, &error)
         }
@@ -68,11 +69,14 @@ fn to_directory(path: &Path, directory: &Path) -> Result<(), Failure> {
             Failure::plain(format_args!("{} to {}: {}", path.display(), directory.display(), explain(&error)))
         }
     })?;
+
     let BackupInfo { index, files, .. } = info;
-    let (keys, next) = (count(files, "key", "keys"), index.next());
+    let keys = count(files, "key", "keys");
+    let next = index.next();
     after_change(writeln!(io::stdout(), "{} has {keys}; the next index is {next}", directory.display()))
 }
 
+/// Restores `key` and everything below it from the backup at `path` to a running server, as an import.
 fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode) -> Result<(), Failure> {
     let (file, _) = open(path)?;
     let view = Store::read_backup(file).map_err(|error| unreadable(path, &error))?;
@@ -82,6 +86,7 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
         }
         error => Failure::plain(explain(&error)),
     })?;
+
     let mut saved = SavedKeys { time: view.time(), lifetimes: Lifetimes::new(), not_utf8: Vec::new() };
     let Some(wanted) = saved.document(&node) else {
         let why = if holds_only_leases(&node) {
@@ -91,10 +96,12 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
         };
         return Err(Failure::plain(format_args!("{} {why}", terminal::name(key))));
     };
+
     let mut backend = Backend::open(context, None)?;
-    let source = Source { lifetimes: Some(saved.lifetimes), ..Source::default() };
+    let source = ImportSource { lifetimes: Some(saved.lifetimes), ..ImportSource::default() };
     // `read_backup` has verified that the file is complete.
     import_source(context, &mut backend, key, path, wanted, source, &ImportMode { complete: true, ..*mode })?;
+
     if saved.not_utf8.is_empty() {
         return Ok(());
     }
@@ -104,8 +111,8 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
     Err(Failure::plain(omitted.collect::<String>().trim_end()))
 }
 
-/// Whether `node` is the key of a lock or a lease, or a directory with such keys and no others. Their holders may be
-/// gone, and others may hold them now.
+/// Returns whether `node` is the key of a lock or a lease, or a directory that contains only such keys. These
+/// are not restored, because their holders may be gone and other processes may hold them now.
 fn holds_only_leases(node: &Node) -> bool {
     match node.entries() {
         Some(nodes) => Nodes::iter(nodes).next().is_some() && Nodes::iter(nodes).all(holds_only_leases),
@@ -113,12 +120,12 @@ fn holds_only_leases(node: &Node) -> bool {
     }
 }
 
-/// Converts the nodes of a backup to the content of an import.
+/// Converts the keys in a backup into a document that can be imported, and collects their TTLs.
 struct SavedKeys {
-    /// Time of the backup.
+    /// The time at which the backup was made. Remaining TTLs are computed from it.
     time: Timestamp,
     lifetimes: Lifetimes,
-    /// Omitted keys that are not UTF-8, since a transaction cannot contain them.
+    /// Keys that are skipped because their name is not UTF-8, which a transaction cannot express.
     not_utf8: Vec<Vec<u8>>,
 }
 
@@ -126,7 +133,8 @@ impl SavedKeys {
     /// Converts a node with all nodes below it, hidden ones included. Returns `None` for an expired or
     /// omitted node. The recursion is limited by the depth of keys.
     fn document(&mut self, node: &Node) -> Option<Document> {
-        // Only a restore to a data directory includes users, roles and leased keys.
+        // Skip users, roles and the keys of locks and leases. Only a full restore to a data directory
+        // includes them.
         if key_encoding::is_own(node.key()) || holds_only_leases(node) {
             return None;
         }
@@ -135,6 +143,7 @@ impl SavedKeys {
             self.not_utf8.push(key.into_owned());
             return None;
         };
+
         if let Some(left) = node.ttl_at(self.time) {
             // Round up, so that no key expires too early.
             let seconds = u64::try_from(left.as_millis().div_ceil(1000)).unwrap_or(u64::MAX);
@@ -143,12 +152,16 @@ impl SavedKeys {
             }
             self.lifetimes.insert(key.to_owned(), seconds);
         }
+
         let Some(nodes) = node.entries() else { return Some(Document::Value(node.value().to_vec())) };
         let mut children = Children::new();
         for child in Nodes::iter(nodes) {
             let name = key_encoding::to_wire(child.name()).into_owned();
-            let document = self.document(child);
-            children.extend(String::from_utf8(name).ok().zip(document));
+            if let Some(document) = self.document(child)
+                && let Ok(name) = String::from_utf8(name)
+            {
+                children.insert(name, document);
+            }
         }
         Some(Document::Directory(children))
     }

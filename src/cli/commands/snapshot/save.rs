@@ -20,18 +20,22 @@ pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), Failure> 
             "a backup cannot be written to stdout: it is verified before the file appears; name a file",
         ));
     }
+
     let target = target(path).map_err(|error| wrong(&error))?;
     let directory = target.parent().filter(|directory| !directory.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));
     fs::metadata(directory)
         .map_err(|error| Failure::plain(format_args!("{}: {error}", directory.display())))?;
-    // Only the owner can read a temporary file. The backup contains hashes of passwords. Dropping the file
-    // deletes it.
+
+    // Download to a temporary file, which is deleted if anything fails. Only its owner can read it, which
+    // matters because the backup contains password hashes.
     let mut file = tempfile::Builder::new()
         .prefix(".spinney-")
         .suffix(".part")
         .tempfile_in(directory)
         .map_err(|error| wrong(&error))?;
+
+    // A signal ends the process without running destructors, so the handler has to delete the file.
     let unfinished = file.path().to_owned();
     signals::handle(move |signal| {
         let _ = fs::remove_file(unfinished);
@@ -43,6 +47,7 @@ pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), Failure> 
         [.., (_, ClientError::Unwritten(error))] => wrong(error),
         errors => download_failure(errors),
     })?;
+
     let info = finish(file, &target, directory).map_err(|error| wrong(&error))?;
     let BackupInfo { cluster, index, files, .. } = info;
     let keys = count(files, "key", "keys");
@@ -70,13 +75,16 @@ fn finish(mut file: NamedTempFile, target: &Path, directory: &Path) -> Result<Ba
     file.rewind().map_err(text)?;
     let info = Store::verify_backup(BufReader::new(file.as_file()))
         .map_err(|error| format!("the server sent an incomplete backup: {}", explain(&error)))?;
+
     file.persist(target).map_err(|error| error.error.to_string())?;
-    // Some file systems cannot sync a directory, and need no sync.
+    // Make the rename durable. Ignore errors, because some file systems neither support nor need syncing a
+    // directory.
     let _ = File::open(directory).and_then(|directory| directory.sync_all());
     Ok(info)
 }
 
-/// Converts the errors of a download to a failure, and adds a hint.
+/// Builds the error message for a failed download from the error of each endpoint, and adds advice for the
+/// common causes.
 fn download_failure(errors: &[(String, ClientError)]) -> Failure {
     let mut text = "no server sent a complete backup".to_owned();
     for (endpoint, error) in errors {

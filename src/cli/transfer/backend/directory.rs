@@ -1,9 +1,9 @@
-//! Keys of a data directory that no server has open.
+//! Reads and writes keys directly in a data directory, while no server is using it.
 
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Current, Found, Guard, Refusal, Step, checks, value_too_large};
+use super::{ApplyError, ImportStep, Precondition, StoredNode, StoredSubtree, checks, value_too_large};
 use crate::base::node::Node;
 use crate::cli::failure::{Failure, explain};
 use crate::compat::key_encoding::{self, ROLES, USERS};
@@ -11,17 +11,19 @@ use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{Put as PutBuilder, Store, Transaction};
 
-/// Maximum size of a value and of a transaction, in bytes: the largest that a server can accept.
+/// The size limit for a value and for a transaction, in bytes. It equals the highest limit that a server can
+/// be configured with.
 const WRITE_BYTES_MAX: usize = 15 << 20;
 
-/// Opens or creates a data directory. It accepts all values that come from a server.
+/// Opens or creates a data directory, with size limits high enough for any value exported from a server.
 pub(super) fn open(path: &Path) -> Result<Store, Error> {
     let builder = Store::builder().dir(path).segment_bytes(16 << 20);
     builder.value_bytes(WRITE_BYTES_MAX).transaction_bytes(WRITE_BYTES_MAX).open()
 }
 
-/// Returns the failure of a command that reads a directory with other files. The message of the error is for commands
-/// that create a store there.
+/// If `error` means that a directory contains no store, returns a message suitable for commands that only
+/// read it. The error's own message is worded for commands that create a store. Returns `None` for other
+/// errors.
 pub(crate) fn not_a_data_directory(error: &Error) -> Option<Failure> {
     let (path, content) = match error {
         Error::Log(WalError::NotOurs { path, found }) => (path, format!("{found:?}, and no log")),
@@ -32,47 +34,51 @@ pub(crate) fn not_a_data_directory(error: &Error) -> Option<Failure> {
 }
 
 /// Reads the node at `key` with all keys below it.
-pub(super) fn read(store: &Store, key: &str, hidden: bool) -> Result<Found, Failure> {
+pub(super) fn read(store: &Store, key: &str, hidden: bool) -> Result<StoredSubtree, Failure> {
     let view = store.view();
     let node = match view.get(key_encoding::to_tree(key.as_bytes())) {
-        Ok(node) => Some(Current::of(&node, store.now(), hidden)),
+        Ok(node) => Some(StoredNode::of(&node, store.now(), hidden)),
         Err(Error::KeyNotFound { .. }) => None,
         Err(error) => return Err(Failure::plain(explain(&error))),
     };
-    Ok(Found { node, index: view.index().get(), has_hidden: hidden })
+    Ok(StoredSubtree { node, index: view.index().get(), has_hidden: hidden })
 }
 
-/// Returns the names of all users and roles.
+/// Returns the names of all users, followed by the names of all roles.
 pub(super) fn users_and_roles(store: &Store) -> [Vec<String>; 2] {
     [USERS, ROLES].map(|directory| names_in(store, directory))
 }
 
-/// Applies all of these changes or none, and returns the index of the last one.
+/// Applies the changes atomically, raises the store's index to `index` if one is given, and returns the
+/// resulting index.
 pub(super) fn apply(
     store: &Store,
-    steps: &[Step],
+    steps: &[ImportStep],
     with_hidden: bool,
     index: Option<u64>,
-) -> Result<u64, Refusal> {
+) -> Result<u64, ApplyError> {
     let transaction = transaction(store, steps, with_hidden);
     let transaction = match index {
         Some(index) => transaction.advance_index(index),
         None => transaction,
     };
+
     let changes = transaction.commit().map_err(|error| {
         let failure = Failure::plain(explain(&error));
         match error {
-            Error::DirectoryNotEmpty { key, .. } => Refusal::NotEmpty { key: key.to_string() },
-            Error::TooLarge { what: "transaction", .. } => Refusal::TooLarge(failure),
+            Error::DirectoryNotEmpty { key, .. } => ApplyError::NotEmpty { key: key.to_string() },
+            Error::TooLarge { what: "transaction", .. } => ApplyError::TooLarge(failure),
             Error::TooLarge { setting: "value_bytes", .. } => value_too_large(&failure, steps),
-            _ => Refusal::Failed(failure),
+            _ => ApplyError::Failed(failure),
         }
     })?;
+
     let last = changes.last().map_or_else(|| store.index(), |change| change.index()).get();
     Ok(last.max(index.unwrap_or_default()))
 }
 
-fn transaction<'a>(store: &'a Store, steps: &[Step], with_hidden: bool) -> Transaction<'a> {
+/// Builds a transaction that checks the preconditions of `steps` and then makes their changes.
+fn transaction<'a>(store: &'a Store, steps: &[ImportStep], with_hidden: bool) -> Transaction<'a> {
     let tree = |key: &str| key_encoding::to_tree(key.as_bytes()).into_owned();
     let mut transaction = store.txn();
     for (key, index) in checks(steps) {
@@ -82,14 +88,15 @@ fn transaction<'a>(store: &'a Store, steps: &[Step], with_hidden: bool) -> Trans
             None => check.absent(),
         };
     }
-    for Step { key, is_dir, after, ttl, guard, .. } in steps {
+
+    for ImportStep { key, is_dir, after, ttl, precondition, .. } in steps {
         let key = tree(key);
         let expiring = |put: PutBuilder<'a>| match ttl {
             Some(ttl) => put.ttl(Duration::from_secs(*ttl)),
             None => put,
         };
         transaction = match (after, is_dir) {
-            (Some(_), true) if *guard == Guard::Directory => {
+            (Some(_), true) if *precondition == Precondition::Directory => {
                 transaction.put(key, |put| expiring(put.dir().if_exists()))
             }
             (Some(_), true) => transaction.put(key, |put| expiring(put.dir().if_absent())),

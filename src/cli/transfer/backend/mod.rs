@@ -1,5 +1,7 @@
-//! Source and target of keys for `export` and `import`: a server, or a data directory that no server has
-//! open.
+//! Gives `export` and `import` a single interface to the two places where keys can be stored.
+//!
+//! A *backend* is either a running server ([`server`]) or a data directory that no server is using
+//! ([`directory`]). Start reading at [`Backend`], which forwards each call to one of the two.
 
 mod directory;
 mod server;
@@ -7,8 +9,8 @@ mod server;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::current::Current;
-use super::plan::{Guard, Step};
+use super::current::StoredNode;
+use super::plan::{ImportStep, Precondition};
 use crate::cli::client::{ClientError, Cluster};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit, explain};
@@ -21,45 +23,47 @@ use crate::store::Store;
 pub(crate) use directory::not_a_data_directory;
 use server::Server;
 
-/// A server, or a data directory.
+/// The store that keys are exported from or imported into.
 pub(crate) enum Backend<'a> {
     Server(Server<'a>),
     Directory(Store),
-    /// A data directory without a store, which [`Backend::create`] creates.
+    /// A data directory that contains no store yet. It reads as empty until [`Backend::create`] creates the
+    /// store.
     Missing(PathBuf),
 }
 
-/// Result of a read.
-pub(crate) struct Found {
-    /// `None` if the key is missing.
-    pub(crate) node: Option<Current>,
+/// The result of reading a key and everything below it from a store.
+pub(crate) struct StoredSubtree {
+    /// The key that was read, with its descendants, or `None` if it does not exist.
+    pub(crate) node: Option<StoredNode>,
     /// Index of the store at the time of the read.
     pub(crate) index: u64,
-    /// Whether hidden keys are included.
+    /// Whether the result includes hidden keys, whose names begin with `_`. etcd cannot list them.
     pub(crate) has_hidden: bool,
 }
 
-/// The reason why changes were not applied.
+/// The reason why a batch of changes was not applied, or may not have been.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum ApplyError {
     /// The changes are too large for one transaction or one request.
     TooLarge(Failure),
     /// The store has refused one of the values because of its size.
     ValueTooLarge(Failure),
-    /// The connection broke. Perhaps the changes are too large for the server, which closes the connection before it has
-    /// received all of them. Or it has died, and may have made them.
+    /// The connection broke. Either the request was too large and the server closed the connection before
+    /// reading all of it, or the server crashed, possibly after applying the changes.
     Broken(Failure),
     /// Another client has changed or created one of the keys.
     Conflict(Failure),
-    /// The server has no transactions, as etcd.
+    /// The server does not support transactions in the v2 API. This is the case for etcd.
     NoTransactions,
-    /// The directory `key` is not empty, though its list of keys is.
+    /// The directory `key` could not be removed, because it contains keys that the import did not see: hidden
+    /// keys, or keys that another client has just written.
     NotEmpty { key: String },
-    /// The server cannot raise its index, or a member of the cluster cannot.
+    /// The server, or another member of its cluster, does not support jumping to a higher index.
     FixedIndex,
     /// The server has sent no result. It may have made the changes, or may still make them.
     Unconfirmed(Failure),
-    /// Anything else.
+    /// Any other error.
     Failed(Failure),
 }
 
@@ -70,6 +74,7 @@ impl<'a> Backend<'a> {
         if data_dir.is_some() && context.message().is_some() {
             return Err(Failure::plain("--message needs a server; omit it, or --data-dir"));
         }
+
         if let Some(path) = data_dir
             && (!path.exists() || matches!(Store::verify(path), Err(Error::Log(WalError::NoLog { .. }))))
         {
@@ -87,7 +92,7 @@ impl<'a> Backend<'a> {
         }
     }
 
-    /// Returns the mask for the secrets at and below `key`.
+    /// Returns a mask that redacts the secret values at and below `key` when they are printed.
     pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<Mask, Failure> {
         match self {
             Self::Server(server) => Mask::new(context, &server.cluster, key.as_bytes()),
@@ -106,18 +111,21 @@ impl<'a> Backend<'a> {
         Ok(())
     }
 
-    /// As [`Backend::open`], for reading only. The directory may be on a read-only file system.
+    /// Like [`Backend::open`], but never writes, so the data directory may be on a read-only file system.
     pub(crate) fn open_read_only(
         context: &'a CommandContext,
         data_dir: Option<&Path>,
     ) -> Result<Self, Failure> {
         let backend = Self::open_by(context, data_dir, |path| Store::open_read_only(path))?;
         if let Self::Directory(store) = &backend {
-            store.status().warnings.iter().for_each(|warning| eprintln!("{warning}"));
+            for warning in &store.status().warnings {
+                eprintln!("{warning}");
+            }
         }
         Ok(backend)
     }
 
+    /// Opens `data_dir` with the function `open`, or connects to the servers if `data_dir` is `None`.
     fn open_by(
         context: &'a CommandContext,
         data_dir: Option<&Path>,
@@ -126,13 +134,14 @@ impl<'a> Backend<'a> {
         let Some(path) = data_dir else {
             return Ok(Self::Server(Server { context, cluster: context.cluster()? }));
         };
+
         reject_etcd_directory(path)?;
         let opened = open(path);
         let opened = opened.map_err(|error| {
             if let Some(failure) = not_a_data_directory(&error) {
                 return failure;
             }
-            let way = match error {
+            let hint = match error {
                 Error::Log(WalError::InUse { .. }) => "; a server that runs is asked with --endpoints",
                 Error::InvalidSetting { setting: "listen", .. } => {
                     "; keys come into a cluster through a member that runs, with --endpoints"
@@ -141,20 +150,21 @@ impl<'a> Backend<'a> {
             };
             let reason = explain(&error);
             if matches!(error, Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })) {
-                return Failure::plain(reason); // such as `cannot open DIR: not a directory`
+                // These messages name the directory already, as in `cannot open DIR: not a directory`.
+                return Failure::plain(reason);
             }
-            Failure::plain(format_args!("cannot open {}: {reason}{way}", path.display()))
+            Failure::plain(format_args!("cannot open {}: {reason}{hint}", path.display()))
         });
         Ok(Self::Directory(opened?))
     }
 
     /// Reads the node at `key` with all keys below it. `hidden` includes hidden keys, if the server can list
     /// them.
-    pub(crate) fn read(&self, key: &str, hidden: bool) -> Result<Found, Failure> {
+    pub(crate) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, Failure> {
         match self {
             Self::Server(server) => server.read(key, hidden),
             Self::Directory(store) => directory::read(store, key, hidden),
-            Self::Missing(_) => Ok(Found { node: None, index: 0, has_hidden: hidden }),
+            Self::Missing(_) => Ok(StoredSubtree { node: None, index: 0, has_hidden: hidden }),
         }
     }
 
@@ -172,35 +182,39 @@ impl<'a> Backend<'a> {
         }
     }
 
-    /// Returns the error that these changes would have now, for example because a guard refuses them.
-    /// Nothing is written. If the server cannot check the changes, there is no error.
-    pub(crate) fn check(&self, steps: &[Step], with_hidden: bool) -> Result<(), Refusal> {
+    /// Does a dry run of the changes, and returns the error that applying them would cause now. Returns `Ok`
+    /// if the server does not support dry runs.
+    pub(crate) fn check(&self, steps: &[ImportStep], with_hidden: bool) -> Result<(), ApplyError> {
         match self {
             Self::Server(server) => server.check(steps, with_hidden),
-            // Guards belong to running programs, so a directory has none.
+            // Guards, which validate writes, are installed by running programs. No program is using this
+            // directory, so there is nothing to check.
             Self::Directory(_) | Self::Missing(_) => Ok(()),
         }
     }
 
-    /// Applies all of these changes or none, and returns the index of the last one. In a transaction, the
-    /// index of the store is at least `index` afterwards.
+    /// Applies the changes atomically, and returns the resulting index. `with_hidden` allows removing
+    /// directories that still contain hidden keys.
+    ///
+    /// If `index` is given, the same transaction raises the store's index to at least that number. A server
+    /// backend ignores `index` if there is exactly one change, so the caller has to check the result.
     pub(crate) fn apply(
         &self,
-        steps: &[Step],
+        steps: &[ImportStep],
         with_hidden: bool,
         index: Option<u64>,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, ApplyError> {
         match self {
             Self::Server(server) => server.apply(steps, with_hidden, index),
             Self::Directory(store) => directory::apply(store, steps, with_hidden, index),
             Self::Missing(path) => {
-                Err(Refusal::Failed(Failure::plain(format_args!("{} is missing", path.display()))))
+                Err(ApplyError::Failed(Failure::plain(format_args!("{} is missing", path.display()))))
             }
         }
     }
 
-    /// Writes a hidden key until the index is `to`, and removes it. Each write raises the index by one, also
-    /// in etcd. Returns the index.
+    /// Raises the index of a server that cannot skip indexes, such as etcd. Writes a hidden key repeatedly
+    /// until the index reaches `to`, and then removes the key. Returns the new index.
     pub(crate) fn write_until(&self, to: u64) -> Result<u64, Failure> {
         match self {
             Self::Server(server) => server.write_until(to),
@@ -209,27 +223,32 @@ impl<'a> Backend<'a> {
     }
 }
 
-/// Returns the conditions of a transaction: each key with the index of its last change, or `None` if it must
-/// be missing.
-fn checks(steps: &[Step]) -> impl Iterator<Item = (&str, Option<u64>)> {
+/// Returns the preconditions for a transaction of `steps`. Each is a key with the index at which it must have
+/// been modified last, or with `None` if the key must not exist.
+fn checks(steps: &[ImportStep]) -> impl Iterator<Item = (&str, Option<u64>)> {
     let removed: BTreeSet<&str> =
         steps.iter().filter(|step| step.is_removal()).map(|step| step.key.as_str()).collect();
-    // A key that replaces a removed one exists when the conditions are checked, so it has no condition.
+
+    // All preconditions are checked before any change is made. If the transaction first removes a new key's
+    // path or one of its ancestors, the old node still exists at that point, so the new key gets no
+    // precondition.
     let is_replaced = move |key: &str| {
         let above = key.match_indices('/').map(|(position, _)| &key[..position]);
         above.chain([key]).any(|above| removed.contains(above))
     };
-    steps.iter().filter_map(move |step| match step.guard {
-        Guard::Index(index) => Some((step.key.as_str(), Some(index))),
-        Guard::Absent if !is_replaced(&step.key) => Some((step.key.as_str(), None)),
-        Guard::Absent | Guard::Empty | Guard::Directory => None,
+
+    steps.iter().filter_map(move |step| match step.precondition {
+        Precondition::Index(index) => Some((step.key.as_str(), Some(index))),
+        Precondition::Absent if !is_replaced(&step.key) => Some((step.key.as_str(), None)),
+        Precondition::Absent | Precondition::Empty | Precondition::Directory => None,
     })
 }
 
-/// Returns the refusal of a value that is too large. The store's message does not have its key, so this adds it.
-fn value_too_large(failure: &Failure, steps: &[Step]) -> Refusal {
+/// Builds the error for a value that is too large. The store's message does not say which key is affected, so
+/// this adds the key of the largest value in `steps`.
+fn value_too_large(failure: &Failure, steps: &[ImportStep]) -> ApplyError {
     let largest = steps.iter().max_by_key(|step| step.after.as_ref().map_or(0, Vec::len));
     let key = largest.map_or_else(String::new, |step| format!("{}: ", terminal::name(&step.key)));
     let text = format_args!("{key}{}", failure.text().trim_end());
-    Refusal::ValueTooLarge(Failure::with_code(text, exit::SERVER_ERROR))
+    ApplyError::ValueTooLarge(Failure::with_code(text, exit::SERVER_ERROR))
 }

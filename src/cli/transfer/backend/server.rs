@@ -1,36 +1,38 @@
-//! Keys of a server, over its API.
+//! Reads and writes the keys of a running server through its HTTP API.
 
 use serde::Serialize;
 
-use super::{Found, Guard, Refusal, Step, checks, value_too_large};
+use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
 use crate::cli::client::{
     Answer, ClientError, Cluster, ConnectionFault, Exist, Get, Put, Refusal as Refused, Remove, Request,
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{Failure, exit};
 
-/// The servers that the command names.
+/// A connection to the servers given on the command line.
 pub(crate) struct Server<'a> {
     pub(super) context: &'a CommandContext,
     pub(super) cluster: Cluster,
 }
 
 impl Server<'_> {
-    pub(super) fn read(&self, key: &str, hidden: bool) -> Result<Found, Failure> {
+    pub(super) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, Failure> {
         let key = key.as_bytes();
         let get = Get { key, recursive: true, sorted: true, quorum: true, hidden, at: None };
         match self.cluster.get(&get, self.context.deadline()) {
             Ok(Answer { node, index, has_hidden, .. }) => {
-                Ok(Found { node: Some(node.into()), index, has_hidden })
+                Ok(StoredSubtree { node: Some(node.into()), index, has_hidden })
             }
+            // Code 100 is etcd's "Key not found".
             Err(ClientError::Refused(Refused { code: 100, index, .. })) => {
-                Ok(Found { node: None, index, has_hidden: false })
+                Ok(StoredSubtree { node: None, index, has_hidden: false })
             }
             Err(error) => Err(timeout_hint(&error)),
         }
     }
 
-    /// Returns whether the server ignores the parameter for hidden keys, as etcd does.
+    /// Returns whether the server is etcd. Only Spinney can list hidden keys, so this asks for them and
+    /// checks whether the server ignored that parameter.
     pub(super) fn is_etcd(&self) -> bool {
         let get = Get { key: b"/", hidden: true, ..Get::default() };
         self.cluster.get(&get, self.context.deadline()).is_ok_and(|answer| !answer.has_hidden)
@@ -44,36 +46,43 @@ impl Server<'_> {
         Ok([users, roles])
     }
 
-    pub(super) fn check(&self, steps: &[Step], with_hidden: bool) -> Result<(), Refusal> {
+    pub(super) fn check(&self, steps: &[ImportStep], with_hidden: bool) -> Result<(), ApplyError> {
         let request = transaction_request(steps, with_hidden, None, None, true);
-        // A read-only proxy responds with status 501, which is an error here.
+        // Skip the dry run if it cannot be sent. This includes a read-only proxy, whose status 501 `send`
+        // returns as an error.
         let Ok(reply) = self.cluster.send(&request, self.context.import_deadline()) else { return Ok(()) };
         match (reply.status, serde_json::from_slice(&reply.body)) {
-            // An earlier version rejects the unknown field, and etcd has no such path. With status 401, the user may only
-            // read, which is enough for --dry-run.
+            // Besides success, accept the responses that mean that no dry run is possible. 401: the user may
+            // only read, which is enough for --dry-run. 400: an older Spinney does not know the field
+            // `dry_run`. 404 and 405: etcd does not have this route.
             (200 | 401, _) | (400, Ok(Refused { code: 210, .. })) | (404 | 405, Err(_)) => Ok(()),
-            (status, reply) => Err(refusal_of(status, reply.ok(), steps)),
+            (status, reply) => Err(classify_response(status, reply.ok(), steps)),
         }
     }
 
     pub(super) fn apply(
         &self,
-        steps: &[Step],
+        steps: &[ImportStep],
         with_hidden: bool,
         index: Option<u64>,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, ApplyError> {
         let Self { context, cluster } = self;
         let transact = |index| transact(context, cluster, steps, with_hidden, index);
         let [step] = steps else { return transact(index) };
-        // After a compare-and-swap, a key with a TTL would look renewed, and the next import would leave it alone.
-        if step.ttl.is_some() && matches!(step.guard, Guard::Index(_)) && step.fits_json() {
+
+        // Prefer a transaction for overwriting a key that gets a TTL. A compare-and-swap keeps the key's
+        // creation index, so the key would look as if a client had renewed it, and later imports would skip
+        // it.
+        if step.ttl.is_some() && matches!(step.precondition, Precondition::Index(_)) && step.fits_json() {
             match transact(None) {
-                Err(Refusal::NoTransactions) => {}
+                Err(ApplyError::NoTransactions) => {}
                 applied => return applied,
             }
         }
-        // A single change uses the v2 API, which accepts all bytes and works with etcd, too.
-        write(context, cluster, step, with_hidden).map_err(|error| refused(&error, steps))
+
+        // Send a single change as a plain v2 request, which can carry values that are not UTF-8 and also
+        // works with etcd.
+        write(context, cluster, step, with_hidden).map_err(|error| classify_error(&error, steps))
     }
 
     pub(super) fn write_until(&self, to: u64) -> Result<u64, Failure> {
@@ -82,6 +91,8 @@ impl Server<'_> {
         loop {
             let put = Put { key: KEY, value: Some(b"raised by an import"), ..Put::default() };
             let written = cluster.put(&put, context.deadline()).map_err(|error| timeout_hint(&error))?;
+
+            // Removing the key raises the index once more.
             if written.node.modified_index + 1 >= to {
                 let remove = Remove { key: KEY, ..Remove::default() };
                 let removed = cluster.remove(&remove, context.deadline());
@@ -93,20 +104,22 @@ impl Server<'_> {
     }
 }
 
+/// Applies one change with a plain v2 request, and returns the index of that change.
 fn write(
     context: &CommandContext,
     cluster: &Cluster,
-    step: &Step,
+    step: &ImportStep,
     with_hidden: bool,
 ) -> Result<u64, ClientError> {
     let key = step.key.as_bytes();
     let ttl = step.ttl.map_or(0, |ttl| i64::try_from(ttl).unwrap_or(i64::MAX));
-    let (exist, prev_index) = match step.guard {
-        Guard::Absent => (Exist::No, 0),
-        Guard::Index(index) => (Exist::Any, index),
-        Guard::Empty => (Exist::Any, 0),
-        Guard::Directory => (Exist::Yes, 0),
+    let (exist, prev_index) = match step.precondition {
+        Precondition::Absent => (Exist::No, 0),
+        Precondition::Index(index) => (Exist::Any, index),
+        Precondition::Empty => (Exist::Any, 0),
+        Precondition::Directory => (Exist::Yes, 0),
     };
+
     let answer = match (&step.after, step.is_dir) {
         (None, dir) => {
             let remove = Remove { key, dir, recursive: dir && with_hidden, prev_index, ..Remove::default() };
@@ -124,9 +137,9 @@ fn write(
 
 /// Request body of a transaction.
 #[derive(Serialize)]
-struct Body<'a> {
-    checks: Vec<Check<'a>>,
-    operations: Vec<Operation<'a>>,
+struct TransactionBody<'a> {
+    checks: Vec<TransactionCheck<'a>>,
+    operations: Vec<TransactionOperation<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -136,7 +149,7 @@ struct Body<'a> {
 }
 
 #[derive(Serialize)]
-struct Check<'a> {
+struct TransactionCheck<'a> {
     key: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
@@ -146,7 +159,7 @@ struct Check<'a> {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Operation<'a> {
+enum TransactionOperation<'a> {
     Set {
         set: &'a str,
         value: &'a str,
@@ -167,24 +180,30 @@ enum Operation<'a> {
 
 /// Returns the request for a transaction.
 fn transaction_request(
-    steps: &[Step],
+    steps: &[ImportStep],
     with_hidden: bool,
     index: Option<u64>,
     note: Option<&str>,
     dry_run: bool,
 ) -> Request {
-    let body = Body {
+    let body = TransactionBody {
         checks: checks(steps)
-            .map(|(key, index)| Check { key, index, absent: index.is_none().then_some(true) })
+            .map(|(key, index)| TransactionCheck { key, index, absent: index.is_none().then_some(true) })
             .collect(),
         operations: steps
             .iter()
-            .map(|&Step { ref key, is_dir, ref after, ttl, .. }| match after {
-                Some(_) if is_dir => Operation::Mkdir { mkdir: key, ttl },
-                Some(value) => {
-                    Operation::Set { set: key, value: str::from_utf8(value).unwrap_or_default(), ttl }
-                }
-                None => Operation::Remove { remove: key, dir: is_dir, recursive: is_dir && with_hidden },
+            .map(|&ImportStep { ref key, is_dir, ref after, ttl, .. }| match after {
+                Some(_) if is_dir => TransactionOperation::Mkdir { mkdir: key, ttl },
+                Some(value) => TransactionOperation::Set {
+                    set: key,
+                    value: str::from_utf8(value).unwrap_or_default(),
+                    ttl,
+                },
+                None => TransactionOperation::Remove {
+                    remove: key,
+                    dir: is_dir,
+                    recursive: is_dir && with_hidden,
+                },
             })
             .collect(),
         index,
@@ -192,75 +211,87 @@ fn transaction_request(
         note,
     };
     let body = serde_json::to_string(&body).expect("text and numbers can be written as JSON");
-    // A retry at a second server would fail if the first one has applied the transaction.
+
+    // Only a dry run may be retried at another server. If the first server has applied a real transaction,
+    // the preconditions of the retry would fail.
     Request::new("POST", "/spinney/v1/txn").json(body).once(!dry_run).wait()
 }
 
+/// Applies `steps` in one transaction, and returns the server's new index.
 fn transact(
     context: &CommandContext,
     cluster: &Cluster,
-    steps: &[Step],
+    steps: &[ImportStep],
     with_hidden: bool,
     index: Option<u64>,
-) -> Result<u64, Refusal> {
+) -> Result<u64, ApplyError> {
     let request = transaction_request(steps, with_hidden, index, cluster.note.as_deref(), false).edit();
-    let reply = cluster.send(&request, context.import_deadline()).map_err(|error| refused(&error, steps))?;
+    let reply =
+        cluster.send(&request, context.import_deadline()).map_err(|error| classify_error(&error, steps))?;
     match (reply.status, serde_json::from_slice(&reply.body)) {
         (200, _) => Ok(reply.index.unwrap_or_default()),
-        // An earlier version rejects the unknown field, and a cluster needs all members to know the command.
-        (400 | 409, Ok(Refused { code: 210 | 300, .. })) if index.is_some() => Err(Refusal::FixedIndex),
-        (401, Ok(refusal)) if index.is_some() => Err(Refusal::Failed(Failure::with_code(
+        // Either the server is an older Spinney that does not know the field `index`, or another member of
+        // its cluster is too old to raise its index.
+        (400 | 409, Ok(Refused { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
+        (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(Failure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",
                 Failure::server(&ClientError::Refused(refusal)).text().trim_end()
             ),
             exit::SERVER_ERROR,
         ))),
-        // etcd has no such path, and responds with plain text.
-        (404 | 405, Err(_)) => Err(Refusal::NoTransactions),
-        (status, reply) => Err(refusal_of(status, reply.ok(), steps)),
+        // etcd does not have this route, and responds with plain text instead of JSON.
+        (404 | 405, Err(_)) => Err(ApplyError::NoTransactions),
+        (status, reply) => Err(classify_response(status, reply.ok(), steps)),
     }
 }
 
-/// Converts the error of a transaction. `refusal` is the body of the response, if it is an error of the API.
-fn refusal_of(status: u16, refusal: Option<Refused>, steps: &[Step]) -> Refusal {
+/// Classifies the HTTP response to a failed transaction. `refusal` is the parsed body, or `None` if the body
+/// is not an error in etcd's format.
+fn classify_response(status: u16, refusal: Option<Refused>, steps: &[ImportStep]) -> ApplyError {
     let error = refusal.map_or(ClientError::UnexpectedStatus(status), ClientError::Refused);
-    match refused(&error, steps) {
-        Refusal::Failed(failure) if status == 413 => Refusal::TooLarge(failure),
+    match classify_error(&error, steps) {
+        ApplyError::Failed(failure) if status == 413 => ApplyError::TooLarge(failure),
         refusal => refusal,
     }
 }
 
-fn refused(error: &ClientError, steps: &[Step]) -> Refusal {
+/// Classifies the error of a request that tried to apply `steps`.
+fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
     match error {
+        // Code 108 is etcd's "Directory not empty".
         ClientError::Refused(refusal) if refusal.code == 108 => {
-            Refusal::NotEmpty { key: refusal.cause.clone() }
+            ApplyError::NotEmpty { key: refusal.cause.clone() }
         }
         ClientError::Connection { fault: ConnectionFault::Broken, .. } => {
-            Refusal::Broken(Failure::server(error))
+            ApplyError::Broken(Failure::server(error))
         }
-        _ if error.is_unconfirmed() => Refusal::Unconfirmed(timeout_hint(error)),
+        _ if error.is_unconfirmed() => ApplyError::Unconfirmed(timeout_hint(error)),
         ClientError::Refused(refusal)
             if is_about_value(refusal) || steps.len() == 1 && is_about_body(refusal) =>
         {
             value_too_large(&Failure::server(error), steps)
         }
-        ClientError::Refused(Refused { code: 101 | 105, .. }) => Refusal::Conflict(Failure::server(error)),
-        _ => Refusal::Failed(timeout_hint(error)),
+        // These codes are etcd's "Compare failed" and "Key already exists".
+        ClientError::Refused(Refused { code: 101 | 105, .. }) => ApplyError::Conflict(Failure::server(error)),
+        _ => ApplyError::Failed(timeout_hint(error)),
     }
 }
 
-/// Whether the server has refused a value because of its size. The code is that of other sizes, too, so the text decides.
+/// Returns whether the server rejected a value as too large. Other size limits use the same error code, so
+/// this also inspects the message.
 fn is_about_value(refusal: &Refused) -> bool {
     refusal.code == 210 && refusal.cause.starts_with("value ")
 }
 
-/// Whether a server or a proxy has refused the size of the body. etcd has no code or status for that, only Go's text.
+/// Returns whether a server or proxy rejected the request body as too large. etcd has no error code for this,
+/// so the only sign is the message of Go's HTTP library.
 fn is_about_body(refusal: &Refused) -> bool {
     [&refusal.cause, &refusal.message].iter().any(|text| text.contains("POST too large"))
 }
 
-/// Converts an error to a failure. For a timeout, it adds the flag that allows more time.
+/// Converts a client error into a message for the user. After a timeout, the message suggests the flags that
+/// allow more time.
 fn timeout_hint(error: &ClientError) -> Failure {
     let failure = Failure::server(error);
     let hint = match error {

@@ -1,5 +1,5 @@
-//! Dumps of etcd and Consul. They are JSON, and would otherwise be imported as keys with names such as
-//! `action` and `node`.
+//! Recognises and reads dumps of etcd and Consul. A dump is valid JSON, so without special handling its
+//! structure would be imported as keys with names such as `action` and `node`.
 //!
 //! | from | looks like |
 //! | --- | --- |
@@ -7,7 +7,7 @@
 //! | `etcdctl get --prefix -w json` of etcd's v3 API | `{"header": {…}, "kvs": [{"key": "…", "value": "…"}]}`, in base64 |
 //! | `consul kv export`, Consul's API | `[{"key": "app/port", "flags": 0, "value": "…"}]`, the value in base64 |
 //!
-//! etcdtool's exports are plain JSON, TOML or YAML.
+//! The exports of etcdtool need no special handling, because they are plain JSON, TOML or YAML.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,20 +15,23 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::json::Fields;
-use super::{Content, Doubt, Metadata};
+use super::{Doubt, FileContent, Metadata};
 use crate::cli::client::Node;
 use crate::cli::output::count;
-use crate::cli::terminal;
-use crate::cli::terminal::list;
+use crate::cli::terminal::{self, list};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, below, check_level, name};
 
-/// Reads a dump for the directory `key`. Returns `None` if `text` is no dump.
-pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatError>> {
+/// Reads a dump that is to be imported into the directory `key`. Returns `None` if `text` is not a dump of
+/// etcd or Consul.
+pub(super) fn recognise(text: &str, key: &str) -> Option<Result<FileContent, FormatError>> {
     let text = text.trim();
+
+    // Consul's dump is the only one that is a list.
     if text.starts_with('[') {
         let pairs: Vec<ConsulPair> = serde_json::from_str(text).ok()?;
         return Some(consul(pairs));
     }
+
     let Fields(fields) = serde_json::from_str(text).ok()?;
     let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.get());
     if field("errorCode").is_some() && field("cause").is_some() {
@@ -37,8 +40,10 @@ pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatE
             "the file has an error response of etcd instead of a dump: {message}"
         ))));
     }
+
+    // Responses of etcd's v3 API contain a header, but an ordinary file may have a field of that name, too.
     if let Some(header) = field("header") {
-        // etcd omits `kvs` if there are no keys.
+        // etcd omits `kvs` if there are no keys, so the content of the header also identifies a dump.
         let is_etcds = serde_json::from_str::<Etcd3Header>(header).is_ok();
         return match serde_json::from_str::<Etcd3Dump>(text) {
             Ok(dump) if is_etcds || dump.kvs.is_some() => Some(etcd3(dump)),
@@ -48,12 +53,14 @@ pub(super) fn recognise(text: &str, key: &str) -> Option<Result<Content, FormatE
             _ => None,
         };
     }
+
+    // That leaves etcd's v2 API, whose responses contain `action`, `node` and only a few other fields.
     if !fields.iter().all(|(name, _)| matches!(name.as_str(), "action" | "node" | "prevNode" | "hidden")) {
         return None;
     }
     field("action")?;
     let node = Node::parse(field("node")?).ok()?;
-    (node.dir || node.modified_index > 0).then(|| etcd2(node, key))
+    if node.dir || node.modified_index > 0 { Some(etcd2(node, key)) } else { None }
 }
 
 #[derive(Deserialize)]
@@ -66,11 +73,12 @@ struct ConsulPair {
     value: Option<String>,
 }
 
-fn consul(pairs: Vec<ConsulPair>) -> Result<Content, FormatError> {
-    // `[]` may also be a list of settings, so it gets no note.
+fn consul(pairs: Vec<ConsulPair>) -> Result<FileContent, FormatError> {
+    // `[]` could just as well be an ordinary empty list, so do not tell the user that it was read as a dump.
     if pairs.is_empty() {
-        return Ok(Content { doubt: Some(Doubt::NO_KEYS), ..Pairs::default().content(Vec::new()) });
+        return Ok(FileContent { doubt: Some(Doubt::NO_KEYS), ..FlatKeys::default().content(Vec::new()) });
     }
+
     let mut notes = vec![format!("read as a dump of Consul with {}", count(pairs.len(), "key", "keys"))];
     let flagged: Vec<_> = pairs.iter().filter(|pair| pair.flags != 0).map(|pair| pair.key.clone()).collect();
     if !flagged.is_empty() {
@@ -80,14 +88,15 @@ fn consul(pairs: Vec<ConsulPair>) -> Result<Content, FormatError> {
             list(&flagged)
         ));
     }
-    let mut keys = Pairs::default();
+
+    let mut keys = FlatKeys::default();
     for ConsulPair { key, value, .. } in pairs {
         keys.add(key, value.as_deref())?;
     }
     Ok(keys.content(notes))
 }
 
-/// The fields that each response of etcd's v3 API has in its header.
+/// The header fields that every response of etcd's v3 API contains. They are parsed only to recognise a dump.
 #[derive(Deserialize)]
 struct Etcd3Header {
     #[serde(rename = "cluster_id")]
@@ -99,10 +108,10 @@ struct Etcd3Header {
 #[derive(Deserialize)]
 struct Etcd3Dump {
     kvs: Option<Vec<Etcd3Pair>>,
-    /// Whether `--limit` has left keys out.
+    /// True if the dump is incomplete because it was made with `etcdctl get --limit`.
     #[serde(default)]
     more: bool,
-    /// Number of keys in the range, with those that are left out.
+    /// The number of keys that matched the request in etcd, including any that the dump leaves out.
     #[serde(default)]
     count: Integer,
 }
@@ -110,13 +119,14 @@ struct Etcd3Dump {
 #[derive(Deserialize)]
 struct Etcd3Pair {
     key: String,
-    /// `None` if the value is empty, and with `--keys-only`.
+    /// The value in base64. It is missing if the value is empty, or if the dump was made with `--keys-only`.
     value: Option<String>,
     #[serde(default)]
     lease: Integer,
 }
 
-/// A number of etcdctl, or of etcd's HTTP gateway, which puts it in quotes.
+/// An integer in JSON, with or without quotes. etcdctl writes plain numbers, but etcd's HTTP gateway quotes
+/// them.
 #[derive(Default, Deserialize)]
 #[serde(try_from = "Value")]
 struct Integer(i128);
@@ -129,11 +139,13 @@ impl TryFrom<Value> for Integer {
     }
 }
 
-fn etcd3(dump: Etcd3Dump) -> Result<Content, FormatError> {
+/// Converts a dump of etcd's v3 API. Keys that are attached to a lease are left out.
+fn etcd3(dump: Etcd3Dump) -> Result<FileContent, FormatError> {
     let pairs = dump.kvs.unwrap_or_default();
     if pairs.is_empty() {
-        return Ok(Content { doubt: Some(Doubt::NO_KEYS), ..Content::default() });
+        return Ok(FileContent { doubt: Some(Doubt::NO_KEYS), ..FileContent::default() });
     }
+
     let mut notes =
         vec![format!("read as a dump of etcd's v3 API with {}", count(pairs.len(), "key", "keys"))];
     let is_partial = dump.more || usize::try_from(dump.count.0).is_ok_and(|count| count > pairs.len());
@@ -143,15 +155,19 @@ fn etcd3(dump: Etcd3Dump) -> Result<Content, FormatError> {
     let doubt = if pairs.iter().all(|pair| pair.value.is_none()) {
         notes.push("all values are empty, as in a dump with --keys-only".to_owned());
         Some(Doubt::Values("it has no values, as a dump with --keys-only"))
+    } else if is_partial {
+        Some(Doubt::Keys("it says that etcd has more keys"))
     } else {
-        is_partial.then_some(Doubt::Keys("it says that etcd has more keys"))
+        None
     };
+
     let (leased, pairs): (Vec<_>, Vec<_>) = pairs.into_iter().partition(|pair| pair.lease.0 != 0);
     if !leased.is_empty() {
         let keys = count(leased.len(), "key", "keys");
         notes.push(format!("omitted {keys} with a lease, since the dump lacks the remaining time"));
     }
-    let mut keys = Pairs::default();
+
+    let mut keys = FlatKeys::default();
     for Etcd3Pair { key, value, .. } in pairs {
         let key = String::from_utf8(decode_base64(&key)?);
         let key = key.map_err(|error| {
@@ -160,21 +176,24 @@ fn etcd3(dump: Etcd3Dump) -> Result<Content, FormatError> {
         })?;
         keys.add(key, value.as_deref())?;
     }
-    Ok(Content { doubt, ..keys.content(notes) })
+    Ok(FileContent { doubt, ..keys.content(notes) })
 }
 
-/// Keys of a store without directories, where a key with a slash at the end stands for one.
+/// Builds a tree from the flat keys of Consul or of etcd's v3 API. A key that ends with a slash becomes a
+/// directory.
 #[derive(Default)]
-struct Pairs {
+struct FlatKeys {
     children: Children,
-    /// Keys with a slash at the end that have a value.
+    /// Keys that end with a slash but also carry a value. The value is dropped, because a directory cannot
+    /// store one.
     directories_with_values: Vec<String>,
 }
 
-impl Pairs {
+impl FlatKeys {
     /// Adds a key with a value in base64.
     fn add(&mut self, key: String, value: Option<&str>) -> Result<(), FormatError> {
-        // `add` accepts a directory after its children only in a path, which has a slash.
+        // A dump may list a directory after its children. `add` allows that only for names that contain a
+        // slash, so make sure that the key starts with one.
         let path = format!("/{}", key.strip_prefix('/').unwrap_or(&key));
         let value = decode_base64(value.unwrap_or_default()).map_err(|error| error.below(&path[1..]))?;
         let Some(directory) = path.strip_suffix('/') else {
@@ -189,7 +208,7 @@ impl Pairs {
         add(&mut self.children, directory.to_owned(), Document::Directory(Children::new()))
     }
 
-    fn content(self, mut notes: Vec<String>) -> Content {
+    fn content(self, mut notes: Vec<String>) -> FileContent {
         let keys = self.directories_with_values;
         if !keys.is_empty() {
             notes.push(format!(
@@ -198,7 +217,7 @@ impl Pairs {
                 list(&keys)
             ));
         }
-        Content { document: Some(Document::Directory(self.children)), notes, ..Content::default() }
+        FileContent { document: Some(Document::Directory(self.children)), notes, ..FileContent::default() }
     }
 }
 
@@ -206,62 +225,85 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, FormatError> {
     STANDARD.decode(text).map_err(|error| FormatError::new(format_args!("not base64: {error}")))
 }
 
-fn etcd2(root: Node, key: &str) -> Result<Content, FormatError> {
+/// Converts a dump of etcd's v2 API for an import into the directory `key`.
+fn etcd2(root: Node, key: &str) -> Result<FileContent, FormatError> {
     let root_key = if root.key.is_empty() { "/".to_owned() } else { root.key.clone() };
-    // An import into / keeps the full names of the keys.
+    // An import into `/` keeps the full path of each key. For any other target, paths are relative to the
+    // dumped directory.
     let above = if root.dir { &root_key } else { root_key.rsplit_once('/').map_or("", |(above, _)| above) };
     let directory = if key == "/" { "" } else { above.trim_end_matches('/') };
     let mut dump = Etcd2Dump { directory, ..Etcd2Dump::default() };
+
     let read = dump.document(&root, 0).map_err(|error| error.below(root_key.trim_matches('/')))?;
     let mut children = match read {
         Some(Document::Directory(children)) => children,
         Some(value) => [(name(&root_key).to_owned(), value)].into(),
         None => Children::new(),
     };
+
     let has_keys = !children.is_empty();
     if key == "/" {
+        // Wrap the keys in the directories that were above them in etcd, from the inside out.
         for name in above.rsplit('/').filter(|name| !name.is_empty()) {
             children = [(name.to_owned(), Document::Directory(children))].into();
         }
     }
+
     let mut notes = vec![format!("read as a dump of etcd from {}", terminal::name(&root_key))];
     notes.extend(dump.damaged.iter().map(|key| {
         format!("omitted {}: it was not UTF-8, and the dump lacks the original bytes", terminal::name(key))
     }));
+
     let is_shallow = dump.directories > 0 && dump.directories == dump.empty;
-    let shallow = Doubt::Keys("all its directories are empty, as in a dump without --recursive");
-    let doubt = if has_keys { is_shallow.then_some(shallow) } else { Some(Doubt::NO_KEYS) };
-    let metadata = Some(dump.metadata);
-    let scope = match key {
-        "/" => (root_key != "/").then_some(root_key),
-        _ => (!root.dir).then(|| below(key, name(&root_key))),
+    let doubt = if !has_keys {
+        Some(Doubt::NO_KEYS)
+    } else if is_shallow {
+        Some(Doubt::Keys("all its directories are empty, as in a dump without --recursive"))
+    } else {
+        None
     };
-    Ok(Content {
+
+    let metadata = Some(dump.metadata);
+
+    // If the dump covers only a part of the target, `--prune` must not remove the keys outside that part.
+    let scope = if key == "/" && root_key != "/" {
+        Some(root_key)
+    } else if key != "/" && !root.dir {
+        Some(below(key, name(&root_key)))
+    } else {
+        None
+    };
+
+    Ok(FileContent {
         document: Some(Document::Directory(children)),
         metadata,
         notes,
         doubt,
         scope,
-        ..Content::default()
+        ..FileContent::default()
     })
 }
 
-/// Facts about a dump of etcd's v2 API.
+/// Converts the nodes in a dump of etcd's v2 API, and collects their TTLs and any signs that the dump is
+/// incomplete.
 #[derive(Default)]
 struct Etcd2Dump<'a> {
     /// Directory that the paths in `metadata` are relative to.
     directory: &'a str,
-    /// TTLs, and the index of the last change of a key. The index of the store may be higher.
+    /// The TTLs of the dumped keys, and the highest index at which one of them was modified. The index of the
+    /// dumped store itself may be higher.
     metadata: Metadata,
-    /// Omitted keys with U+FFFD, which stands for invalid bytes.
+    /// Keys that are skipped because their name or value contains U+FFFD, which etcd writes in place of bytes
+    /// that are not UTF-8.
     damaged: Vec<String>,
     /// Number of directories below the root of the dump.
     directories: usize,
-    /// Number of those without children.
+    /// Number of directories below the root of the dump that have no children.
     empty: usize,
 }
 
 impl Etcd2Dump<'_> {
+    /// Converts a node and its descendants. Returns `None` if the node is skipped because it was not UTF-8.
     fn document(&mut self, node: &Node, level: usize) -> Result<Option<Document>, FormatError> {
         check_level(level)?;
         let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/');
@@ -270,10 +312,13 @@ impl Etcd2Dump<'_> {
             if node.nodes.is_empty() {
                 self.metadata.omitted.push(path.to_owned());
             }
-            // The keys below a damaged name are omitted, too.
-            node.nodes.iter().try_for_each(|child| self.document(child, level + 1).map(drop))?;
+            // The paths of the children contain the same invalid name. Visit them to report them, too.
+            for child in &node.nodes {
+                self.document(child, level + 1)?;
+            }
             return Ok(None);
         }
+
         self.metadata.index = self.metadata.index.max(Some(node.modified_index));
         if let Some(ttl) = node.seconds_left() {
             self.metadata.ttl.insert(path.to_owned(), ttl);
@@ -281,6 +326,7 @@ impl Etcd2Dump<'_> {
         if !node.dir {
             return Ok(Some(Document::text(&node.value)));
         }
+
         if level > 0 {
             self.directories += 1;
             self.empty += usize::from(node.nodes.is_empty());
@@ -301,7 +347,7 @@ mod tests {
     use super::*;
     use crate::cli::args::TextFormat;
 
-    fn dump(text: &str, key: &str) -> Content {
+    fn dump(text: &str, key: &str) -> FileContent {
         recognise(text, key).unwrap().unwrap()
     }
 
@@ -392,7 +438,7 @@ mod tests {
             (consul, "omitted the flags of 1 key (a/b)"),
             (etcd3, "omitted the value of 1 directory (/a/)"),
         ] {
-            let Content { document, notes, .. } = dump(text, "/");
+            let FileContent { document, notes, .. } = dump(text, "/");
             assert_eq!(document, plain(r#"{"a": {"b": 1}}"#));
             assert!(notes.iter().any(|line| line.starts_with(note)), "{notes:?}");
         }

@@ -2,7 +2,8 @@
 
 use crate::cli::args::TextFormat;
 
-/// First bytes of compressed files, each with the name of the format and the command that unpacks it.
+/// The magic bytes at the start of compressed files, each with the name of the format and the command that
+/// unpacks it.
 const COMPRESSED: [(&[u8], &str, &str); 5] = [
     (b"\x1f\x8b", "gzip", "gunzip"),
     (b"\x28\xb5\x2f\xfd", "zstd", "unzstd"),
@@ -11,26 +12,32 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
     (b"PK\x03\x04", "zip", "unzip"),
 ];
 
-/// Returns the text of a file, without a byte order mark. Lines end with `\n` only. Otherwise a value of several
-/// lines would have carriage returns if the file was saved on Windows. Only UTF-8 and UTF-16 are read: a guess at
-/// another encoding could change letters.
+/// Decodes a file into text, and removes its byte order mark. Line endings are converted to `\n`, so that a
+/// multi-line value contains no carriage returns just because the file was saved on Windows.
+///
+/// Accepts UTF-8 and UTF-16, and Latin-1 for `.properties` files. Other encodings are rejected, because a
+/// wrong guess would silently change letters.
 pub(crate) fn decode(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
     if let Some((_, name, command)) = COMPRESSED.iter().find(|(start, ..)| bytes.starts_with(start)) {
         return Err(format!("the file is compressed with {name}; unpack it first, such as with `{command}`"));
     }
+
     let text = match utf16_is_little_endian(&bytes) {
         Some(is_little) => utf16(&bytes, is_little)?,
         None => utf8(bytes, format)?,
     };
     let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
-    // Some old editors end lines with a carriage return alone. A comment would then extend to the end of the file.
+
+    // Some old editors end lines with a carriage return alone. Convert those too, or the first comment would
+    // extend to the end of the file.
     Ok(if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") })
 }
 
 fn utf8(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
     match String::from_utf8(bytes) {
         Ok(text) => Ok(text),
-        // .properties files that are not UTF-8 are in Latin-1, as Java defines. Others come from Windows.
+        // Java defines Latin-1 as the encoding of .properties files. For other formats, the error below
+        // suggests converting from a Windows code page.
         Err(error) if format == TextFormat::Properties && is_latin1(error.as_bytes()) => {
             Ok(error.as_bytes().iter().map(|byte| char::from(*byte)).collect())
         }
@@ -46,16 +53,18 @@ fn utf8(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
     }
 }
 
-/// Returns whether a text can be in Latin-1. There, 0x80 to 0x9F are control characters, which no text has. In
-/// Windows code pages, they are letters, quotes and the euro sign. A letter in UTF-8 shows that the file is UTF-8 with
-/// a damaged or foreign line.
+/// Returns whether a file that is not valid UTF-8 is plausibly Latin-1.
+///
+/// Two things rule that out. The bytes 0x80 to 0x9F indicate a Windows code page, where they are letters,
+/// quotes and the euro sign; in Latin-1 they are control characters. And a valid multi-byte character
+/// indicates a UTF-8 file in which only some lines are damaged.
 fn is_latin1(bytes: &[u8]) -> bool {
     let has_utf8 = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
     !has_utf8 && !bytes.iter().any(|byte| matches!(byte, 0x80..0xa0))
 }
 
-/// Returns whether a file in UTF-16 is little-endian, by its byte order mark or its first character. `None`:
-/// not UTF-16.
+/// Detects UTF-16 from the byte order mark, or from a zero byte in the first character. Returns `Some(true)`
+/// for little-endian, `Some(false)` for big-endian, and `None` if the file is not UTF-16.
 fn utf16_is_little_endian(bytes: &[u8]) -> Option<bool> {
     match bytes {
         [0xff, 0xfe, ..] => Some(true),

@@ -1,38 +1,41 @@
 //! `.env` files: a name, `=` and a value on each line.
 //!
-//! Existing libraries replace `$HOME` in a value by the variable of their own process, and have no option
-//! against it. This parser keeps values as typed.
+//! The parser is written by hand so that values are imported literally. Existing libraries expand `$HOME` in
+//! a value from the environment of their own process, and offer no way to turn that off.
 
-use super::{Content, text_of, variables};
+use super::{FileContent, text_of, variables};
 use crate::cli::output::count;
-use crate::cli::terminal;
-use crate::cli::terminal::list;
+use crate::cli::terminal::{self, list};
 use crate::cli::transfer::document::{Children, Document, FormatError, add};
 
-/// A line, or several with a value in quotes.
+/// One `NAME=value` of a `.env` file. It may span several lines if the value is quoted.
 struct Assignment {
     name: String,
     value: String,
-    /// Whether a shell, Compose or a library would replace a part of the value, such as `${NAME}`.
+    /// Whether the value contains something that a shell, Docker Compose or a dotenv library would expand,
+    /// such as `${NAME}`.
     has_reference: bool,
 }
 
-/// Reads a file. With a `prefix`, or with one in the file's comments, `PREFIX__DB__URL` is the key `db/url`.
-pub(super) fn read(text: &str, prefix: Option<&str>) -> Result<Content, FormatError> {
+/// Parses a `.env` file. If a prefix is given, either as `prefix` or in a comment that `export` wrote,
+/// `PREFIX__DB__URL` becomes the key `db/url`. Otherwise, each variable becomes a key of the same name.
+pub(super) fn read(text: &str, prefix: Option<&str>) -> Result<FileContent, FormatError> {
     let assignments = assignments(text)?;
     let references = references_note(&assignments);
     let pairs: Vec<_> = assignments.into_iter().map(|Assignment { name, value, .. }| (name, value)).collect();
+
     let prefix = prefix.or_else(|| variables::from_comments(text));
     let (children, mut notes) = match prefix {
         Some(prefix) => variables::keys(pairs, prefix)?,
         None => flat_keys(pairs)?,
     };
     notes.extend(references);
-    let document = (!children.is_empty()).then_some(Document::Directory(children));
-    Ok(Content { document, notes, has_variable_names: prefix.is_some(), ..Content::default() })
+    let document = if children.is_empty() { None } else { Some(Document::Directory(children)) };
+    Ok(FileContent { document, notes, has_variable_names: prefix.is_some(), ..FileContent::default() })
 }
 
-/// Returns a key with the name of each variable, and a note if a name looks like a path.
+/// Turns each variable into a key of the same name. Also returns a note that suggests `--env-prefix` if a
+/// name looks like a path, as `APP__DB__URL` does.
 fn flat_keys(pairs: Vec<(String, String)>) -> Result<(Children, Vec<String>), FormatError> {
     let note = pairs.iter().find_map(|(name, _)| {
         let prefix = crate::cli::args::env_prefix(name.split_once("__")?.0).ok()?;
@@ -46,23 +49,26 @@ fn flat_keys(pairs: Vec<(String, String)>) -> Result<(Children, Vec<String>), Fo
     Ok((children, note.into_iter().collect()))
 }
 
+/// Returns a warning that references such as `${NAME}` are not expanded, or `None` if no value contains one.
 fn references_note(assignments: &[Assignment]) -> Option<String> {
     let names = assignments.iter().filter(|assignment| assignment.has_reference);
     let names: Vec<_> = names.map(|assignment| assignment.name.clone()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "{} a reference such as ${{NAME}} ({}), which is stored as text and not replaced; write the value itself, or \
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{} a reference such as ${{NAME}} ({}), which is stored as text and not replaced; write the value itself, or \
              use single quotes if the text is meant",
-            count(names.len(), "value has", "values have"),
-            list(&names)
-        )
-    })
+        count(names.len(), "value has", "values have"),
+        list(&names)
+    ))
 }
 
 fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
     let mut assignments = Vec::new();
     let mut rest = text;
-    // A byte order mark is between files that were joined by `cat`.
+    // Skip byte order marks like white space. They occur in the middle of a file that was joined from several
+    // with `cat`.
     while let Some(start) = rest.find(|character: char| !character.is_whitespace() && character != '\u{feff}')
     {
         rest = &rest[start..];
@@ -71,6 +77,7 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
             rest = &rest[line.len()..];
             continue;
         }
+
         let at = text.len() - rest.len();
         let wrong = |what: &str| {
             let number = text[..at].matches('\n').count() + 1;
@@ -82,35 +89,49 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
         let exported = name.strip_prefix("export").filter(|name| name.starts_with(char::is_whitespace));
         let name = exported.map_or(name, str::trim_start);
         if !is_valid_name(name) {
-            // For example a command of a shell script, or `set A=1` of Windows.
+            // The line may be a command of a shell script, or `set A=1` from a Windows batch file.
             return Err(wrong("a name has a space, a # or a quote; write NAME=value"));
         }
-        let (value, has_reference, after) = value_of(value).map_err(wrong)?;
+
+        let ParsedValue { value, has_reference, after } = parse_value(value).map_err(wrong)?;
         assignments.push(Assignment { name: name.to_owned(), value, has_reference });
         rest = after;
     }
     Ok(assignments)
 }
 
-/// Returns whether a name is possible in a `.env` file.
+/// Returns whether `name` can be used as a variable name in a `.env` file.
 pub(super) fn is_valid_name(name: &str) -> bool {
     !name.contains(|character: char| character.is_whitespace() || "=#\"'`\u{feff}".contains(character))
 }
 
-/// Parses the value at the start of `text`. Returns it, whether it has a reference, and the text after its line.
-fn value_of(text: &str) -> Result<(String, bool, &str), &'static str> {
+/// The right-hand side of an assignment in a `.env` file.
+struct ParsedValue<'a> {
+    value: String,
+    /// Whether the value contains something that a shell would expand, such as `${NAME}`.
+    has_reference: bool,
+    /// The rest of the file, starting at the end of the value's last line.
+    after: &'a str,
+}
+
+/// Parses the quoted or unquoted value at the start of `text`.
+fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
     let line = text.lines().next().unwrap_or_default();
     let Some(quote @ ('"' | '\'' | '`')) = line.trim_start().chars().next() else {
-        // Without a space before it, the backslash can end a path of Windows.
+        // Reject a line continuation. A backslash directly after other text is allowed, because it may be the
+        // end of a Windows path.
         if line.strip_suffix('\\').is_some_and(|before| before.is_empty() || before.ends_with([' ', '\t'])) {
             return Err("the value continues on the next line; write it on one line, or in quotes");
         }
-        let value = line[..comment(line)].trim();
+        let value = line[..comment_start(line)].trim();
         let has_reference = value.char_indices().any(|(at, _)| starts_with_reference(&value[at..]));
-        return Ok((value.to_owned(), has_reference, &text[line.len()..]));
+        return Ok(ParsedValue { value: value.to_owned(), has_reference, after: &text[line.len()..] });
     };
+
+    // A quoted value extends to the closing quote, which may be on a later line.
     let text = text.trim_start();
-    let (mut value, mut has_reference) = (String::new(), false);
+    let mut value = String::new();
+    let mut has_reference = false;
     let mut characters = text[1..].char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
@@ -120,7 +141,7 @@ fn value_of(text: &str) -> Result<(String, bool, &str), &'static str> {
                 if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
                     return Err("there is text after the closing quote");
                 }
-                return Ok((value, has_reference, &after[line.len()..]));
+                return Ok(ParsedValue { value, has_reference, after: &after[line.len()..] });
             }
             '\\' if quote == '"' => match characters.next() {
                 Some((_, 'n')) => value.push('\n'),
@@ -139,18 +160,21 @@ fn value_of(text: &str) -> Result<(String, bool, &str), &'static str> {
     Err("the closing quote is missing; was the file cut off?")
 }
 
-/// Returns whether `text` starts with `$NAME`, `${NAME}`, `$(command)`, or `$$`, which is one `$` for Compose.
+/// Returns whether `text` starts with `$NAME`, `${NAME}`, `$(command)` or `$$`. Docker Compose reads `$$` as
+/// an escaped `$`.
 fn starts_with_reference(text: &str) -> bool {
     let follows = |next: char| next.is_ascii_alphanumeric() || "_{($".contains(next);
     text.strip_prefix('$').is_some_and(|rest| rest.starts_with(follows))
 }
 
-/// Returns the start of a line's comment: a `#` after white space. In `COLOR=#ff8800`, it is part of the value.
-fn comment(line: &str) -> usize {
+/// Returns the position at which the comment in `line` starts, or the length of the line if there is none. A
+/// `#` starts a comment only after white space, so that `COLOR=#ff8800` keeps its value.
+fn comment_start(line: &str) -> usize {
     let mut signs = line.match_indices('#').map(|(at, _)| at);
     signs.find(|at| line[..*at].ends_with(char::is_whitespace)).unwrap_or(line.len())
 }
 
+/// Formats `children` as a `.env` file, with values quoted so that a shell reads them unchanged.
 pub(super) fn write(children: &Children) -> Result<String, FormatError> {
     let mut text = String::new();
     for (name, child) in children {
@@ -165,6 +189,7 @@ pub(super) fn write(children: &Children) -> Result<String, FormatError> {
             let reason = "is not possible as a name in a .env file; use --format yaml";
             return Err(FormatError::new(reason).below(name));
         }
+
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./:@%+,=".contains(&byte);
         let value = if value.bytes().all(is_plain) {
             value.to_owned()
@@ -173,14 +198,16 @@ pub(super) fn write(children: &Children) -> Result<String, FormatError> {
             for character in value.chars() {
                 match character {
                     '\r' => quoted.push_str("\\r"),
-                    // A shell would replace variables, and run commands between backquotes.
+                    // Escape these, or a shell would expand variables and run the commands between
+                    // backquotes.
                     '\\' | '"' | '$' | '`' => quoted.extend(['\\', character]),
                     _ => quoted.push(character),
                 }
             }
             format!("\"{quoted}\"")
         } else {
-            // Shells, systemd and libraries disagree about `\n`, but not about a line break in quotes.
+            // Line breaks are written literally. Shells, systemd and dotenv libraries interpret the escape
+            // `\n` differently, but all accept a real line break in quotes.
             format!("'{value}'")
         };
         text.push_str(&format!("{name}={value}\n"));

@@ -1,4 +1,4 @@
-//! JSON files.
+//! Reads and writes JSON files.
 
 use std::fmt;
 
@@ -11,7 +11,8 @@ use super::nested::{Converter, Parsed};
 use super::text_of;
 use crate::cli::transfer::document::{Children, Document, FormatError, check_level, levels};
 
-/// Parses a file without comments. A field `//` that the user wrote is ignored.
+/// Parses JSON from which the comments have been removed already. A top-level field named `//` does not
+/// become a key: it is returned as the metadata of an export if it is an object, and ignored otherwise.
 pub(super) fn read(
     text: &str,
     converter: &mut Converter,
@@ -30,19 +31,26 @@ pub(super) fn read(
         };
         FormatError::new(format_args!("not JSON: {error}{hint}"))
     })?;
+
     check_level(nesting(text))?;
     if !whole.get().starts_with('{') {
         return Ok((converter.document(node(whole, 0)?)?, None));
     }
+
     let Fields(mut fields) = parse(whole.get())?;
     let comments: Vec<_> = fields.extract_if(.., |(name, _)| name == metadata::FIELD).collect();
     let metadata = comments.iter().map(|(_, comment)| comment.get()).find(|comment| comment.starts_with('{'));
-    Ok((converter.document(directory(fields, 0)?)?, metadata.map(metadata::parse).transpose()?))
+    let document = converter.document(directory(fields, 0)?)?;
+    let metadata = metadata.map(metadata::parse).transpose()?;
+    Ok((document, metadata))
 }
 
-/// Returns the maximum nesting of objects and lists in a valid text.
+/// Returns how deeply objects and lists are nested in `text`, which must be valid JSON.
 fn nesting(text: &str) -> usize {
-    let (mut level, mut deepest, mut in_string, mut is_escaped) = (0_usize, 0, false, false);
+    let mut level = 0_usize;
+    let mut deepest = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in text.bytes() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -59,8 +67,8 @@ fn nesting(text: &str) -> usize {
     deepest
 }
 
-/// Reads a valid value. Its parts are parsed separately, so that numbers stay as typed and the parser's limit
-/// of depth does not apply.
+/// Parses a JSON value whose syntax has been checked already. Each level is parsed separately from its raw
+/// text, so that numbers keep their exact spelling and serde_json's recursion limit does not apply.
 fn node(raw: &RawValue, level: usize) -> Result<Parsed, FormatError> {
     check_level(level)?;
     let text = raw.get();
@@ -91,13 +99,15 @@ fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<Parsed, F
 fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, FormatError> {
     serde_json::from_str(text).map_err(|error| {
         let error = error.to_string();
-        // The position in the message is relative to this part. The error has the key instead.
+        // Drop the line and column, because they refer to this fragment and not to the file. The callers add
+        // the key to the error instead.
         let what = error.split(" at line ").next().unwrap_or_default();
         FormatError::new(format_args!("not JSON: {what}"))
     })
 }
 
-/// Fields of an object in their order. A name may occur twice.
+/// The unparsed fields of a JSON object, in file order. Unlike a map, this keeps duplicate names, so that
+/// they can be reported.
 pub(super) struct Fields<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Fields<'de> {

@@ -1,24 +1,35 @@
-//! Comments and trailing commas in JSON, which .NET, VS Code and TypeScript accept in their settings.
+//! Removes comments and trailing commas from JSON. They are not standard, but .NET, VS Code and TypeScript
+//! accept them in configuration files.
 
 use crate::cli::transfer::document::FormatError;
 
-/// Returns `text` with spaces in place of its comments and trailing commas. Lines and columns stay, for errors.
+/// Replaces the comments and trailing commas in `text` with spaces. Everything else keeps its line and
+/// column, so that later parse errors point to the right place.
 pub(super) fn blanked(text: &str) -> Result<String, FormatError> {
     let mut bytes = text.as_bytes().to_vec();
-    // The last byte that is no white space or comment, and its position if it is a comma after a value.
-    let (mut last, mut comma) = (b',', None);
+    // The most recent byte outside of white space and comments.
+    let mut last = b',';
+    // The position of `last` if it is a comma after a value. It is a trailing comma if `]` or `}` follows.
+    let mut comma = None;
     let mut at = 0;
+
     while let Some(&byte) = bytes.get(at) {
         if let Some(len) = comment_len(text, at)? {
-            bytes[at..at + len].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
+            for byte in &mut bytes[at..at + len] {
+                if *byte != b'\n' {
+                    *byte = b' ';
+                }
+            }
             at += len;
             continue;
         }
+
         if let (b']' | b'}', Some(comma)) = (byte, comma) {
             bytes[comma] = b' ';
         }
         if !byte.is_ascii_whitespace() {
-            comma = (byte == b',' && !b",:[{".contains(&last)).then_some(at);
+            let follows_value = !b",:[{".contains(&last);
+            comma = if byte == b',' && follows_value { Some(at) } else { None };
             last = byte;
         }
         at += if byte == b'"' { string_len(&bytes[at..]) } else { 1 };
@@ -26,7 +37,7 @@ pub(super) fn blanked(text: &str) -> Result<String, FormatError> {
     Ok(String::from_utf8(bytes).expect("only whole characters are replaced"))
 }
 
-/// Returns the length of the comment that starts at the byte `at`, if one does.
+/// Returns the length of the comment that starts at byte offset `at`, or `None` if no comment starts there.
 fn comment_len(text: &str, at: usize) -> Result<Option<usize>, FormatError> {
     match text.as_bytes()[at..] {
         [b'/', b'/', ..] => Ok(Some(text[at..].find(['\n', '\r']).unwrap_or(text.len() - at))),
@@ -41,12 +52,13 @@ fn comment_len(text: &str, at: usize) -> Result<Option<usize>, FormatError> {
 /// Returns the length of the string at the start of `bytes`, with its quotes.
 fn string_len(bytes: &[u8]) -> usize {
     let mut is_escaped = false;
-    let is_end = |byte: &u8| {
-        let is_end = !is_escaped && *byte == b'"';
-        is_escaped = !is_escaped && *byte == b'\\';
-        is_end
-    };
-    bytes[1..].iter().position(is_end).map_or(bytes.len(), |len| len + 2)
+    for (at, &byte) in bytes.iter().enumerate().skip(1) {
+        if byte == b'"' && !is_escaped {
+            return at + 1;
+        }
+        is_escaped = !is_escaped && byte == b'\\';
+    }
+    bytes.len()
 }
 
 #[cfg(test)]

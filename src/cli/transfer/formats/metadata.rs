@@ -1,4 +1,5 @@
-//! TTLs, the index of the source and the omitted keys in a file of `export --all`. Other programs ignore them.
+//! The metadata that `export --all` writes in addition to the keys: TTLs, the index of the exported store,
+//! and the keys that had to be omitted. It is written as comments, so that other programs ignore it.
 //!
 //! ```text
 //!   JSON             {"//": {"index": 1234, "ttl": {"lock": 300}}, "lock": "me"}
@@ -16,37 +17,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::transfer::document::FormatError;
 
-/// Name of the field in JSON.
+/// The name of the top-level field that holds the metadata in a JSON export.
 pub(super) const FIELD: &str = "//";
 
-/// Prefix of the comments in other formats.
+/// The prefix of the comment lines that hold the metadata in all formats except JSON.
 const COMMENT: &str = "# spinney: ";
 
-/// Last line of a file in these formats, which are still valid if they are cut off after any line.
+/// The last line of a full export in a format other than JSON. Such a file still parses if it is cut off
+/// after any line, so this marker is needed to detect truncation.
 const END: &str = "# end";
-/// Last comment at the start of a file that has [`END`]. Files of older versions have neither.
+/// A comment at the start of an export which announces that the file ends with [`END`]. Exports of older
+/// versions contain neither line, and must not be mistaken for truncated files.
 const END_NOTICE: &str = "# The export ends with \"# end\".";
 
-/// TTLs, the index of the source, and its keys that the file lacks.
+/// What `export --all` records about a store in addition to its keys and values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Metadata {
-    /// Index of the source when the keys were read.
+    /// The index of the exported store at the time its keys were read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<u64>,
     /// Remaining TTLs in seconds, by path below the exported directory. Other keys have no TTL.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) ttl: BTreeMap<String, u64>,
-    /// Paths of the keys that the file cannot represent, since they are not UTF-8. Invalid bytes are U+FFFD, so a path
-    /// may occur twice.
+    /// The paths of the keys that were left out because their name or value is not UTF-8. Invalid bytes in a
+    /// path are replaced with U+FFFD, so different keys may have the same path here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted: Vec<String>,
-    /// Paths of the keys whose TTL a client of Spinney renews, such as registrations.
+    /// The paths of the keys that a client was keeping alive by renewing their TTL, such as service
+    /// registrations. They are recorded only in exports from Spinney.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) renewed: Vec<String>,
 }
 
-/// Parses the value of the field in JSON, or of a comment.
+/// Parses metadata from the `//` field of a JSON file, or from one `# spinney:` comment of another format.
 pub(super) fn parse(json: &str) -> Result<Metadata, FormatError> {
     serde_json::from_str(json)
         .map_err(|error| FormatError::new(format_args!("the index or the TTLs are invalid: {error}")))
@@ -66,36 +70,41 @@ pub(super) fn from_comments(text: &str) -> Result<Option<Metadata>, FormatError>
     Ok(found)
 }
 
-/// Returns whether the file has lost the last line that its first comments announce.
+/// Returns whether the file was truncated: its opening comments announce an `# end` line, but there is none.
 pub(super) fn lacks_end(text: &str) -> bool {
     text.lines().take_while(|line| line.starts_with('#')).any(|line| line == END_NOTICE)
         && !text.lines().any(|line| line == END)
 }
 
-/// Returns a file with the `metadata`, other `comments` and the lines of the `keys`.
-pub(super) fn around(metadata: Option<&Metadata>, comments: &str, keys: &str) -> String {
+/// Assembles an exported file from the `metadata` as comments, further `comments`, and the formatted `keys`.
+/// A file with metadata also gets an end marker.
+pub(super) fn assemble_file(metadata: Option<&Metadata>, comments: &str, keys: &str) -> String {
     match metadata {
         Some(metadata) => format!("{}{comments}{END_NOTICE}\n{keys}{END}\n", to_comments(metadata)),
         None => format!("{comments}{keys}"),
     }
 }
 
-/// Formats the metadata as comments: one for the index, and one for each TTL and each other path.
+/// Formats the metadata as comment lines: one for the index, and one for each TTL, omitted key and renewed
+/// key.
 fn to_comments(metadata: &Metadata) -> String {
-    let index = Metadata { index: metadata.index, ..Metadata::default() };
-    let ttls = metadata
-        .ttl
-        .iter()
-        .map(|(path, ttl)| Metadata { ttl: [(path.clone(), *ttl)].into(), ..Metadata::default() });
-    let omitted =
-        metadata.omitted.iter().map(|path| Metadata { omitted: vec![path.clone()], ..Metadata::default() });
-    let renewed =
-        metadata.renewed.iter().map(|path| Metadata { renewed: vec![path.clone()], ..Metadata::default() });
-    let comment = |metadata| {
-        let json = serde_json::to_string(&metadata).expect("numbers and names can be written as JSON");
-        format!("{COMMENT}{json}\n")
+    let mut comments = String::new();
+    let mut add_line = |part: Metadata| {
+        let json = serde_json::to_string(&part).expect("numbers and names can be written as JSON");
+        comments.push_str(&format!("{COMMENT}{json}\n"));
     };
-    std::iter::once(index).chain(ttls).chain(omitted).chain(renewed).map(comment).collect()
+
+    add_line(Metadata { index: metadata.index, ..Metadata::default() });
+    for (path, ttl) in &metadata.ttl {
+        add_line(Metadata { ttl: [(path.clone(), *ttl)].into(), ..Metadata::default() });
+    }
+    for path in &metadata.omitted {
+        add_line(Metadata { omitted: vec![path.clone()], ..Metadata::default() });
+    }
+    for path in &metadata.renewed {
+        add_line(Metadata { renewed: vec![path.clone()], ..Metadata::default() });
+    }
+    comments
 }
 
 #[cfg(test)]

@@ -1,11 +1,16 @@
-//! File formats of `export` and `import`.
+//! Converts between the file formats of `export` and `import` and a [`Document`], which is a tree of names
+//! and values.
 //!
 //! ```text
 //!   import   bytes ─► encoding ─► dumps (of etcd and Consul), or json, toml, yaml, env, properties ─► Document
 //!   export   Document ─► json, toml, yaml, env, properties
 //! ```
-//! Services read values as text. So numbers, dates and booleans stay as typed: `1.10`, `0o755`, `yes`.
-//! [`nested`] explains how this relates to the file layer of settings.
+//!
+//! Services read the values of a store as text. Numbers, dates and booleans therefore keep the exact spelling
+//! that they have in the file, such as `1.10`, `0o755` or `yes`. [`nested`] explains where this differs from
+//! loading the same file as a program's settings.
+//!
+//! Start reading at [`read_selected`] and [`write()`], which dispatch to one module per format.
 
 mod dumps;
 mod encoding;
@@ -33,28 +38,33 @@ pub(crate) use encoding::decode;
 pub(crate) use metadata::Metadata;
 pub(crate) use variables::{Variables, adapt as adapt_variables, default_prefix};
 
-/// Content of a file.
+/// The result of parsing a file for an import.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Content {
-    /// `None` if the file is empty or has only comments.
+pub(crate) struct FileContent {
+    /// The keys in the file, or `None` if the file is empty or contains only comments.
     pub(crate) document: Option<Document>,
-    /// TTLs and the index of the source, from `export --all` or a dump of etcd.
+    /// The TTLs and the index of the store that the file was exported from. Only files written by
+    /// `export --all` and dumps of etcd's v2 API contain them.
     pub(crate) metadata: Option<Metadata>,
-    /// Notes for the user about a recognised dump and omitted keys.
+    /// Messages for the user, for example that the file was read as a dump, or that keys were omitted.
     pub(crate) notes: Vec<String>,
+    /// Set if the file shows signs of being incomplete.
     pub(crate) doubt: Option<Doubt>,
-    /// The only key or directory that a dump covers, if that is not the whole target of the import.
+    /// If the file is a dump of only one key or subdirectory within the import's target directory, this is
+    /// that key. `--prune` removes nothing outside of it.
     pub(crate) scope: Option<String>,
-    /// Whether the names come from variables such as `APP__DB__URL`, which do not tell their spelling.
+    /// Whether the key names were derived from variables such as `APP__DB__URL`. Such names have lost their
+    /// original case, and the difference between `-` and `_`.
     pub(crate) has_variable_names: bool,
 }
 
-/// The reason why a file may be incomplete.
+/// A suspicion that a file is incomplete, with the reason to show to the user. Unless `--complete` is given,
+/// an import of such a file refuses changes that could lose data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doubt {
     /// Keys may be missing.
     Keys(&'static str),
-    /// Values may be missing, and keys, too.
+    /// The values may have been left out of the file, and some keys may be missing as well.
     Values(&'static str),
 }
 
@@ -62,28 +72,29 @@ impl Doubt {
     pub(crate) const NO_KEYS: Self = Self::Keys("it has no keys, as a dump with a mistyped prefix");
 }
 
-/// Flags that choose a part of a file.
+/// The command-line flags that select which part of a file is imported.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Selection<'a> {
-    /// Number of the document in a YAML or .properties file.
+    /// Which document to read from a YAML or .properties file that contains several, counted from 1.
     pub(crate) document: Option<NonZeroUsize>,
     /// Prefix of the variables in a .env file.
     pub(crate) env_prefix: Option<&'a str>,
 }
 
-/// Parses a whole file that is not imported, such as the configuration of a server. Lists skip their nulls.
+/// Parses a whole file for a purpose other than an import, such as configuring a server. Unlike in an import,
+/// `null` in a list is skipped rather than rejected.
 #[cfg(any(test, feature = "cli"))]
-pub(crate) fn read(text: &str, format: TextFormat, key: &str) -> Result<Content, FormatError> {
+pub(crate) fn read(text: &str, format: TextFormat, key: &str) -> Result<FileContent, FormatError> {
     read_with(text, format, key, Selection::default(), &mut Converter::default())
 }
 
-/// Parses a part of a file for an import into the directory `key`.
+/// Parses the part of a file that `selection` chooses, for an import into the directory `key`.
 pub(crate) fn read_selected(
     text: &str,
     format: TextFormat,
     key: &str,
     selection: Selection<'_>,
-) -> Result<Content, FormatError> {
+) -> Result<FileContent, FormatError> {
     let mut converter = Converter::default();
     let mut content = read_with(text, format, key, selection, &mut converter)?;
     converter.check_lists()?;
@@ -91,14 +102,15 @@ pub(crate) fn read_selected(
     Ok(content)
 }
 
-/// Parses a part of a file, and leaves the remarks about its keys in `converter`.
+/// Parses the selected part of a file with the parser for `format`. Warnings about individual keys are
+/// collected in `converter`.
 fn read_with(
     text: &str,
     format: TextFormat,
     key: &str,
     selection: Selection<'_>,
     converter: &mut Converter,
-) -> Result<Content, FormatError> {
+) -> Result<FileContent, FormatError> {
     if selection.document.is_some() && !matches!(format, TextFormat::Yaml | TextFormat::Properties) {
         return Err(FormatError::new(
             "only YAML and .properties files have several documents; remove --document",
@@ -107,14 +119,16 @@ fn read_with(
     if selection.env_prefix.is_some() && format != TextFormat::Env {
         return Err(FormatError::new("--env-prefix is for .env files; remove it, or set --format env"));
     }
+
     if text.trim().is_empty() {
-        return Ok(Content::default());
+        return Ok(FileContent::default());
     }
     if text.trim_start().starts_with("```") {
         let reason = "it begins with ```, as code in Markdown does; remove that line and the ``` at the end";
         return Err(FormatError::new(reason));
     }
-    let plain = |document| Content { document, ..Content::default() };
+
+    let plain = |document| FileContent { document, ..FileContent::default() };
     let content = match format {
         TextFormat::Json => read_json(text, key, converter),
         TextFormat::Toml => toml::read(text, converter).map(plain),
@@ -122,6 +136,8 @@ fn read_with(
         TextFormat::Env => env::read(text, selection.env_prefix),
         TextFormat::Properties => properties::read(text, selection.document).map(plain),
     };
+
+    // A no-break space looks like a normal space, so point it out as a possible cause of the error.
     let content = content.map_err(|error| match text.lines().position(|line| line.contains('\u{a0}')) {
         Some(line) => error.and(format_args!("; line {} has a no-break space instead of a space", line + 1)),
         None => error,
@@ -131,28 +147,33 @@ fn read_with(
             "the file has a single value instead of names with values; use `spinney set` for a single value";
         return Err(FormatError::new(reason));
     }
-    // The parser rejects JSON that was cut off. The other formats consist of lines, and are valid after each
-    // line.
+
+    // Look for signs of truncation. Truncated JSON fails to parse, but the other formats consist of lines and
+    // remain valid if the last lines are missing.
     if format == TextFormat::Json {
         return Ok(content);
     }
-    let cut_off = Doubt::Keys("its last line has no line break, as in a file that was cut off");
-    let lacks_end =
-        Doubt::Keys("it lacks the last line that `export --all` wrote, as a file that was cut off");
-    let doubt = (!text.ends_with('\n')).then_some(cut_off).or(metadata::lacks_end(text).then_some(lacks_end));
-    Ok(Content { metadata: metadata::from_comments(text)?, doubt, ..content })
+    let doubt = if !text.ends_with('\n') {
+        Some(Doubt::Keys("its last line has no line break, as in a file that was cut off"))
+    } else if metadata::lacks_end(text) {
+        Some(Doubt::Keys("it lacks the last line that `export --all` wrote, as a file that was cut off"))
+    } else {
+        None
+    };
+    Ok(FileContent { metadata: metadata::from_comments(text)?, doubt, ..content })
 }
 
-/// Parses a dump, or settings in JSON.
-fn read_json(text: &str, key: &str, converter: &mut Converter) -> Result<Content, FormatError> {
+/// Parses a JSON file, which is either a dump of etcd or Consul, or an ordinary tree of names and values.
+fn read_json(text: &str, key: &str, converter: &mut Converter) -> Result<FileContent, FormatError> {
     let text = json_comments::blanked(text)?;
     if text.trim().is_empty() {
-        return Ok(Content::default());
+        return Ok(FileContent::default());
     }
-    dumps::recognise(&text, key).unwrap_or_else(|| {
-        let (document, metadata) = json::read(&text, converter)?;
-        Ok(Content { document: Some(document), metadata, ..Content::default() })
-    })
+    if let Some(dump) = dumps::recognise(&text, key) {
+        return dump;
+    }
+    let (document, metadata) = json::read(&text, converter)?;
+    Ok(FileContent { document: Some(document), metadata, ..FileContent::default() })
 }
 
 /// Formats `document` and `metadata`. With `lists`, a directory with the children 0, 1, 2 and so on becomes a
@@ -173,16 +194,17 @@ pub(crate) fn write(
         },
         TextFormat::Properties => properties::write(document)?,
     };
-    Ok(metadata::around(metadata, "", &text))
+    Ok(metadata::assemble_file(metadata, "", &text))
 }
 
-/// Formats a .env file with `variables`, whose names have `prefix`.
+/// Formats `variables` as a .env file. Their common `prefix` is recorded in a comment, so that `import` can
+/// turn the names back into paths.
 pub(crate) fn write_variables(
     variables: &Variables,
     metadata: Option<&Metadata>,
     prefix: &str,
 ) -> Result<String, FormatError> {
-    Ok(metadata::around(metadata, &variables::to_comment(prefix), &env::write(&variables.values)?))
+    Ok(metadata::assemble_file(metadata, &variables::to_comment(prefix), &env::write(&variables.values)?))
 }
 
 /// Returns whether the format can represent values that are not UTF-8.
@@ -190,7 +212,8 @@ pub(crate) fn supports_bytes(format: TextFormat) -> bool {
     format == TextFormat::Yaml
 }
 
-/// Returns the format for the name of a file. For stdin it is JSON, the default of `export`.
+/// Infers the format from a file's name. For `-`, which means stdin, it assumes JSON, the default format of
+/// `export`.
 pub(crate) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
     if path == Path::new("-") {
         return Ok(TextFormat::Json);
@@ -202,13 +225,13 @@ pub(crate) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
         "yaml" | "yml" => Ok(TextFormat::Yaml),
         "env" => Ok(TextFormat::Env),
         "properties" => Ok(TextFormat::Properties),
-        // Such as `.env.production`.
+        // For example, `.env.production`.
         _ if name.starts_with(".env.") => Ok(TextFormat::Env),
         _ => Err("the format is unknown; set --format to json, toml, yaml, env or properties".to_owned()),
     }
 }
 
-/// Returns a value as text, for formats that cannot represent other values.
+/// Converts a value to a string for a format that supports only text. Fails if the value is not UTF-8.
 fn text_of(value: &[u8]) -> Result<&str, FormatError> {
     str::from_utf8(value).map_err(|_| FormatError::new("the value is not UTF-8; use --format yaml"))
 }

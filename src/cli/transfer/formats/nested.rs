@@ -1,11 +1,13 @@
 //! The rules that turn the values of a JSON, TOML or YAML file into keys.
 //!
-//! A program can also read these formats as the file layer of its settings. An imported file should mean the same
-//! to that program, so `null` is no value, and a map key such as `/api/v1` becomes one percent-encoded name.
+//! A program can also load a file in these formats directly as its settings. Importing the file into the
+//! store should give that program the same settings. Therefore, `null` creates no key, and a map key such as
+//! `/api/v1` becomes a single percent-encoded name.
 //!
-//! That is not always possible, because `import` also reads exports, and files for programs that read values as text.
-//! There, `a/b` is a path, `a%2Fb` is already encoded, and the version `1.10` must not become `1.1`. The
-//! [`Converter`] leaves those as they are, and tells the user which keys differ from the file layer.
+//! That is not always possible, because `import` also reads exports, and files for programs that read values
+//! as text. In those files, `a/b` is a path, `a%2Fb` is already encoded, and the version `1.10` must not
+//! become `1.1`. The [`Converter`] leaves such names and values unchanged, and tells the user which keys
+//! would be read differently from a settings file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,34 +17,40 @@ use crate::cli::transfer::document::{Document, FormatError, below, children_of};
 use crate::settings::{decode_name, encode_name};
 use crate::state::tree::v3::ESCAPE;
 
-/// A value as the parser of its format has found it. The parser has limited its depth.
+/// A value parsed from JSON, TOML or YAML, before it is converted into keys. The parsers limit the nesting
+/// depth, so it is safe to recurse over it.
 pub(super) enum Parsed {
     Null,
     Text(Vec<u8>),
-    /// A value without quotes, as it was typed. It may be a number or a bool.
+    /// An unquoted value in its original spelling. It may be a number or a bool.
     Unquoted(String),
-    /// A date or time of TOML, as it was typed.
+    /// A TOML date or time in its original spelling.
     Date(String),
     List(Vec<Self>),
     Map(Vec<(String, Self)>),
 }
 
-/// Something that the user should know about a key of the file.
+/// A reason to warn the user that a key may not be imported as they expect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Remark {
+    /// The value is null, so the key was omitted.
     Null,
+    /// The name contains `/`, and was read as a path.
     Path,
+    /// The name contains percent-encoding, which was kept.
     EncodedName,
+    /// The value is a number or bool that a parser would normalise, such as `1_000`. Its spelling was kept.
     Spelling,
+    /// The value is a TOML date, and was kept as text.
     Date,
 }
 
-/// Converts one file, and collects remarks about its keys.
+/// Converts the parsed values of one file into a tree of keys, and collects warnings about them for the user.
 #[derive(Default)]
 pub(super) struct Converter {
     /// Names from the top of the file down to the current value.
     path: Vec<String>,
-    /// The paths that each remark applies to.
+    /// For each kind of warning, the paths of the keys that it applies to.
     remarks: BTreeMap<Remark, Vec<String>>,
     /// Path of the first `null` in a list.
     null_item: Option<String>,
@@ -52,7 +60,8 @@ impl Converter {
     /// Converts a value with everything below it.
     pub(super) fn document(&mut self, parsed: Parsed) -> Result<Document, FormatError> {
         match parsed {
-            // Lists and maps skip their nulls, so this is a whole file. The caller rejects it as a single value.
+            // Lists and maps handle null children themselves, so this case means that the whole file is
+            // `null`. The caller then rejects it, like any file that consists of a single value.
             Parsed::Null => Ok(Document::text("")),
             Parsed::Text(bytes) => Ok(Document::Value(bytes)),
             Parsed::Unquoted(typed) => {
@@ -99,17 +108,20 @@ impl Converter {
             self.path.pop();
         }
 
-        // `children_of` finds the other duplicates, but does not see the nulls.
+        // Reject a name that occurs both with null and with a value. `children_of` detects all other
+        // duplicates, but is not given the null fields.
         if let Some((name, _)) = children.iter().find(|(name, _)| nulls.contains(name)) {
             return Err(FormatError::new("occurs twice; remove one").below(name));
         }
         children_of(children).map(Document::Directory)
     }
 
-    /// Appends a name of the file to the current path. Returns the name or path that it gets in the store.
+    /// Descends into the field `name` by appending it to the current path. Returns the name or path under
+    /// which the field is stored, percent-encoded if necessary.
     fn enter(&mut self, name: String) -> String {
-        // At the top, `/db/url` is a path, as in a flat list of keys. Further down, a path can only be relative,
-        // so `/api/v1` or `https://example.com` must be the key of a map. `//` is a misplaced comment.
+        // At the top level, `/db/url` is a path, as in a flat list of keys. Further down, a path can only be
+        // relative, so a name such as `/api/v1` or `https://example.com` must be a map key, and is encoded.
+        // The name `//` is a misplaced JSON comment. It stays unencoded, so that it is rejected later.
         let is_relative_path = name.split('/').all(|part| !matches!(part, "" | "." | ".."));
         if !self.path.is_empty() && !is_relative_path && name != "//" {
             let encoded = encode_name(&name).into_owned();
@@ -130,21 +142,24 @@ impl Converter {
         self.remarks.entry(remark).or_default().push(self.path.join("/"));
     }
 
-    /// Rejects `null` in a list, as the file layer does. Leaving it out would move the items after it.
+    /// Fails if a list in the file contained `null`, which is also an error in a settings file. Skipping the
+    /// item would renumber the items after it.
     pub(super) fn check_lists(&self) -> Result<(), FormatError> {
         let Some(path) = &self.null_item else { return Ok(()) };
         Err(FormatError::new("a list cannot contain null; remove the item, or write it in quotes")
             .below(path))
     }
 
-    /// Returns the notes for an import into `dir`. They name keys but no values, because a value can be a secret.
+    /// Formats the collected warnings for an import into `dir`. They mention keys but never values, because a
+    /// value may be a secret.
     pub(super) fn notes(&self, dir: &str, is_export: bool) -> Vec<String> {
         let mut notes = Vec::new();
         for (remark, paths) in &self.remarks {
             let number = count(paths.len(), "key", "keys");
             let keys = list(&paths.iter().map(|path| below(dir, path)).collect::<Vec<_>>());
             notes.push(match remark {
-                // An export contains the names of the store, so they are meant to be encoded.
+                // An export contains names exactly as they were stored, so their percent-encoding is
+                // intended.
                 Remark::EncodedName if is_export => continue,
                 Remark::Null => format!(
                     "omitted {number} with null or no value ({keys}): write \"\" for an empty value"
@@ -170,8 +185,9 @@ impl Converter {
     }
 }
 
-/// Whether `typed` is a number or a bool that comes out as other text after it is parsed, such as `0x10` or `1.10`.
-/// Parsers of YAML disagree about some forms, such as `1_000`. Those count, too.
+/// Returns whether `typed` is a number or bool whose spelling would change if it were parsed and printed
+/// again, such as `0x10` or `1.10`. This includes forms that only some YAML parsers read as numbers, such as
+/// `1_000`.
 fn is_respelled_by_parsers(typed: &str) -> bool {
     let unsigned = typed.trim_start_matches(['+', '-']);
     if matches!(typed, "True" | "TRUE" | "False" | "FALSE" | "+inf") {

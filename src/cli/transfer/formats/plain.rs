@@ -1,4 +1,5 @@
-//! Files without flags and metadata, for the fuzz targets.
+//! Simplified entry points that let the fuzz targets read and write files, without command-line flags or
+//! export metadata.
 
 use clap::ValueEnum as _;
 
@@ -6,15 +7,15 @@ use super::{Selection, Variables};
 use crate::cli::args::TextFormat;
 pub use crate::cli::transfer::document::Document;
 
-/// Reads a file as `import` does. `None` for a file without keys.
+/// Parses a file as `import` does. Returns `None` if the file is empty or contains only comments.
 ///
 /// # Errors
 ///
-/// The message of `import`.
+/// Returns the message that `import` would print if the file is invalid.
 ///
 /// # Panics
 ///
-/// `--format` does not accept `format`.
+/// Panics if `format` is not a valid value of `--format`.
 pub fn read_file(bytes: &[u8], format: &str) -> Result<Option<Document>, String> {
     let format = TextFormat::from_str(format, false).expect("the caller names a format");
     let text = super::decode(bytes.to_vec(), format)?;
@@ -27,21 +28,22 @@ pub fn read_file(bytes: &[u8], format: &str) -> Result<Option<Document>, String>
 ///
 /// # Errors
 ///
-/// The message of `export`.
+/// Returns the message that `export` would print if the format cannot represent the document.
 ///
 /// # Panics
 ///
-/// `--format` does not accept `format`.
+/// Panics if `format` is not a valid value of `--format`.
 pub fn write_file(document: &Document, format: &str, lists: bool) -> Result<String, String> {
     let format = TextFormat::from_str(format, false).expect("the caller names a format");
     super::write(document, None, format, lists).map_err(|error| error.at("/"))
 }
 
-/// Writes a file as `export --env-prefix` does. Also returns whether `import` creates the same keys from it.
+/// Formats a file as `export --env-prefix` does. Returns the text, and whether importing it would recreate
+/// exactly the same keys.
 ///
 /// # Errors
 ///
-/// The message of `export`.
+/// Returns the message that `export` would print if a key cannot be written as a variable.
 pub fn write_variables(document: &Document, prefix: &str) -> Result<(String, bool), String> {
     let variables = Variables::of(document, prefix).map_err(|error| error.at("/"))?;
     let text = super::write_variables(&variables, None, prefix).map_err(|error| error.at("/"))?;

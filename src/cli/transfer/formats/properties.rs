@@ -2,36 +2,39 @@
 //!
 //! A dot in a name does not become a directory, since `db` and `db.host` may both have values.
 //!
-//! The crates for this format are no longer maintained.
+//! The parser is written by hand, because the crates for this format are no longer maintained.
 
 use std::num::NonZeroUsize;
 
-use super::several::{Part, choose};
+use super::several::{FilePart, choose};
 use super::text_of;
 use crate::cli::transfer::document::{Children, Document, FormatError, add};
 
-/// Reads the document with this `number`, or the only one.
+/// Parses a `.properties` file. If it contains several documents, `number` selects one, counted from 1.
+/// Returns `None` if the file contains no properties.
 pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Document>, FormatError> {
-    // Spring Boot reads several documents from a file, each for its profiles. For other readers, `#---` is a comment.
+    // Spring Boot splits a file at `#---` into documents for different profiles, but other programs read that
+    // line as a comment. So split only if the user selects a document, or the file uses Spring's profiles.
     let has_documents =
         number.is_some() || text.lines().any(|line| line.starts_with("spring.config.activate."));
+
     let lines: Vec<_> = text.lines().enumerate().collect();
     let documents = lines.split(|(_, line)| has_documents && matches!(line.trim_end(), "#---" | "!---"));
     let parts = documents.filter_map(|content| {
         let (number, _) = content.iter().find(|(_, line)| setting(line).is_some())?;
-        Some(Part { line: number + 1, content })
+        Some(FilePart { line: number + 1, content })
     });
     choose(parts.collect(), number)?.map(|lines| document(lines.iter().copied())).transpose()
 }
 
 /// Returns a line without its indentation. `None` for a comment or an empty line.
 fn setting(line: &str) -> Option<&str> {
-    // A byte order mark is between files that were joined by `cat`.
+    // A byte order mark can occur in the middle of a file that was joined from several with `cat`.
     let line = line.trim_start_matches('\u{feff}').trim_start();
-    (!line.is_empty() && !line.starts_with(['#', '!'])).then_some(line)
+    if line.is_empty() || line.starts_with(['#', '!']) { None } else { Some(line) }
 }
 
-/// Reads lines with their numbers, from 0.
+/// Parses the lines of one document. Each line comes with its zero-based line number, for error messages.
 fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Document, FormatError> {
     let mut children = Children::new();
     while let Some((number, line)) = lines.next() {
@@ -42,6 +45,7 @@ fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Doc
             let Some((_, next)) = lines.next() else { break };
             line.push_str(next.trim_start());
         }
+
         let (name, value) = split(&line);
         let wrong = |what| FormatError::new(format_args!("line {}: {what}", number + 1));
         if line.starts_with('[') && line.trim_end().ends_with(']') {
@@ -49,7 +53,8 @@ fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Doc
                 "a section, as in an .ini file; .properties files have none, so write its name before each key",
             ));
         }
-        let (name, value) = (unescaped(name).map_err(wrong)?, unescaped(value).map_err(wrong)?);
+        let name = unescaped(name).map_err(wrong)?;
+        let value = unescaped(value).map_err(wrong)?;
         add(&mut children, name, Document::text(value))?;
     }
     Ok(Document::Directory(children))
@@ -74,27 +79,31 @@ fn unescaped(text: &str) -> Result<String, &'static str> {
     if !text.contains('\\') {
         return Ok(text.to_owned());
     }
-    // Decode to UTF-16, since two escapes may form one character.
+
+    // Collect UTF-16 code units, because two `\u` escapes may form a surrogate pair.
     let mut units = Vec::with_capacity(text.len());
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
-        let character = if character == '\\' {
-            characters.next().map(|next| (next, true))
-        } else {
-            Some((character, false))
-        };
-        let character = match character {
-            Some(('u', true)) => {
+        if character != '\\' {
+            units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+            continue;
+        }
+
+        let character = match characters.next() {
+            Some('u') => {
                 let digits: String = characters.by_ref().take(4).collect();
-                let is_whole = digits.len() == 4 && !digits.starts_with('+');
-                units.push(u16::from_str_radix(&digits, 16).ok().filter(|_| is_whole).ok_or(INVALID)?);
+                // `from_str_radix` alone would accept fewer digits, or a plus sign.
+                if digits.len() != 4 || digits.starts_with('+') {
+                    return Err(INVALID);
+                }
+                units.push(u16::from_str_radix(&digits, 16).map_err(|_| INVALID)?);
                 continue;
             }
-            Some(('n', true)) => '\n',
-            Some(('r', true)) => '\r',
-            Some(('t', true)) => '\t',
-            Some(('f', true)) => '\x0c',
-            Some((same, _)) => same,
+            Some('n') => '\n',
+            Some('r') => '\r',
+            Some('t') => '\t',
+            Some('f') => '\x0c',
+            Some(other) => other,
             None => break,
         };
         units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
@@ -130,7 +139,8 @@ fn escape(out: &mut String, text: &str, is_name: bool) {
             '\\' => out.push_str("\\\\"),
             ' ' if is_name || at == 0 => out.push_str("\\ "),
             '=' | ':' | '#' | '!' if is_name => out.extend(['\\', character]),
-            // The line would look like a section, or like code in Markdown.
+            // Without the backslash, `import` could mistake the line for an .ini section or a Markdown code
+            // fence.
             '[' | '`' if is_name && at == 0 => out.extend(['\\', character]),
             ' '..='~' => out.push(character),
             _ => {

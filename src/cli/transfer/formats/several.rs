@@ -1,4 +1,4 @@
-//! Files with several documents, such as one for each profile of a Spring program.
+//! Selects one document from a file that contains several, such as one for each profile of a Spring program.
 
 use std::num::NonZeroUsize;
 
@@ -6,16 +6,19 @@ use crate::cli::output::count;
 use crate::cli::terminal::list;
 use crate::cli::transfer::document::FormatError;
 
-/// A document of a file that has more than comments.
-pub(super) struct Part<T> {
-    /// First line of the content, from 1.
+/// One of the documents in a YAML or .properties file. Documents that contain only comments are not counted.
+pub(super) struct FilePart<T> {
+    /// The line of the file at which the document's content begins, counted from 1.
     pub(super) line: usize,
     pub(super) content: T,
 }
 
-/// Returns the content of the document with this `number`, or of the only one. `None` if the file has none. Several
-/// documents need a `number`.
-pub(super) fn choose<T>(parts: Vec<Part<T>>, number: Option<NonZeroUsize>) -> Result<Option<T>, FormatError> {
+/// Returns the document selected by `number`, counted from 1. Without a number, returns the file's only
+/// document, or `None` if it is empty, and fails if there are several.
+pub(super) fn choose<T>(
+    parts: Vec<FilePart<T>>,
+    number: Option<NonZeroUsize>,
+) -> Result<Option<T>, FormatError> {
     match number {
         None if parts.len() > 1 => {
             let lines: Vec<_> = parts.iter().map(|part| part.line.to_string()).collect();
@@ -30,6 +33,9 @@ pub(super) fn choose<T>(parts: Vec<Part<T>>, number: Option<NonZeroUsize>) -> Re
             "--document is {number}, but the file has {}",
             count(parts.len(), "document", "documents")
         ))),
-        _ => Ok(parts.into_iter().nth(number.map_or(0, |number| number.get() - 1)).map(|part| part.content)),
+        _ => {
+            let position = number.map_or(0, |number| number.get() - 1);
+            Ok(parts.into_iter().nth(position).map(|part| part.content))
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! TOML files.
+//! Reads and writes TOML files.
 
 use toml::de::{DeTable, DeValue};
 use toml_parser::parser::{RecursionGuard, parse_document};
@@ -20,7 +20,8 @@ pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Docum
     converter.document(directory(text, table, 0)?).map(Some)
 }
 
-/// Rejects a text with deeper nesting than keys can have, before the recursive parser reads it.
+/// Rejects TOML that is nested more deeply than keys can be. This runs first, because the real parser is
+/// recursive and could overflow the stack.
 fn check_nesting(text: &str) -> Result<(), FormatError> {
     let tokens = Source::new(text).lex().into_vec();
     let levels_max = u32::try_from(KEY_PARTS_MAX).unwrap_or(u32::MAX);
@@ -41,6 +42,8 @@ fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Parsed, For
     Ok(Parsed::Map(children))
 }
 
+/// Converts one TOML value. Numbers, bools and dates are copied from `text`, the whole file, so that they
+/// keep their original spelling.
 fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<Parsed, FormatError> {
     let typed = field.span();
     match field.into_inner() {

@@ -1,35 +1,39 @@
-//! Directories as environment variables: with the prefix `APP`, the key `db/url` is `APP__DB__URL`.
+//! Converts between keys and environment variables. With the prefix `APP`, the key `db/url` corresponds to
+//! the variable `APP__DB__URL`.
 //!
-//! The rules are those of `SettingsBuilder::environment`. A variable stands for a key without regard to case, `_`
-//! matches `-`, and an empty variable counts as unset.
+//! The rules are the same as in `SettingsBuilder::environment`: names are compared without regard to case,
+//! `_` in a variable also matches `-` in a key, and an empty variable counts as unset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::text_of;
 use crate::base::model::key::Key;
 use crate::cli::output::count;
-use crate::cli::terminal;
-use crate::cli::terminal::list;
-use crate::cli::transfer::current::{Content, Current};
+use crate::cli::terminal::{self, list};
+use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
 use crate::settings::{is_variable_for, variable_key};
 
-/// Start of the comment with the prefix, by which `import` recognises a file of `export`.
+/// The start of the comment line in which `export` records the prefix of the variables, so that `import` can
+/// read the file without `--env-prefix`.
 const COMMENT: &str = "# spinney --env-prefix ";
 
-/// The variables for a directory.
+/// The keys of a directory, converted into environment variables.
 #[derive(Default)]
 pub(crate) struct Variables {
-    /// Values by the names of their variables.
+    /// Maps the name of each variable to its value.
     pub(super) values: Children,
-    /// Paths of empty values and directories, which have no variable.
+    /// The paths of empty values and empty directories. They are left out, because an empty variable counts
+    /// as unset.
     pub(crate) empty: Vec<String>,
-    /// Paths of values that `import` would create with another spelling.
+    /// The paths of keys whose name would change in an export followed by an import, such as `maxConns`,
+    /// which becomes `maxconns`.
     pub(crate) respelled: Vec<String>,
 }
 
 impl Variables {
-    /// Returns the variables for the keys below `document`. Fails unless each key has a variable of its own.
+    /// Converts the keys in `document` into variables. Fails if a key cannot be written as a variable, or if
+    /// two keys would get the same variable.
     pub(crate) fn of(document: &Document, prefix: &str) -> Result<Self, FormatError> {
         let mut variables = Self::default();
         if let Document::Directory(children) = document {
@@ -46,12 +50,13 @@ impl Variables {
     ) -> Result<(), FormatError> {
         let mut parts = BTreeMap::new();
         for (name, child) in children {
-            if let Some(other) = parts.insert(part(name), name) {
+            if let Some(other) = parts.insert(variable_part(name), name) {
                 let other = terminal::name(other);
                 let reason =
                     format_args!("has the same variable as {other}; rename one, or use --format yaml");
                 return Err(FormatError::new(reason).below(name));
             }
+
             path.push(name);
             let added = match child {
                 Document::Value(value) if !value.is_empty() => self.add_value(value, prefix, path),
@@ -68,18 +73,29 @@ impl Variables {
     }
 
     fn add_value(&mut self, value: &[u8], prefix: &str, path: &[&str]) -> Result<(), FormatError> {
-        let variable = path.iter().fold(prefix.to_owned(), |variable, name| variable + "__" + &part(name));
+        let mut variable = prefix.to_owned();
+        for name in path {
+            variable.push_str("__");
+            variable.push_str(&variable_part(name));
+        }
+
+        // The variable must map back to the same key. For example, the key `a__b` would come back as `a/b`.
         let stands_for_path = |key: &Key| {
             key.parts().count() == path.len()
                 && key.parts().zip(path).all(|(part, name)| is_variable_for(part, name))
         };
-        let key = variable_key(&Key::root(), prefix, &variable).filter(stands_for_path);
-        let Some(key) = key.filter(|_| super::env::is_valid_name(&variable)) else {
+        let key = if super::env::is_valid_name(&variable) {
+            variable_key(&Key::root(), prefix, &variable)
+        } else {
+            None
+        };
+        let Some(key) = key.filter(stands_for_path) else {
             let variable = terminal::name(&variable);
             return Err(FormatError::new(format_args!(
                 "{variable} is no variable for this key; rename the key, or use --format yaml"
             )));
         };
+
         if !key.parts().eq(path.iter().copied()) {
             self.respelled.push(path.join("/"));
         }
@@ -88,14 +104,15 @@ impl Variables {
     }
 }
 
-/// Returns the part of a variable's name for the name of a key.
-fn part(name: &str) -> String {
+/// Converts one name of a key's path into its spelling in a variable: `log-level` becomes `LOG_LEVEL`.
+fn variable_part(name: &str) -> String {
     name.to_ascii_uppercase().replace('-', "_")
 }
 
-/// Returns the usual prefix for the directory `key`: `MY_APP` for `/my-app`. `None` if a shell would not accept it.
+/// Derives a prefix for variables from the name of the directory `key`, such as `MY_APP` for `/my-app`.
+/// Returns `None` if the result is not a valid variable name in a shell.
 pub(crate) fn default_prefix(key: &str) -> Option<String> {
-    let prefix = part(name(key)).replace('.', "_");
+    let prefix = variable_part(name(key)).replace('.', "_");
     crate::cli::args::env_prefix(&prefix).ok()
 }
 
@@ -103,19 +120,23 @@ pub(super) fn to_comment(prefix: &str) -> String {
     format!("{COMMENT}{prefix}\n")
 }
 
-/// Returns the prefix in the comments at the start of a file.
+/// Returns the variable prefix that `export` recorded in the comments at the start of a file, if there is
+/// one.
 pub(super) fn from_comments(text: &str) -> Option<&str> {
     let mut comments = text.lines().take_while(|line| line.starts_with('#'));
     comments.find_map(|line| line.strip_prefix(COMMENT)).map(str::trim)
 }
 
-/// Returns the keys for the variables with `prefix`, and notes about the other variables. Fails if no variable has
-/// the prefix, or two contradict each other.
+/// Converts the variables that start with `prefix` into keys. Also returns notes for the user about the
+/// variables that were skipped. Fails if there are variables but none starts with the prefix, or if two of
+/// them conflict.
 pub(super) fn keys(
     variables: Vec<(String, String)>,
     prefix: &str,
 ) -> Result<(Children, Vec<String>), FormatError> {
-    let (mut children, mut foreign, mut empty) = (Children::new(), Vec::new(), Vec::new());
+    let mut children = Children::new();
+    let mut foreign = Vec::new();
+    let mut empty = Vec::new();
     for (name, value) in variables {
         match variable_key(&Key::root(), prefix, &name).filter(|key| !key.is_root()) {
             None => foreign.push(name),
@@ -123,27 +144,50 @@ pub(super) fn keys(
             Some(key) => add(&mut children, key.to_string(), Document::text(value))?,
         }
     }
+
     let form = format!("the form {}__NAME", terminal::name(prefix));
     if children.is_empty() && empty.is_empty() && !foreign.is_empty() {
         return Err(FormatError::new(format_args!("no variable has {form}; check --env-prefix")));
     }
+
     let omitted = [(foreign, format!("without {form}")), (empty, "without a value, as if unset".to_owned())];
-    let notes = omitted.iter().filter(|(names, _)| !names.is_empty()).map(|(names, why)| {
-        format!("omitted {} {why} ({})", count(names.len(), "variable", "variables"), list(names))
-    });
-    Ok((children, notes.collect()))
+    let mut notes = Vec::new();
+    for (names, why) in &omitted {
+        if !names.is_empty() {
+            let variables = count(names.len(), "variable", "variables");
+            notes.push(format!("omitted {variables} {why} ({})", list(names)));
+        }
+    }
+    Ok((children, notes))
 }
 
-/// Gives the keys of variables the names of the `current` keys that they stand for, such as `maxConns` for `maxconns`.
-/// Adds the empty values and directories, so that `--prune` keeps what no variable can express.
-pub(crate) fn adapt(wanted: &mut Document, current: &Current) {
-    let (Document::Directory(wanted), Content::Directory(nodes)) = (wanted, &current.content) else { return };
+/// Restores what was lost when the keys in `wanted` were written as environment variables, using the store's
+/// `current` keys.
+///
+/// A key takes the spelling of the existing key that it matches, so that `maxconns` updates `maxConns`.
+/// Existing empty values and directories are added to `wanted`, because variables cannot express them and
+/// `--prune` would otherwise remove them.
+pub(crate) fn adapt(wanted: &mut Document, current: &StoredNode) {
+    let (Document::Directory(wanted), StoredContent::Directory(nodes)) = (wanted, &current.content) else {
+        return;
+    };
     let existing: BTreeSet<_> = nodes.iter().map(|node| name(&node.key)).collect();
-    let new = wanted.keys().filter(|name| !existing.contains(name.as_str()));
-    let mut new: BTreeMap<_, _> = new.map(|name| (part(name), name.clone())).collect();
+    // The names in the file that match no stored name exactly, by their spelling in a variable.
+    let mut unmatched = BTreeMap::new();
+    for name in wanted.keys() {
+        if !existing.contains(name.as_str()) {
+            unmatched.insert(variable_part(name), name.clone());
+        }
+    }
+
     for node in nodes {
         let name = name(&node.key);
-        let child = wanted.remove(name).or_else(|| wanted.remove(&new.remove(&part(name))?));
+        let mut child = wanted.remove(name);
+        if child.is_none()
+            && let Some(name_in_file) = unmatched.remove(&variable_part(name))
+        {
+            child = wanted.remove(&name_in_file);
+        }
         if let Some(mut child) = child.or_else(|| empty_content(node)) {
             adapt(&mut child, node);
             wanted.insert(name.to_owned(), child);
@@ -151,15 +195,17 @@ pub(crate) fn adapt(wanted: &mut Document, current: &Current) {
     }
 }
 
-/// Returns the content of a node if all its values are empty, and it does not expire.
-fn empty_content(node: &Current) -> Option<Document> {
+/// Converts `node` into a document if it consists only of empty values and directories. Returns `None` if any
+/// key in it has a value, a TTL, or a name that is not UTF-8.
+fn empty_content(node: &StoredNode) -> Option<Document> {
     match &node.content {
         _ if node.ttl.is_some() || !node.is_text() => None,
-        Content::Directory(nodes) => {
+        StoredContent::Directory(nodes) => {
             let children = nodes.iter().map(|node| Some((name(&node.key).to_owned(), empty_content(node)?)));
             children.collect::<Option<_>>().map(Document::Directory)
         }
-        _ => node.value().is_empty().then(|| Document::text("")),
+        _ if node.value().is_empty() => Some(Document::text("")),
+        _ => None,
     }
 }
 

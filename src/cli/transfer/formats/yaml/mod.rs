@@ -1,7 +1,11 @@
-//! YAML files.
+//! Reads and writes YAML files.
+//!
+//! In YAML, an *anchor* (`&name`) labels a value, an *alias* (`*name`) repeats it, and a *merge* (`<<`)
+//! copies the fields of one mapping into another. The parser only yields a stream of events, so this module
+//! resolves all three itself. Start reading at [`read`], which takes these steps:
 //!
 //! ```text
-//!   text ─► events ─► those of one document ─► Node, with aliases and merges resolved ─► Parsed ─► Document
+//!   text ─► events ─► events of one document ─► YamlNode (aliases and merges resolved) ─► Parsed ─► Document
 //! ```
 
 mod indentation;
@@ -18,26 +22,28 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
 use super::nested::Converter;
-use super::several::{Part, choose};
+use super::several::{FilePart, choose};
 use crate::cli::transfer::document::{Document, FormatError, check_level};
-use node::{Node, Size};
+use node::{ExpandedSize, YamlNode};
 pub(super) use writer::write;
 
-/// Maximum number of keys from aliases, and their size. Without limits, a few lines of nested aliases could fill the
-/// memory.
+/// The maximum number of keys that the aliases in a document may expand to. Without a limit, a few lines of
+/// nested aliases could exhaust the memory.
 const ALIASED_KEYS_MAX: usize = 1_000_000;
+/// The maximum total size of the names and values that the aliases in a document may expand to.
 const ALIASED_BYTES_MAX: usize = 256 << 20;
 
-/// Base64 of `!!binary` values, with or without padding.
+/// The base64 codec for `!!binary` values. It accepts input with or without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Events of a document, each with the line where it starts.
+/// The parser's events for one YAML document, each with the number of the line where it starts.
 type Events<'a> = Vec<(Event<'a>, usize)>;
 
-/// Reads the document with this `number`, or the only one.
+/// Parses a YAML file. If it contains several documents, `number` selects one, counted from 1. Returns `None`
+/// if the file contains only comments.
 pub(super) fn read(
     text: &str,
     number: Option<NonZeroUsize>,
@@ -47,25 +53,36 @@ pub(super) fn read(
     let parts = match parse(text) {
         Ok(parts) => parts,
         Err(error) => {
+            // The parser is stricter about indentation than many other tools, so repair it and retry.
             indented = indentation::completed(text).ok_or(error)?;
             parse(&indented)?
         }
     };
+
     let Some(events) = choose(parts, number)? else { return Ok(None) };
-    let mut reader =
-        Reader { events: events.into_iter(), line: 0, anchors: HashMap::new(), aliased: Size::default() };
+    let mut reader = EventReader {
+        events: events.into_iter(),
+        line: 0,
+        anchors: HashMap::new(),
+        aliased: ExpandedSize::default(),
+    };
     let event = reader.next();
-    converter.document(reader.node(event, 0)?.parsed(0)?).map(Some)
+    let root = reader.node(event, 0)?;
+    converter.document(root.parsed(0)?).map(Some)
 }
 
-/// Returns the events of each document.
-fn parse(text: &str) -> Result<Vec<Part<Events<'_>>>, FormatError> {
-    let has_end = text.trim_end_matches([' ', '\t']).ends_with('\n');
-    let open_end = (!has_end).then(|| text.chars().count());
-    let (mut parts, mut events) = (Vec::new(), Events::new());
+/// Runs the YAML parser over `text`, and groups its events by document. Empty documents are left out.
+fn parse(text: &str) -> Result<Vec<FilePart<Events<'_>>>, FormatError> {
+    // If the file does not end with a line break, `open_end` is the position of its end.
+    let ends_with_newline = text.trim_end_matches([' ', '\t']).ends_with('\n');
+    let open_end = if ends_with_newline { None } else { Some(text.chars().count()) };
+
+    let mut parts = Vec::new();
+    let mut events = Events::new();
     for parsed in Parser::new_from_str(text) {
         let (mut event, span) = parsed.map_err(|error| {
-            let (line, info) = (error.marker().line(), error.info());
+            let line = error.marker().line();
+            let info = error.info();
             FormatError::new(format_args!("not YAML: line {line}: {info}{}", hint(info)))
         })?;
         match &mut event {
@@ -75,12 +92,13 @@ fn parse(text: &str) -> Result<Vec<Part<Events<'_>>>, FormatError> {
                 continue;
             }
             Event::DocumentEnd => {
-                let line = events.first().map(|(_, line)| *line);
-                parts.extend(line.map(|line| Part { line, content: std::mem::take(&mut events) }));
+                if let Some(&(_, line)) = events.first() {
+                    parts.push(FilePart { line, content: std::mem::take(&mut events) });
+                }
                 continue;
             }
-            // The parser adds a line break to a block that the file ends without. In Kubernetes, Ansible and Spring, the
-            // value has none.
+            // If the file ends inside a `|` or `>` block without a final line break, the parser adds one to
+            // the value. Remove it, to get the same value as Kubernetes, Ansible and Spring.
             Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..)
                 if open_end == Some(span.end.index()) && text.ends_with('\n') =>
             {
@@ -93,7 +111,7 @@ fn parse(text: &str) -> Result<Vec<Part<Events<'_>>>, FormatError> {
     Ok(parts)
 }
 
-/// Returns the way out of an error of the parser.
+/// Returns advice to append to the parser's error message `info`, or an empty string if there is none.
 fn hint(info: &str) -> &'static str {
     if info.starts_with("unexpected character") {
         "; put a text that begins with it in quotes"
@@ -104,16 +122,18 @@ fn hint(info: &str) -> &'static str {
     }
 }
 
-struct Reader<'a> {
+/// Builds a tree of nodes from the parser's events for one document.
+struct EventReader<'a> {
     events: std::vec::IntoIter<(Event<'a>, usize)>,
     /// Line where the last event starts.
     line: usize,
-    anchors: HashMap<usize, Node>,
-    /// Keys and bytes from aliases so far.
-    aliased: Size,
+    /// The values with an anchor (`&name`) so far, by the ID that the parser gave the anchor. IDs start at 1.
+    anchors: HashMap<usize, YamlNode>,
+    /// The total size that the aliases read so far expand to.
+    aliased: ExpandedSize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> EventReader<'a> {
     fn next(&mut self) -> Event<'a> {
         let Some((event, line)) = self.events.next() else { return Event::StreamEnd };
         self.line = line;
@@ -121,11 +141,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the node that starts with `event`.
-    fn node(&mut self, event: Event<'a>, level: usize) -> Result<Node, FormatError> {
+    fn node(&mut self, event: Event<'a>, level: usize) -> Result<YamlNode, FormatError> {
         check_level(level)?;
         let (anchor, node) = match event {
             Event::Alias(anchor) => return self.alias(anchor, level),
-            // A password, for example.
+            // An anchor without a value is probably an unquoted string that begins with `&`, such as a
+            // password.
             Event::Scalar(text, ScalarStyle::Plain, 1.., None) if text.is_empty() => {
                 return Err(FormatError::new(
                     "has a name after & but no value; put a text that begins with & in quotes",
@@ -148,12 +169,14 @@ impl<'a> Reader<'a> {
         Ok(node)
     }
 
-    fn alias(&mut self, anchor: usize, level: usize) -> Result<Node, FormatError> {
+    /// Returns the value that an alias refers to, and counts its size against the limits for aliases.
+    fn alias(&mut self, anchor: usize, level: usize) -> Result<YamlNode, FormatError> {
         let Some(node) = self.anchors.get(&anchor) else {
             return Err(FormatError::new(
                 "an alias refers to the value that contains it, or to another document",
             ));
         };
+
         let size = node.size();
         check_level(level + size.levels)?;
         self.aliased.keys += size.keys;
@@ -166,11 +189,11 @@ impl<'a> Reader<'a> {
         Ok(node.clone())
     }
 
-    fn list(&mut self, level: usize) -> Result<Node, FormatError> {
+    fn list(&mut self, level: usize) -> Result<YamlNode, FormatError> {
         let mut elements = Vec::new();
         loop {
             match self.next() {
-                Event::SequenceEnd => return Ok(Node::List(elements.into())),
+                Event::SequenceEnd => return Ok(YamlNode::List(elements.into())),
                 event => {
                     let element = check_colon(&event).and_then(|()| self.node(event, level + 1));
                     elements.push(element.map_err(|error| error.below(&elements.len().to_string()))?);
@@ -179,13 +202,15 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn mapping(&mut self, level: usize) -> Result<Node, FormatError> {
-        let (mut fields, mut merged) = (Vec::new(), Vec::new());
+    fn mapping(&mut self, level: usize) -> Result<YamlNode, FormatError> {
+        let mut fields = Vec::new();
+        let mut merged = Vec::new();
         loop {
             let event = self.next();
             if event == Event::MappingEnd {
-                return Node::mapping(fields, &merged);
+                return YamlNode::mapping(fields, &merged);
             }
+
             let is_merge = is_merge(&event);
             let name = self.name(event, level)?;
             let line = self.line;
@@ -202,28 +227,32 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the name of a field. As a value, it may have an anchor, or be an alias.
+    /// Reads the name of a field in a mapping. Just like a value, a name may have an anchor or be an alias.
     fn name(&mut self, event: Event<'a>, level: usize) -> Result<String, FormatError> {
         match self.node(event, level + 1)? {
-            Node::Unquoted(name) => Ok(name.to_string()),
-            Node::Value(name) => {
+            YamlNode::Unquoted(name) => Ok(name.to_string()),
+            YamlNode::Value(name) => {
                 String::from_utf8(name.to_vec()).map_err(|_| FormatError::new("a name is not UTF-8"))
             }
-            Node::List(_) | Node::Mapping(_) => Err(FormatError::new(
+            YamlNode::List(_) | YamlNode::Mapping(_) => Err(FormatError::new(
                 "a name is a list or a mapping; it should be text, and a template such as {{ x }} needs quotes",
             )),
         }
     }
 }
 
-/// Returns whether a name is the `<<` of a merge. In quotes or with `!!str`, it is an ordinary name.
+/// Returns whether a field name is YAML's merge key `<<`. If it is quoted or tagged with `!!str`, it is an
+/// ordinary name.
 fn is_merge(name: &Event<'_>) -> bool {
     let Event::Scalar(name, ScalarStyle::Plain, _, tag) = name else { return false };
     name == "<<" && tag.as_ref().is_none_or(|tag| tag.suffix == "merge")
 }
 
-/// Rejects a text that was meant as a mapping: `port:` is followed by a no-break space or the like, which comes from web
-/// pages and does not end a name. On the line of its own name, such a text is a value: `phone: Tel.: 5`.
+/// Rejects an unquoted string in which a colon is followed by non-ASCII white space, such as a no-break space
+/// copied from a web page. It looks like the mapping `port: 80`, but YAML reads it as a single string.
+///
+/// Callers skip this check for a value on the same line as its name, as in `phone: Tel.: 5`, because no
+/// mapping can be meant there.
 fn check_colon(event: &Event<'_>) -> Result<(), FormatError> {
     let Event::Scalar(text, ScalarStyle::Plain, ..) = event else { return Ok(()) };
     let is_wide = |next: char| next.is_whitespace() && !next.is_ascii();
@@ -235,35 +264,35 @@ fn check_colon(event: &Event<'_>) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// Returns a value as typed, or the decoded bytes of a `!!binary` value.
-fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Node, FormatError> {
+/// Converts a YAML scalar into a node, keeping its original spelling. Only `!!binary` values are decoded.
+fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<YamlNode, FormatError> {
     check_tag(tag)?;
     if tag.is_some_and(|tag| tag.suffix == "binary") {
         let encoded: String = text.split_ascii_whitespace().collect();
         let bytes = BASE64.decode(encoded);
         return bytes
-            .map(|bytes| Node::Value(bytes.into()))
+            .map(|bytes| YamlNode::Value(bytes.into()))
             .map_err(|error| FormatError::new(format_args!("not base64: {error}")));
     }
 
-    // A tag overrules the style: `!!str null` is text, and `!!null ""` is null.
+    // An explicit tag takes precedence over quoting: `!!str null` is text, and `!!null ""` is null.
     let is_text = match tag {
         Some(tag) => !matches!(tag.suffix.as_str(), "null" | "bool" | "int" | "float"),
         None => style != ScalarStyle::Plain,
     };
     let text = trimmed(text, style);
-    if is_text { Ok(Node::Value(text.as_bytes().into())) } else { Ok(Node::Unquoted(text.into())) }
+    if is_text { Ok(YamlNode::Value(text.as_bytes().into())) } else { Ok(YamlNode::Unquoted(text.into())) }
 }
 
-/// Removes no-break spaces and the like around a plain scalar, which come from web pages. YAML removes only spaces and
-/// tabs.
+/// Trims Unicode white space around an unquoted scalar, such as no-break spaces copied from a web page. YAML
+/// itself trims only spaces and tabs.
 fn trimmed(text: Cow<'_, str>, style: ScalarStyle) -> Cow<'_, str> {
     if style == ScalarStyle::Plain && text.trim() != text { text.trim().to_owned().into() } else { text }
 }
 
 /// Rejects tags that change the meaning of a value, such as `!include`, `!vault` and `!!python/name:a.b`.
 fn check_tag(tag: Option<&Tag>) -> Result<(), FormatError> {
-    /// Types of YAML, whose values are stored as typed.
+    /// The tags of YAML's standard types, which are safe to accept.
     const TYPES: [&str; 13] = [
         "binary",
         "bool",
@@ -280,7 +309,8 @@ fn check_tag(tag: Option<&Tag>) -> Result<(), FormatError> {
         "timestamp",
     ];
     let Some(tag) = tag else { return Ok(()) };
-    let (handle, suffix) = (tag.handle.as_str(), tag.suffix.as_str());
+    let handle = tag.handle.as_str();
+    let suffix = tag.suffix.as_str();
     if (handle, suffix) == ("", "!") || tag.is_yaml_core_schema() && TYPES.contains(&suffix) {
         return Ok(());
     }

@@ -1,6 +1,7 @@
-//! Values of a YAML file, with their names as typed.
+//! The tree of values in a YAML document, and the rules for merging mappings with `<<`.
 //!
-//! A merge compares whole names, so a name with slashes becomes a path only after all merges.
+//! Names are kept exactly as they appear in the file, because a merge compares whole names. A name with
+//! slashes is split into a path only after all merges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,21 +10,23 @@ use crate::cli::transfer::document::{FormatError, check_level, levels};
 use crate::cli::transfer::formats::nested::Parsed;
 
 /// Name and value in a mapping.
-pub(super) type Field = (String, Node);
+pub(super) type Field = (String, YamlNode);
 
-/// A value. An alias shares the content of its anchor.
+/// A YAML value. Its content is reference-counted, so that an alias (`*name`) need not copy the value it
+/// refers to.
 #[derive(Clone)]
-pub(super) enum Node {
+pub(super) enum YamlNode {
     /// Text or bytes, such as a value in quotes.
     Value(Rc<[u8]>),
     /// A value whose spelling decides whether it is null, a number, a bool or text.
     Unquoted(Rc<str>),
-    List(Rc<[Node]>),
+    List(Rc<[YamlNode]>),
     Mapping(Rc<[Field]>),
 }
 
-/// Nodes are equal if they are stored alike, so `a` equals `"a"`, but `null` differs from `"null"`.
-impl PartialEq for Node {
+/// Two nodes are equal if importing them gives the same result. So `a` equals `"a"`, but `null` differs from
+/// `"null"`.
+impl PartialEq for YamlNode {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Value(left), Self::Value(right)) => left == right,
@@ -47,20 +50,21 @@ fn is_null(text: &str) -> bool {
 
 /// Size of a node with all nodes below it.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Size {
+pub(super) struct ExpandedSize {
     pub(super) keys: usize,
     /// Bytes of names and values.
     pub(super) bytes: usize,
-    /// Levels below the node.
+    /// The depth of nesting below the node, which is 0 for a scalar.
     pub(super) levels: usize,
 }
 
-impl Node {
-    /// Returns the mapping with `fields`, and with the other fields of `merged`, which are the values of `<<`.
-    /// Fails if two of these disagree about a field.
+impl YamlNode {
+    /// Builds a mapping from its own `fields` and from `merged`, the values of its `<<` merge keys. Its own
+    /// fields take precedence. Fails if two merge keys supply different values for the same field.
     pub(super) fn mapping(mut fields: Vec<Field>, merged: &[Self]) -> Result<Self, FormatError> {
         let own: BTreeSet<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
-        let (mut inherited, mut earlier) = (Vec::new(), BTreeMap::<&str, &Self>::new());
+        let mut inherited = Vec::new();
+        let mut earlier = BTreeMap::<&str, &Self>::new();
         for defaults in merged {
             let mut new = defaults.merged_fields()?;
             new.retain(|(name, _)| !own.contains(name.as_str()));
@@ -68,7 +72,8 @@ impl Node {
                 match earlier.get(name.as_str()) {
                     None => inherited.push((*field).clone()),
                     Some(other) if *other == node => {}
-                    // In Spring, the first one takes precedence. In Ansible, the last one does.
+                    // Tools disagree about this case, so do not guess: Spring uses the first value, and
+                    // Ansible the last.
                     Some(_) => {
                         let reason =
                             "has different values from two <<; write <<: [*a, *b], where a takes precedence";
@@ -82,13 +87,15 @@ impl Node {
         Ok(Self::Mapping(fields.into()))
     }
 
-    /// Returns the fields of a mapping, or of a list of mappings, where the first one takes precedence.
+    /// Returns the fields that this node supplies as the value of a `<<` merge key. It must be a mapping or a
+    /// list of mappings. In a list, earlier mappings take precedence.
     fn merged_fields(&self) -> Result<Vec<&Field>, FormatError> {
         let mappings = match self {
             Self::List(elements) => elements,
             _ => std::slice::from_ref(self),
         };
-        let (mut merged, mut names) = (Vec::new(), BTreeSet::new());
+        let mut merged = Vec::new();
+        let mut names = BTreeSet::new();
         for mapping in mappings {
             let Self::Mapping(fields) = mapping else {
                 return Err(FormatError::new("should be a mapping, or a list of mappings").below("<<"));
@@ -99,25 +106,26 @@ impl Node {
         Ok(merged)
     }
 
-    pub(super) fn size(&self) -> Size {
-        let add = |size: Size, name: &str, child: &Self| {
+    pub(super) fn size(&self) -> ExpandedSize {
+        let add = |size: ExpandedSize, name: &str, child: &Self| {
             let child = child.size();
-            Size {
+            ExpandedSize {
                 keys: size.keys + child.keys,
                 bytes: size.bytes + name.len() + child.bytes,
                 levels: size.levels.max(child.levels + 1),
             }
         };
-        let own = Size { keys: 1, ..Size::default() };
+        let own = ExpandedSize { keys: 1, ..ExpandedSize::default() };
         match self {
-            Self::Value(value) => Size { bytes: value.len(), ..own },
-            Self::Unquoted(text) => Size { bytes: text.len(), ..own },
+            Self::Value(value) => ExpandedSize { bytes: value.len(), ..own },
+            Self::Unquoted(text) => ExpandedSize { bytes: text.len(), ..own },
             Self::List(elements) => elements.iter().fold(own, |size, element| add(size, "", element)),
             Self::Mapping(fields) => fields.iter().fold(own, |size, (name, child)| add(size, name, child)),
         }
     }
 
-    /// Converts a node that is `level` levels below the top of the file.
+    /// Converts the node into the representation that YAML shares with JSON and TOML. `level` is the node's
+    /// nesting depth in the file.
     pub(super) fn parsed(&self, level: usize) -> Result<Parsed, FormatError> {
         check_level(level)?;
         let child =

@@ -1,11 +1,12 @@
-//! Writes YAML that all its versions read alike.
+//! Writes YAML that has the same meaning in every version of the YAML standard.
 
 use base64::Engine as _;
 
 use super::BASE64;
 use crate::cli::transfer::document::Document;
 
-/// Maximum size of a name on the line of its colon. YAML allows 1,024 characters there; a longer name follows a `?`.
+/// The longest name that is written as `name: value`. YAML limits names in that form to 1,024 characters, so
+/// longer ones use the explicit form `? name`.
 const INLINE_NAME_BYTES_MAX: usize = 1_000;
 
 pub(in crate::cli::transfer::formats) fn write(document: &Document, lists: bool) -> String {
@@ -46,7 +47,8 @@ fn block(text: &mut String, document: &Document, lists: bool, level: usize) {
     }
 }
 
-/// Appends the value after a name or a dash.
+/// Appends the value that follows `name:` or the dash of a list item. A directory with children starts on a
+/// new line.
 fn child(text: &mut String, document: &Document, lists: bool, level: usize) {
     if let Document::Directory(children) = document
         && !children.is_empty()
@@ -58,6 +60,7 @@ fn child(text: &mut String, document: &Document, lists: bool, level: usize) {
     inline(text, document);
 }
 
+/// Appends a value or an empty directory, and ends the line.
 fn inline(text: &mut String, document: &Document) {
     match document {
         Document::Directory(_) => text.push_str("{}"),
@@ -76,7 +79,8 @@ fn indent(text: &mut String, level: usize) {
     text.extend(std::iter::repeat_n("  ", level));
 }
 
-/// Returns whether all versions of YAML read a name without quotes as the same text.
+/// Returns whether `name` can be written without quotes. Names such as `on` or `8080` cannot, because some
+/// versions of YAML read them as a bool or a number.
 fn needs_no_quotes(name: &str) -> bool {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     let special = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
@@ -85,12 +89,12 @@ fn needs_no_quotes(name: &str) -> bool {
         && !special.contains(&name.to_ascii_lowercase().as_str())
 }
 
-/// Appends a text in double quotes. YAML accepts the escapes of JSON there.
+/// Appends `value` in double quotes. It uses JSON's escapes, which are also valid in YAML.
 fn quote(text: &mut String, value: &str) {
     let json = serde_json::to_string(value).expect("text can be written as JSON");
     for character in json.chars() {
         match character {
-            // Characters that are not printable in YAML, or that end a line.
+            // JSON leaves these characters unescaped, but YAML forbids them or treats them as line breaks.
             '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
                 text.push_str(&format!("\\u{:04x}", character as u32));
             }
