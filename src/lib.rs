@@ -372,7 +372,7 @@ pub mod internals {
     pub mod mirror {
         #[cfg(feature = "connect")]
         pub use crate::engine::mirror::client::{
-            Address, Attempt, Cache, CacheHeader, CachedSettings, Greeting, Session, Setback,
+            Address, Attempt, Cache, CacheHeader, CachedSettings, ConnectError, Greeting, Session,
         };
         pub use crate::engine::mirror::protocol::*;
     }

@@ -1,4 +1,4 @@
-//! Addresses of members, as mirrors reach them.
+//! Parses and compares the URLs at which a mirror connects to members.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -37,8 +37,11 @@ impl Address {
         }
     }
 
-    /// Whether a mirror may use `other`, which the member at this address has named. Its password must neither leave
-    /// TLS or a tunnel, nor go to what listens on its own host in place of a member elsewhere.
+    /// Returns true if a mirror may connect to `other`, an address that the member at `self` has advertised.
+    ///
+    /// The mirror will send its password there, so both addresses must be TCP, and must agree on whether they
+    /// use TLS and whether they are local. Otherwise the password could leave TLS or a local tunnel, or reach
+    /// an unrelated program on the mirror's own host.
     pub(super) fn may_refer_to(&self, other: &Self) -> bool {
         let are_tcp = matches!((self, other), (Self::Tcp { .. }, Self::Tcp { .. }));
         are_tcp && self.has_tls() == other.has_tls() && self.is_local() == other.is_local()
@@ -52,7 +55,7 @@ impl Address {
     }
 }
 
-/// The error completes a sentence about the setting.
+/// Parses a URL. The error text is worded to follow the name of the option that contained the URL.
 impl FromStr for Address {
     type Err = String;
 
@@ -80,11 +83,15 @@ fn parse_tcp(url: UrlParts<'_>) -> Option<Address> {
         Some(_) => return None,
         None => (false, port?),
     };
+
     let is_name = (1..=253).contains(&host.len())
         && host.bytes().all(|c| c.is_ascii_alphanumeric() || b"-._".contains(&c));
     let is_host = if url.address.starts_with('[') { host.parse::<IpAddr>().is_ok() } else { is_name };
     let port = port.parse().ok().filter(|port| *port != 0)?;
-    (is_host && !url.has_path()).then(|| Address::Tcp { host: host.to_owned(), port, has_tls })
+    if !is_host || url.has_path() {
+        return None;
+    }
+    Some(Address::Tcp { host: host.to_owned(), port, has_tls })
 }
 
 impl fmt::Display for Address {

@@ -1,10 +1,12 @@
-//! The cache: the content of a mirror in a file, for a start while no member answers.
+//! The cache file, in which a mirror saves its data so that the program can start while no member is
+//! reachable.
 //!
 //! ```text
 //!   file   │ "spinney cache 2\n" │ lineage │ header │ part │ part │ … │ state │ state │ … │ crc32 u32 │
 //! ```
-//! Everything between the first line and the checksum is a frame. The checksum is little-endian and covers all bytes before it.
-//! The file is replaced by a rename.
+//! Each item between the first line and the checksum is encoded as a protocol frame. The parts make up an
+//! image, and each state contains the active values of some settings. The checksum is little-endian and
+//! covers all bytes before it. The file is replaced atomically by a rename.
 //!
 //! Content without a lineage is written in format 1, which lacks that frame. Version 0.3 can read only that format.
 
@@ -24,47 +26,48 @@ use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{self, FRAME_BYTES_MAX, Image, ImageLoader, Prefixes};
 
-/// Start of a cache of any version, and of the two formats.
+/// Every cache file starts with these bytes. The format number follows, as in `MAGIC_1` and `MAGIC_2`.
 const NAME: &[u8] = b"spinney cache ";
 const MAGIC_1: &[u8] = b"spinney cache 1\n";
 const MAGIC_2: &[u8] = b"spinney cache 2\n";
 
-/// Minimum interval between two writes.
+/// Minimum interval between two writes of the cache file.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Version of the encoding of a state of settings, and the first byte of its frame.
+/// The version of the encoding of [`CachedSettings`]. It is stored as the first byte of each such frame.
 const STATE_FORMAT: u8 = 1;
 
 /// Content of a cache file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cache {
-    /// Description of the mirror.
+    /// Describes the mirror that wrote the file.
     pub header: CacheHeader,
-    /// Content of the mirror.
+    /// The mirrored keys and their recent history.
     pub image: Image,
-    /// Lineage of that content, if the member named one.
+    /// Identifies the store that `image` came from. `None` if the member sent no lineage.
     pub lineage: Option<Lineage>,
-    /// Active values of its settings. After a bad edit, they are older than `image`.
+    /// The values that the mirror's settings were using. If the newest edit was invalid, these are older than
+    /// `image`.
     pub states: Vec<CachedSettings>,
 }
 
 /// Description of the mirror that has written a cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheHeader {
-    /// Name of its user.
+    /// The user that the mirror logged in as, if any.
     pub user: Option<String>,
-    /// Its prefixes.
+    /// The parts of the tree that the mirror copied.
     pub prefixes: Prefixes,
-    /// Directories of the settings that it followed.
+    /// The directories from which the mirror read live settings.
     pub settings: Vec<Key>,
 }
 
 impl Cache {
-    /// Writes the bytes of the file.
+    /// Encodes the cache and writes it to `file`.
     ///
     /// # Errors
     ///
-    /// Those of `file`.
+    /// Fails if writing to `file` fails.
     pub fn encode(&self, file: &mut impl Write) -> io::Result<()> {
         let mut checksum = crc32fast::Hasher::new();
         let mut bytes = Vec::new();
@@ -76,28 +79,32 @@ impl Cache {
             }
         }
         protocol::encode(&self.header, &mut bytes).map_err(io::Error::other)?;
+
         for part in self.image.parts() {
             protocol::encode(&part, &mut bytes).map_err(io::Error::other)?;
             checksum.update(&bytes);
             file.write_all(&bytes)?;
             bytes.clear();
         }
+
         for state in &self.states {
             // A state that is too large for a frame is left out. The rest of the cache is still of use.
             let _ = protocol::encode(&(STATE_FORMAT, state), &mut bytes);
         }
+
         checksum.update(&bytes);
         file.write_all(&bytes)?;
         file.write_all(&checksum.finalize().to_le_bytes())
     }
 
-    /// Reads the bytes of a file. Returns `None` if they are damaged, or have another format.
+    /// Decodes the contents of a cache file. Returns `None` if they are damaged, or in an unknown format.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, checksum) = bytes.split_last_chunk()?;
         if crc32fast::hash(bytes).to_le_bytes() != *checksum {
             return None;
         }
+
         let (lineage, mut rest) = match bytes.strip_prefix(MAGIC_2) {
             Some(frames) => {
                 let (lineage, length) = protocol::decode(frames, FRAME_BYTES_MAX).ok()??;
@@ -105,46 +112,48 @@ impl Cache {
             }
             None => (None, bytes.strip_prefix(MAGIC_1)?),
         };
-        let (header, mut length) = protocol::decode(rest, FRAME_BYTES_MAX).ok()??;
+        let (header, length) = protocol::decode(rest, FRAME_BYTES_MAX).ok()??;
+        rest = &rest[length..];
+
         let mut loader = ImageLoader::default();
         loop {
+            let (part, length) = protocol::decode(rest, FRAME_BYTES_MAX).ok()??;
             rest = &rest[length..];
-            let part;
-            (part, length) = protocol::decode(rest, FRAME_BYTES_MAX).ok()??;
             if let Some(image) = loader.add(part).ok()? {
-                return Some(Self { header, image, lineage, states: decode_states(&rest[length..]) });
+                return Some(Self { header, image, lineage, states: decode_states(rest) });
             }
         }
     }
 
-    /// Reads the file at `path`, if there is one. The error says why a mirror with this header cannot use it.
+    /// Loads the cache file at `path`, or returns `None` if it does not exist. Fails with an explanation if
+    /// the file is unreadable, or was written for another user or other prefixes than those in `own`.
     pub(super) fn load(path: &Path, own: &CacheHeader, bytes_max: usize) -> Result<Option<Self>, String> {
-        let mut bytes = Vec::new();
-        let read = fs::metadata(path).and_then(|metadata| match metadata.is_file() {
-            true if metadata.len() > bytes_max as u64 => {
-                Err(io::Error::other("it is too large (setting `tree_bytes`): raise that, or mirror less"))
-            }
-            true => File::open(path)?.take(bytes_max as u64).read_to_end(&mut bytes),
-            false => Err(io::Error::other("it is not a file")),
-        });
-        match read.map(|_| Self::decode(&bytes)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error.to_string()),
-            Ok(None) => Err("it is damaged, or has another format".to_owned()),
-            Ok(Some(cache)) if cache.header.user != own.user => Err("it is that of another user".to_owned()),
-            Ok(Some(cache)) if cache.header.prefixes != own.prefixes => {
-                Err("it has other prefixes".to_owned())
-            }
-            Ok(cache) => Ok(cache),
+        let bytes = match read_file(path, bytes_max) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error.to_string()),
+        };
+        let Some(cache) = Self::decode(&bytes) else {
+            return Err("it is damaged, or has another format".to_owned());
+        };
+
+        if cache.header.user != own.user {
+            return Err("it is that of another user".to_owned());
         }
+        if cache.header.prefixes != own.prefixes {
+            return Err("it has other prefixes".to_owned());
+        }
+        Ok(Some(cache))
     }
 
-    /// Replaces the file at `path`. Only its owner can read it.
+    /// Atomically replaces the file at `path` with this cache. On Unix, only the file's owner can read it.
     fn save(&self, path: &Path) -> io::Result<()> {
         if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
             return Err(io::Error::other("it is not a file"));
         }
-        // A wrong path must not destroy a file of the user.
+
+        // Only overwrite a file that starts like a cache, so that a mistyped path cannot destroy an unrelated
+        // file.
         let mut start = Vec::new();
         match File::open(path).and_then(|file| file.take(NAME.len() as u64).read_to_end(&mut start)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -153,20 +162,45 @@ impl Cache {
         if !NAME.starts_with(&start) {
             return Err(io::Error::other("the file is no cache: delete it, or choose another path"));
         }
+
+        // Write a temporary file and rename it, so that a crash cannot leave half a cache.
         let mut temporary = PathBuf::from(path);
         temporary.as_mut_os_string().push(".tmp");
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
+        }
         let _ = fs::remove_file(&temporary);
         let mut options = File::options();
         #[cfg(unix)]
         options.mode(0o600);
         let mut file = BufWriter::new(options.write(true).create_new(true).open(&temporary)?);
+
         let saved = self.encode(&mut file).and_then(|()| file.into_inner()?.sync_all());
-        saved.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| _ = fs::remove_file(&temporary))
+        let renamed = saved.and_then(|()| fs::rename(&temporary, path));
+        if renamed.is_err() {
+            let _ = fs::remove_file(&temporary);
+        }
+        renamed
     }
 }
 
-/// Decodes the states of settings that follow the image, up to one of a later format.
+/// Reads the file at `path`. Fails if it is not a regular file, or larger than `bytes_max`.
+fn read_file(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() {
+        return Err(io::Error::other("it is not a file"));
+    }
+    if metadata.len() > bytes_max as u64 {
+        return Err(io::Error::other("it is too large (setting `tree_bytes`): raise that, or mirror less"));
+    }
+
+    let mut bytes = Vec::new();
+    File::open(path)?.take(bytes_max as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Decodes the saved settings at the end of a cache file. Stops at the first frame that this version cannot
+/// read.
 fn decode_states(mut bytes: &[u8]) -> Vec<CachedSettings> {
     let mut states = Vec::new();
     while let Ok(Some(((STATE_FORMAT, state), length))) = protocol::decode(bytes, FRAME_BYTES_MAX) {
@@ -177,20 +211,27 @@ fn decode_states(mut bytes: &[u8]) -> Vec<CachedSettings> {
 }
 
 impl MirrorEngine {
-    /// Writes the cache after each message of `changes`, and a last time when the mirror is closed.
+    /// Runs the cache thread. Rewrites the file when `changes` signals new data, at most once per
+    /// [`WRITE_INTERVAL`]. When the mirror closes, unsaved data is written immediately.
     pub(super) fn run_cache(&self, path: &Path, changes: &Receiver<()>) {
-        let (mut is_stale, mut next_write, mut is_closed) = (false, Duration::ZERO, false);
+        let mut is_stale = false;
+        let mut is_closed = false;
+        let mut next_write = Duration::ZERO;
         while !is_closed {
-            let message = match is_stale {
-                true => changes.recv_timeout(next_write.saturating_sub(self.running())),
-                false => changes.recv().map_err(RecvTimeoutError::from),
+            // With unsaved data, wait only until the next write is allowed.
+            let message = if is_stale {
+                changes.recv_timeout(next_write.saturating_sub(self.running()))
+            } else {
+                changes.recv().map_err(RecvTimeoutError::from)
             };
             is_stale |= message.is_ok();
             is_closed = message == Err(RecvTimeoutError::Disconnected);
+
             let now = self.running();
             if !is_stale || (now < next_write && !is_closed) {
                 continue;
             }
+
             next_write = now + WRITE_INTERVAL;
             let Some(cache) = self.capture() else { continue };
             let saved = cache.save(path);
@@ -204,9 +245,11 @@ impl MirrorEngine {
     fn capture(&self) -> Option<Cache> {
         let _content = self.content.lock();
         let inner = self.inner.lock();
-        let (position, states) = (inner.session.position()?, inner.settings.clone());
+        let position = inner.session.position()?;
+        let states = inner.settings.clone();
         let lineage = inner.session.lineage().cloned();
         drop(inner);
+
         let recorded = self.shared.state.recorded(Index::default());
         let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
         let tree = self.shared.state.tree();

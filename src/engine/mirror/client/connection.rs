@@ -1,4 +1,4 @@
-//! Connections to members: the socket, the upgrade from HTTP, and frames.
+//! Opens a connection to a member, upgrades it from HTTP to the mirror protocol, and reads its frames.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Read, Write};
@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Address, Attempt, Greeting, Setback};
+use super::{Address, Attempt, ConnectError, Greeting};
 use crate::base::model::redact::Redacted;
 use crate::engine::Clock;
 use crate::engine::mirror::protocol::{
@@ -21,13 +21,14 @@ use crate::tls::mirror::{ClientTls, TlsStream};
 /// Maximum size of the head of an HTTP response.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// Size of one read.
+/// Maximum number of bytes that one read from the socket returns.
 const READ_BYTES: usize = 16 << 10;
 
-/// Route that each version of Spinney has, and that etcd lacks.
+/// A route that every version of Spinney serves, but etcd does not. Requesting it tells an old Spinney apart
+/// from other servers.
 const PATH_OF_ALL_VERSIONS: &str = "/spinney/v1/txn";
 
-/// Credentials for members.
+/// The credentials with which a mirror authenticates to members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
     /// Name and password.
@@ -37,7 +38,8 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Returns the end of a message about a missing right. It tells a mirror without a password which user it has.
+    /// Returns a hint to append to a permission error. If no user is configured, the hint explains as which
+    /// user the mirror acts. Otherwise it is empty.
     fn hint(&self) -> &'static str {
         if self.user.is_some() {
             return "";
@@ -57,7 +59,8 @@ impl Credentials {
     }
 }
 
-/// Socket. One thread reads from it, and another writes to a clone.
+/// A socket that is connected to a member. Clones share the connection, so that one thread can read while
+/// another writes.
 #[derive(Clone)]
 pub(super) enum Socket {
     Tcp(Arc<TcpStream>),
@@ -67,7 +70,8 @@ pub(super) enum Socket {
     Tls(TlsStream),
 }
 
-/// Makes a call on the socket of the operating system. With TLS, the stream can get another call.
+/// Evaluates an expression on the operating system's socket inside any variant of [`Socket`]. The second form
+/// takes a separate expression for TLS, which is evaluated on the encrypted stream instead.
 macro_rules! with_raw {
     ($self:expr, $raw:ident => $call:expr) => {
         with_raw!($self, $raw => $call, tls => {
@@ -89,18 +93,21 @@ macro_rules! with_raw {
 /// Reading side of a connection.
 pub(super) struct Connection {
     pub(super) socket: Socket,
-    /// Received bytes, of which the first `decoded` are used up.
+    /// The received bytes. The first `decoded` of them have already been consumed.
     buffer: Vec<u8>,
     decoded: usize,
 }
 
 impl Connection {
-    /// Connects, upgrades, and exchanges the first frames. `on_socket` gets the socket before the wait for the member.
+    /// Connects to a member, upgrades from HTTP, sends `Hello`, and waits for `Welcome`.
+    ///
+    /// `on_socket` is called as soon as the socket is connected, so that another thread can cancel the
+    /// attempt by shutting the socket down.
     pub(super) fn open(
         attempt: &Attempt,
         credentials: &Credentials,
         on_socket: impl FnOnce(&Socket),
-    ) -> Result<(Self, Greeting), Setback> {
+    ) -> Result<(Self, Greeting), ConnectError> {
         let Attempt { timeout, hello, .. } = attempt;
         let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}, {UPGRADE_1}\r\n");
         if let Some((user, password)) = &credentials.user {
@@ -112,10 +119,13 @@ impl Connection {
             return Err(refusal(status, attempt, credentials));
         }
         let is_old_member = !has_chosen(&connection.buffer[..connection.decoded], UPGRADE);
+
         let mut bytes = Vec::new();
         protocol::encode(&ToMember::Hello(hello.clone()), &mut bytes)
-            .map_err(|error| Setback::Unfit(error.to_string()))?;
+            .map_err(|error| ConnectError::Permanent(error.to_string()))?;
         connection.socket.write_all(&bytes)?;
+
+        // The member may spend `timeout_ms` waiting for its cluster before it responds.
         let deadline = Clock::deadline(*timeout + Duration::from_millis(hello.timeout_ms));
         let mut lineage = None;
         loop {
@@ -129,61 +139,70 @@ impl Connection {
                 }
                 Some(ToMirror::Goodbye(reason)) => {
                     return Err(match reason.into() {
-                        Setback::Unauthorized(why) => Setback::Unauthorized(why + credentials.hint()),
-                        setback => setback,
+                        ConnectError::Unauthorized(why) => {
+                            ConnectError::Unauthorized(why + credentials.hint())
+                        }
+                        error => error,
                     });
                 }
-                Some(_) => return Err(Setback::Unfit("it has not begun with a welcome".to_owned())),
+                Some(_) => return Err(ConnectError::Permanent("it has not begun with a welcome".to_owned())),
             }
         }
     }
 
-    /// Sends a request on a new connection. Returns the status, after the head of the response.
+    /// Sends an HTTP GET request on a new connection, and reads the response headers. Returns the connection
+    /// and the status code.
     fn get(
         attempt: &Attempt,
         credentials: &Credentials,
         path: &str,
         headers: &str,
         on_socket: impl FnOnce(&Socket),
-    ) -> Result<(Self, u16), Setback> {
+    ) -> Result<(Self, u16), ConnectError> {
         let mut socket = Socket::connect(&attempt.address, credentials, attempt.timeout)?;
         on_socket(&socket);
         let host = attempt.address.authority();
         socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes())?;
+
         let mut connection = Self { socket, buffer: Vec::new(), decoded: 0 };
         let deadline = Clock::deadline(attempt.timeout);
         loop {
-            connection.receive_until(deadline).map_err(|setback| match setback {
-                // The port for peers closes the connection without a word, but so does a member that stops.
-                Setback::Passing(why) => Setback::Passing(format!(
+            connection.receive_until(deadline).map_err(|error| match error {
+                // A member's peer port closes the connection without a response, but so does a member that is
+                // shutting down. Mention both causes.
+                ConnectError::Transient(why) => ConnectError::Transient(format!(
                     "{why}, without a response: is it running, and is this the port for clients?"
                 )),
-                setback => setback,
+                error => error,
             })?;
+
+            // Keep reading until the headers are complete, as long as the bytes look like HTTP.
             let received = &connection.buffer;
             let is_http = received.iter().zip(b"HTTP/1.").all(|(one, other)| one == other);
             let end = received.windows(4).position(|window| window == b"\r\n\r\n");
             if is_http && end.is_none() && received.len() < HEAD_BYTES_MAX {
                 continue;
             }
+
+            // The status code follows "HTTP/1.1 ".
             let status = received.get(9..12).and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
             let (true, Some(end), Some(status)) = (is_http, end, status) else {
                 let why = "it does not answer in HTTP: check the scheme, and use the port for clients, not for peers";
-                return Err(Setback::Unfit(why.to_owned()));
+                return Err(ConnectError::Permanent(why.to_owned()));
             };
             connection.decoded = end + 4;
             return Ok((connection, status));
         }
     }
 
-    /// Returns the next frame of those that were received.
-    pub(super) fn next_frame(&mut self, limit: usize) -> Result<Option<ToMirror>, Setback> {
+    /// Decodes the next frame from the bytes received so far. Returns `None` if no complete frame is
+    /// buffered.
+    pub(super) fn next_frame(&mut self, limit: usize) -> Result<Option<ToMirror>, ConnectError> {
         let decoded = protocol::decode(&self.buffer[self.decoded..], limit);
-        let decoded = decoded.map_err(|error| Setback::Invalid(error.to_string()))?;
-        Ok(decoded.map(|(frame, bytes)| {
-            self.decoded += bytes;
-            frame
-        }))
+        let decoded = decoded.map_err(|error| ConnectError::Invalid(error.to_string()))?;
+        let Some((frame, length)) = decoded else { return Ok(None) };
+        self.decoded += length;
+        Ok(Some(frame))
     }
 
     /// Whether bytes are left after [`Connection::next_frame`] has returned all complete frames.
@@ -192,15 +211,16 @@ impl Connection {
     }
 
     /// Waits for more bytes.
-    pub(super) fn receive(&mut self) -> Result<(), Setback> {
+    pub(super) fn receive(&mut self) -> Result<(), ConnectError> {
         if self.decoded > 0 {
             self.buffer.drain(..std::mem::take(&mut self.decoded));
             self.buffer.shrink_to(8 * READ_BYTES);
         }
+
         let mut bytes = [0; READ_BYTES];
         loop {
             match self.socket.read(&mut bytes) {
-                Ok(0) => return Err(Setback::Passing("it has closed the connection".to_owned())),
+                Ok(0) => return Err(ConnectError::Transient("it has closed the connection".to_owned())),
                 Ok(count) => {
                     self.buffer.extend_from_slice(&bytes[..count]);
                     return Ok(());
@@ -211,9 +231,11 @@ impl Connection {
         }
     }
 
-    fn receive_until(&mut self, deadline: Instant) -> Result<(), Setback> {
-        let left = Some(Clock::until(deadline)).filter(|left| !left.is_zero());
-        let left = left.ok_or_else(|| io::Error::from(ErrorKind::TimedOut))?;
+    fn receive_until(&mut self, deadline: Instant) -> Result<(), ConnectError> {
+        let left = Clock::until(deadline);
+        if left.is_zero() {
+            return Err(io::Error::from(ErrorKind::TimedOut).into());
+        }
         with_raw!(&self.socket, raw => raw.set_read_timeout(Some(left)))?;
         self.receive()
     }
@@ -226,42 +248,45 @@ fn has_chosen(head: &[u8], protocol: &str) -> bool {
     headers.any(|(name, value)| name.eq_ignore_ascii_case("upgrade") && value.trim() == protocol)
 }
 
-/// Explains an HTTP status other than 101.
-fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Setback {
-    let (address, unfit) = (&attempt.address, |why: &str| Setback::Unfit(why.to_owned()));
+/// Builds the error for a server that has answered the upgrade request with another HTTP status than 101.
+fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> ConnectError {
+    let address = &attempt.address;
+    let permanent = |why: &str| ConnectError::Permanent(why.to_owned());
     match (status, &credentials.user) {
-        (401, Some((user, _))) => Setback::Unauthorized(format!(
+        (401, Some((user, _))) => ConnectError::Unauthorized(format!(
             "{address} does not accept user {:?} with this password: check `Connector::user`",
             excerpt(user)
         )),
         (401, None) => {
-            Setback::Unauthorized(format!("{address} needs a user: set one with `Connector::user`"))
+            ConnectError::Unauthorized(format!("{address} needs a user: set one with `Connector::user`"))
         }
         (404, _) => match Connection::get(attempt, credentials, PATH_OF_ALL_VERSIONS, "", |_| {}) {
-            Ok((_, 404)) => {
-                unfit("it is etcd or another server, and only Spinney serves mirrors: use `spinney serve`")
-            }
-            _ => Setback::TooOld,
+            Ok((_, 404)) => permanent(
+                "it is etcd or another server, and only Spinney serves mirrors: use `spinney serve`",
+            ),
+            _ => ConnectError::TooOld,
         },
         (426, _) => {
-            unfit("it does not know this mirror's version of the protocol: upgrade the older of the two")
+            permanent("it does not know this mirror's version of the protocol: upgrade the older of the two")
         }
         (400, _) if !address.has_tls() => {
-            unfit("it answers with status 400: if it expects TLS, use `https://`")
+            permanent("it answers with status 400: if it expects TLS, use `https://`")
         }
-        (501, _) => unfit(
+        (501, _) => permanent(
             "it cannot upgrade the connection: connect to a member, or to a proxy that passes upgrades and has no `--readonly`",
         ),
-        (502 | 503, _) => Setback::Passing(format!(
+        (502 | 503, _) => ConnectError::Transient(format!(
             "it answers with status {status}: it is overloaded, or a proxy that reaches no member"
         )),
-        (408 | 429 | 500.., _) => Setback::Passing(format!("it answers with status {status}")),
-        _ => Setback::Unfit(format!("it answers with status {status}: check that the URL is a member's")),
+        (408 | 429 | 500.., _) => ConnectError::Transient(format!("it answers with status {status}")),
+        _ => ConnectError::Permanent(format!(
+            "it answers with status {status}: check that the URL is a member's"
+        )),
     }
 }
 
 impl Socket {
-    /// Connects. Each write has `timeout`, too.
+    /// Connects to `address` within `timeout`. The same timeout then applies to each write on the socket.
     #[cfg_attr(
         not(feature = "connect-tls"),
         allow(unused_variables, reason = "only TLS needs credentials here")
@@ -277,30 +302,38 @@ impl Socket {
                 return Ok(Self::Unix(Arc::new(stream)));
             }
         };
+
         let stream = connect_tcp(host, port, timeout)?;
         #[cfg(feature = "connect-tls")]
-        if let Some(tls) = credentials.tls.as_ref().filter(|_| address.has_tls()) {
+        if address.has_tls()
+            && let Some(tls) = &credentials.tls
+        {
             return tls.connect(host, stream).map(Self::Tls);
         }
         Ok(Self::Tcp(Arc::new(stream)))
     }
 
-    /// Ends the connection for all clones. A thread that reads or writes returns.
+    /// Shuts down the connection for all clones of the socket. This unblocks a thread that is reading or
+    /// writing.
     pub(super) fn shut_down(&self, how: Shutdown) {
         let _ = with_raw!(self, raw => raw.shutdown(how));
     }
 }
 
-/// Resolves `host` anew, and tries its addresses.
+/// Resolves `host`, and tries its IP addresses in random order until one accepts the connection.
 fn connect_tcp(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
     let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
-    // One name can stand for all members, and their mirrors must spread.
+    // One name can resolve to all members. Shuffle the addresses, so that the mirrors spread across them.
     let random = RandomState::new();
     addresses.sort_by_key(|address| random.hash_one(address));
     let mut result = Err(io::Error::other("the name has no address"));
     for address in addresses {
-        result = result.or_else(|_| TcpStream::connect_timeout(&address, timeout));
+        result = TcpStream::connect_timeout(&address, timeout);
+        if result.is_ok() {
+            break;
+        }
     }
+
     let stream = result?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(timeout))?;
@@ -324,14 +357,16 @@ impl Write for Socket {
     }
 }
 
-impl From<io::Error> for Setback {
+impl From<io::Error> for ConnectError {
     fn from(error: io::Error) -> Self {
-        Self::Passing(match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".to_owned(),
-            // TLS has refused a certificate.
-            ErrorKind::InvalidData => return Self::Unfit(error.to_string()),
-            _ => error.to_string(),
-        })
+        match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                Self::Transient("it does not answer in time".to_owned())
+            }
+            // TLS reports a rejected certificate as invalid data.
+            ErrorKind::InvalidData => Self::Permanent(error.to_string()),
+            _ => Self::Transient(error.to_string()),
+        }
     }
 }
 
@@ -340,11 +375,18 @@ fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
     for group in bytes.chunks(3) {
-        let bits =
-            group.iter().zip([16, 8, 0]).fold(0, |bits, (&byte, shift)| bits | usize::from(byte) << shift);
-        let digit =
-            |at: usize| if at <= group.len() { DIGITS[bits >> (18 - 6 * at) & 63].into() } else { '=' };
-        text.extend((0..4).map(digit));
+        // Pack up to three bytes into 24 bits, and write those as four digits of six bits each.
+        let mut bits = 0;
+        for (&byte, shift) in group.iter().zip([16, 8, 0]) {
+            bits |= usize::from(byte) << shift;
+        }
+        for digit in 0..4 {
+            if digit <= group.len() {
+                text.push(char::from(DIGITS[(bits >> (18 - 6 * digit)) & 63]));
+            } else {
+                text.push('=');
+            }
+        }
     }
     text
 }

@@ -1,4 +1,5 @@
-//! Runs the session's attempts to connect. Each has a short-lived thread, because resolving and connecting block.
+//! Runs a mirror's connection attempts. Each attempt gets a short-lived thread, because resolving a name and
+//! connecting are blocking calls.
 
 use std::net::Shutdown;
 use std::sync::Arc;
@@ -7,26 +8,28 @@ use std::time::Duration;
 
 use super::connection::{Connection, Socket};
 use super::search::URGENT_PARALLEL_MAX;
-use super::{Attempt, Inner, MirrorEngine, Setback};
+use super::{Attempt, ConnectError, MirrorEngine, MirrorState};
 use crate::base::model::ids::millis;
 use crate::base::os::threads::spawn;
 use crate::engine::mirror::protocol::ConnectionId;
 
-/// Maximum number of these threads. It exceeds the number of attempts, because the thread of a cancelled attempt cannot
-/// be interrupted before it has a socket.
+/// Maximum number of threads for connection attempts. It is higher than the number of parallel attempts,
+/// because the thread of a cancelled attempt cannot be interrupted while it is still resolving or connecting.
 const THREADS_MAX: usize = 4 * URGENT_PARALLEL_MAX;
 
-/// The thread of one attempt.
+/// A handle to the thread that runs one connection attempt.
 pub(super) struct Dialer {
     id: ConnectionId,
-    /// The socket while the thread waits for the member. Shutting it down ends the wait.
+    /// The attempt's socket, while the thread waits for the member to respond. Shutting it down cancels the
+    /// attempt.
     socket: Option<Socket>,
-    /// Whether the session has the result, so that the thread blocks no more.
+    /// True once the thread has reported the result of its attempt. It no longer blocks on the network, so it
+    /// can be joined.
     pub(super) is_done: bool,
     pub(super) thread: JoinHandle<()>,
 }
 
-impl Inner {
+impl MirrorState {
     /// Closes the connection and the attempts that the session has given up, so that their threads and members stop
     /// working on them.
     pub(super) fn close_unwanted_sockets(&mut self) {
@@ -36,6 +39,7 @@ impl Inner {
                 socket.shut_down(Shutdown::Both);
             }
         }
+
         self.dialers.retain(|dialer| !dialer.thread.is_finished());
         for dialer in &mut self.dialers {
             if !self.session.awaits_attempt(dialer.id)
@@ -52,9 +56,9 @@ impl Inner {
 }
 
 impl MirrorEngine {
-    /// Starts the attempts that are due.
-    pub(super) fn start_attempts(self: &Arc<Self>, inner: &mut Inner, now: Duration) {
-        while let Some(attempt) = inner.session.attempt(now) {
+    /// Starts a thread for each connection attempt that the session wants to make now.
+    pub(super) fn start_attempts(self: &Arc<Self>, inner: &mut MirrorState, now: Duration) {
+        while let Some(attempt) = inner.session.next_attempt(now) {
             let started = if inner.dialers.len() < THREADS_MAX {
                 let engine = Arc::clone(self);
                 let attempt = attempt.clone();
@@ -68,14 +72,16 @@ impl MirrorEngine {
                     let id = attempt.hello.connection;
                     inner.dialers.push(Dialer { id, socket: None, is_done: false, thread });
                 }
-                Err(why) => _ = inner.session.attempted(now, attempt, Err(Setback::Passing(why))),
+                Err(why) => _ = inner.session.finish_attempt(now, attempt, Err(ConnectError::Transient(why))),
             }
         }
     }
 
-    /// Runs one attempt. If the session accepts the member, passes the connection to the reader.
+    /// Runs one connection attempt. If the session accepts the member, hands the connection to the reader
+    /// thread.
     fn dial(&self, mut attempt: Attempt) {
-        // A member without a leader must answer before `connect` gives up.
+        // A member without a leader responds only after `timeout_ms`. Keep that short enough for the response
+        // to arrive before `connect` gives up.
         attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
 
         let id = attempt.hello.connection;
@@ -94,14 +100,14 @@ impl MirrorEngine {
             }
             match result {
                 Ok((connection, greeting)) => {
-                    if inner.session.attempted(now, attempt, Ok(greeting)) {
+                    if inner.session.finish_attempt(now, attempt, Ok(greeting)) {
                         inner.socket = Some(connection.socket.clone());
                         inner.accepted = Some((id, connection));
                     }
                 }
-                Err(setback) => _ = inner.session.attempted(now, attempt, Err(setback)),
+                Err(error) => _ = inner.session.finish_attempt(now, attempt, Err(error)),
             }
-            inner.session.connection().is_none() && !inner.session.has_ended()
+            inner.session.connection().is_none() && !inner.session.is_closed()
         });
         if has_failed {
             self.trace_problems();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 use parking_lot::{Condvar, Mutex};
 
-use super::remembered::Remembered;
-use super::{Cache, Inner, LONG_WAIT, MirrorConfig, MirrorEngine, Session, content_bytes_max};
+use super::remembered::RememberedSettings;
+use super::{Cache, LONG_WAIT, MirrorConfig, MirrorEngine, MirrorState, Session, content_bytes_max};
 use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
@@ -25,45 +25,55 @@ use crate::state::replica::StateMachine;
 use crate::state::tree::{EditLog, Tree};
 use crate::state::watch::History;
 
-/// Maximum time that closing waits for a connection, if writes are left.
+/// If a mirror is closed while it is disconnected and writes are pending, it waits this long for a
+/// connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl MirrorEngine {
-    /// Starts a mirror, and waits for its content.
+    /// Starts a mirror, and waits until it has loaded its initial data from a member or from the cache file.
     pub(crate) fn connect(store: StoreConfig, config: MirrorConfig) -> Result<Arc<Self>, Error> {
         let engine = Arc::new(Self::new(store, config));
         let started = engine.start_threads().and_then(|()| engine.wait_for_content());
-        started.inspect_err(|_| engine.close()).map(|()| engine)
+        if let Err(error) = started {
+            engine.close();
+            return Err(error);
+        }
+        Ok(engine)
     }
 
     fn new(store: StoreConfig, config: MirrorConfig) -> Self {
         let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
-            // The states of settings can repeat the content of the tree.
+            // Allow for the tree twice, because the cache also stores copies of the directories with
+            // settings.
             let bytes_max = content_bytes_max(&store).saturating_add(store.tree_bytes);
             Cache::load(path, &config.cache_header(), bytes_max)
                 .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
         });
+
         let clock = Clock::start(Timestamp::default());
-        // The forks of a process share its `RandomState`.
+        // Forked processes inherit the same `RandomState`, so mix in the process id and the time.
         let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
         let name = store.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
         let mut session =
             Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
-        let mut settings = Remembered::default();
+        let mut settings = RememberedSettings::default();
         if let Ok(Some(cache)) = &loaded {
-            settings = Remembered::restore(cache);
+            settings = RememberedSettings::restore(cache);
             session.set_cache_position(cache.image.position, cache.lineage.clone());
         }
-        // The edits stay on the member: those of a mirror reach no index.
+
+        // A mirror asks its member for past edits. Its own edit log starts at the highest index, so that it
+        // never claims to cover any.
         let edits = EditLog::new(store.edits, Index::new(u64::MAX));
         let state =
             Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default()), edits));
         let identity = Identity { cluster: ClusterId::default(), member: MemberId::default() };
+
         Self {
             shared: Shared::new(identity, store, clock, &state),
             config,
             started: clock.monotonic(),
-            inner: Mutex::new(Inner {
+            inner: Mutex::new(MirrorState {
                 session,
                 socket: None,
                 wake_at: None,
@@ -95,12 +105,14 @@ impl MirrorEngine {
         self.start_thread("spinney-mirror", Self::run_reader)
     }
 
-    /// Waits for current content. After `request_timeout`, takes a member's old content, or else the cache.
+    /// Waits until the mirror has received current data. If that does not happen within `request_timeout`,
+    /// settles for the possibly stale data of a member without a leader, or else for the cache file.
     fn wait_for_content(self: &Arc<Self>) -> Result<(), Error> {
         let mut inner = self.inner.lock();
         let timeout = self.config.request_timeout.min(TIMEOUT_MAX);
         while !inner.session.is_ready() {
             let end = match inner.session.welcome() {
+                // A member has accepted the mirror, so allow extra time for the download.
                 Some(_) => timeout + LONG_WAIT,
                 None if inner.session.search().is_hopeless() => break,
                 None => timeout,
@@ -108,6 +120,9 @@ impl MirrorEngine {
             let Some(left) = end.checked_sub(self.running()) else { break };
             self.changed.wait_for(&mut inner, left);
         }
+
+        // If the member had no leader, its data may be stale. Use the remaining time to try a linearizable
+        // read.
         if inner.session.is_ready() {
             let is_confirmed = inner.session.welcome().is_some_and(|welcome| welcome.has_leader);
             drop(inner);
@@ -119,12 +134,24 @@ impl MirrorEngine {
             return Ok(());
         }
         drop(inner);
+        self.fall_back_to_cache()
+    }
+
+    /// Loads the cached data, after no member has delivered any in time. Fails if there is no usable cache,
+    /// or if a member has refused the mirror as unauthorized.
+    fn fall_back_to_cache(self: &Arc<Self>) -> Result<(), Error> {
         let _content = self.content.lock();
         let inner = self.inner.lock();
-        let (has_content, problem) = (inner.session.position().is_some(), inner.session.problem());
+        let has_content = inner.session.position().is_some();
+        let problem = inner.session.problem();
         drop(inner);
+
+        // An image may have arrived just before this thread took the lock.
+        if has_content {
+            return Ok(());
+        }
+
         match (problem, &self.cached, &self.cache_warning) {
-            _ if has_content => Ok(()),
             (Some(refusal @ Error::Unauthorized { .. }), ..) => Err(refusal),
             (_, Some(cache), _) => {
                 self.install(cache.image.clone(), None);
@@ -137,7 +164,8 @@ impl MirrorEngine {
         }
     }
 
-    /// Returns the reason why the cache was of no use at the start. Call this right after [`MirrorEngine::connect`].
+    /// Returns a warning if the cache file was unusable, or is being replaced because the cluster's data does
+    /// not continue it. Call this right after [`MirrorEngine::connect`].
     pub(crate) fn start_warning(&self) -> Option<String> {
         let (Some(cache), Some(path)) = (&self.cached, &self.config.cache) else {
             return self.cache_warning.clone();
@@ -161,14 +189,18 @@ impl MirrorEngine {
         Ok(())
     }
 
-    /// Completes the writes while there is a connection, ends all watches, and stops the threads.
+    /// Closes the mirror. Waits for pending writes as long as it is connected, then ends all watches and
+    /// stops the threads.
     pub(in crate::engine) fn close(&self) {
         let mut threads = std::mem::take(&mut *self.threads.lock());
-        // A waker may have had the last handle of the store. Its thread cannot wait for the mirror.
+
+        // This can run on one of the mirror's own threads, if a waker drops the last handle of the store. In
+        // that case, do not wait for writes or threads, because the thread would wait for itself.
         let is_current = |thread: &JoinHandle<()>| thread.thread().id() == thread::current().id();
         let mut inner = self.inner.lock();
         let is_own_thread =
             threads.iter().any(is_current) || inner.dialers.iter().any(|dialer| is_current(&dialer.thread));
+
         let give_up_at = self.running() + CLOSE_TIMEOUT;
         while !is_own_thread
             && inner.session.requests().has_writes()
@@ -176,14 +208,16 @@ impl MirrorEngine {
         {
             self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
         }
+
         drop(inner);
         self.step(|inner, _| {
             inner.session.close();
             inner.to_cache = None;
-            // A thread that is still connecting ends by itself when that attempt does.
+            // Join only the dialers that are done. The others exit by themselves when their attempts end.
             threads.extend(inner.dialers.extract_if(.., |dialer| dialer.is_done).map(|dialer| dialer.thread));
         });
         self.shared.state.close();
+
         if !is_own_thread {
             for thread in threads {
                 let _ = thread.join();

@@ -1,4 +1,5 @@
-//! The engine of a mirror: a copy of some prefixes, which follows one member and sends its writes there.
+//! The engine of a mirror. It keeps a copy of some prefixes up to date from one member, and forwards writes
+//! to that member. The [parent module](super) defines the terms.
 //!
 //! ```text
 //!   callers ── submit ──► Session ── outbox ──► `spinney-send` ─────► member
@@ -6,10 +7,12 @@
 //!      └── results ─────────┴── `spinney-mirror` ◄── frames ─────────────┘
 //!                                     └─► tree, watchers ──► `spinney-cache`, if there is a cache
 //! ```
-//! [`Session`] makes the decisions. The threads do what it says: see [`threads`] and [`dialing`]. The frames are in
-//! [`mirror`](crate::engine::mirror::protocol).
+//! Start with [`Session`], a state machine that makes all decisions and does no I/O. The threads in
+//! [`threads`] and [`dialing`] report events to it and carry out its decisions. [`lifecycle`] starts and
+//! stops them. The frames are defined in [`protocol`](super::protocol).
 //!
-//! Lock order: `content`, then `inner` or the tree. No caller is woken under `inner`.
+//! Lock order: take `content` first, and then either `inner` or the tree's lock. Callers are never woken
+//! while `inner` is held.
 
 mod address;
 mod cache;
@@ -37,7 +40,7 @@ pub use address::Address;
 pub use cache::{Cache, CacheHeader};
 pub(crate) use connection::Credentials;
 pub use remembered::CachedSettings;
-pub use search::Setback;
+pub use search::ConnectError;
 pub use session::{Attempt, Greeting, Session};
 
 use crate::base::model::event::Change;
@@ -59,15 +62,16 @@ use crate::state::tree::{Command, Expect};
 use crate::state::watch::{CatchUp, Watch, WatchRequest};
 use connection::{Connection, Socket};
 use dialing::Dialer;
-use remembered::Remembered;
+use remembered::RememberedSettings;
 
-/// Maximum time beyond `request_timeout` for the first image, and for `Live::applied`.
+/// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the first image,
+/// and `Live::applied`.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
-/// Config of a mirror, besides that of any store.
+/// The options that only mirrors have. The options of all stores are in [`StoreConfig`].
 #[derive(Clone, Debug)]
 pub(crate) struct MirrorConfig {
-    /// At least one address.
+    /// The configured addresses of members. The list is never empty.
     pub(crate) addresses: Vec<Address>,
     pub(crate) prefixes: Arc<Prefixes>,
     pub(crate) credentials: Credentials,
@@ -75,45 +79,54 @@ pub(crate) struct MirrorConfig {
     pub(crate) cache: Option<PathBuf>,
 }
 
-/// Engine of a mirror, from [`MirrorEngine::connect`] until [`MirrorEngine::close`].
+/// Runs a mirror: owns its copy of the tree, its connection and its threads. It is started by
+/// [`MirrorEngine::connect`] and stopped by [`MirrorEngine::close`].
 pub(crate) struct MirrorEngine {
     pub(in crate::engine) shared: Arc<Shared>,
     pub(crate) config: MirrorConfig,
     started: Instant,
-    inner: Mutex<Inner>,
-    /// Notified after each step of the session.
+    inner: Mutex<MirrorState>,
+    /// Notified after each update of the session in `inner`, for threads that wait for it to reach some
+    /// state.
     changed: Condvar,
     wake_writer: Condvar,
-    /// Held while tree, history and position change, or are read together.
+    /// Keeps the tree, its history and the session's position consistent with each other. Hold this lock to
+    /// change them, or to read them together.
     content: Mutex<()>,
-    /// The cache, as it was at the start.
+    /// The content that the cache file had when the mirror started.
     cached: Option<Cache>,
-    /// Reason why the file was of no use then.
+    /// If the cache file could not be used when the mirror started, this says why.
     cache_warning: Option<String>,
-    /// The process that has the threads. In a fork, `inner` may stay locked.
+    /// The process that started the mirror's threads. A forked child must not lock `inner`, because the
+    /// thread that held the lock during the fork does not exist there to release it.
     process: Process,
     #[cfg(feature = "tracing")]
     reported: Mutex<crate::base::problem::ReportedProblems>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-struct Inner {
-    session: Session<Caller>,
-    /// Socket of the session's connection.
+/// The mutable state that a mirror's threads and its callers share under one lock.
+struct MirrorState {
+    session: Session<ReplyTarget>,
+    /// The socket of the current connection to a member, if there is one.
     socket: Option<Socket>,
-    /// Time until which the writer sleeps.
+    /// When the writer thread will next wake up by itself, measured from the start of the mirror. `None` if
+    /// it sleeps until it is notified.
     wake_at: Option<Duration>,
-    /// The session's connection, until the reader takes it.
+    /// A newly accepted connection, which waits here until the reader thread takes it over.
     accepted: Option<(ConnectionId, Connection)>,
     dialers: Vec<Dialer>,
+    /// Tells the cache thread that the file is stale. Dropping the sender stops that thread.
     to_cache: Option<Sender<()>>,
-    settings: Remembered,
+    settings: RememberedSettings,
     cache_failure: Option<String>,
 }
 
-/// Receiver of a request's result.
-enum Caller {
+/// Where the result of a request is delivered.
+enum ReplyTarget {
+    /// The caller expects the changes that a write has made.
     Pending(Responder<Answer>),
+    /// The caller expects the member's reply as it is.
     Ask(Responder<Result<Reply, Error>>),
 }
 
@@ -130,19 +143,21 @@ impl MirrorConfig {
     }
 }
 
-/// Returns the maximum size of the content that a mirror takes at once, from a member or its cache.
+/// Returns the maximum number of bytes that a mirror loads in one transfer from a member or from its cache
+/// file.
 fn content_bytes_max(store: &StoreConfig) -> usize {
     store.tree_bytes.saturating_add(store.history.bytes)
 }
 
 impl MirrorEngine {
-    /// Time since the start, as the session counts it.
+    /// Returns the time since the mirror started. [`Session`] expects all times in this form.
     fn running(&self) -> Duration {
         self.shared.clock.monotonic().saturating_duration_since(self.started)
     }
 
-    /// Runs `action` on the session, then wakes the threads and callers for which there is news.
-    fn step<R>(&self, action: impl FnOnce(&mut Inner, Duration) -> R) -> R {
+    /// Runs `action` with the locked state and the current time. Then wakes the threads that have new work,
+    /// and delivers the results of finished requests.
+    fn step<R>(&self, action: impl FnOnce(&mut MirrorState, Duration) -> R) -> R {
         let mut inner = self.inner.lock();
         let result = self.step_locked(&mut inner, action);
         let done = inner.session.take_done();
@@ -151,25 +166,32 @@ impl MirrorEngine {
         result
     }
 
-    /// Does the same as [`MirrorEngine::step`], but wakes no caller.
-    fn step_locked<R>(&self, inner: &mut Inner, action: impl FnOnce(&mut Inner, Duration) -> R) -> R {
+    /// Like [`MirrorEngine::step`], for code that already holds the lock. It delivers no results, because
+    /// callers must not be woken under the lock.
+    fn step_locked<R>(
+        &self,
+        inner: &mut MirrorState,
+        action: impl FnOnce(&mut MirrorState, Duration) -> R,
+    ) -> R {
         let now = self.running();
         let result = action(inner, now);
-        let is_earlier =
-            inner.session.tick(now).is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
+
+        // The action may have set a deadline that the sleeping writer thread would miss.
+        let next_tick = inner.session.tick(now);
+        let would_oversleep = next_tick.is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
         inner.close_unwanted_sockets();
-        if is_earlier || inner.session.needs_writer() {
+        if would_oversleep || inner.session.needs_writer() {
             self.wake_writer.notify_one();
         }
         self.changed.notify_all();
         result
     }
 
-    fn deliver(&self, done: Vec<(Caller, Result<Reply, Error>)>) {
+    fn deliver(&self, done: Vec<(ReplyTarget, Result<Reply, Error>)>) {
         for (caller, result) in done {
             match caller {
-                Caller::Ask(responder) => responder.send(result),
-                Caller::Pending(responder) => responder.send(result.map(|reply| match reply {
+                ReplyTarget::Ask(responder) => responder.send(result),
+                ReplyTarget::Pending(responder) => responder.send(result.map(|reply| match reply {
                     Reply::Changes(changes) => WriteResult::new(changes.into_iter()),
                     _ => WriteResult::Many(Vec::new()),
                 })),
@@ -178,8 +200,9 @@ impl MirrorEngine {
         }
     }
 
-    /// Queues a request. The caller may hold a lock, so no other caller is woken on this thread.
-    fn push(&self, ask: Ask, deadline: Deadline, caller: Caller) -> Result<(), Error> {
+    /// Queues a request for the member. If any requests finish as a side effect, the writer thread delivers
+    /// their results. Waking other callers here would be unsafe, because this caller may hold a lock.
+    fn push(&self, ask: Ask, deadline: Deadline, caller: ReplyTarget) -> Result<(), Error> {
         let deadline =
             deadline.unwrap_or_else(|| self.request_deadline()).saturating_duration_since(self.started);
         let mut inner = self.inner.lock();
@@ -191,30 +214,37 @@ impl MirrorEngine {
         queued
     }
 
-    /// Queues a request whose result is that of a write.
+    /// Queues a request for the member. Returns a channel that receives the reply, converted to a
+    /// [`WriteResult`].
     pub(in crate::engine) fn queue(&self, ask: Ask, ticket: Ticket, deadline: Deadline) -> Queued {
         let (responder, result) = Responder::new();
-        self.push(ask, deadline, Caller::Pending(responder.holding(ticket))).map(|()| result)
+        self.push(ask, deadline, ReplyTarget::Pending(responder.holding(ticket))).map(|()| result)
     }
 
     /// Queues a write.
     pub(in crate::engine) fn submit(&self, command: Command, ticket: Ticket, deadline: Deadline) -> Queued {
-        // The caller has counted the nodes in a view.
-        let mut checks = command.transaction().into_iter().flat_map(|transaction| &transaction.checks);
-        checks.try_for_each(|check| match check.expect {
-            Expect::Unchanged { .. } => self.config.prefixes.check(&check.key),
-            _ => Ok(()),
-        })?;
+        // An `Unchanged` condition contains a number of nodes that the caller has counted in the local tree.
+        // That number is only correct for keys that are mirrored.
+        if let Some(transaction) = command.transaction() {
+            for check in &transaction.checks {
+                if matches!(check.expect, Expect::Unchanged { .. }) {
+                    self.config.prefixes.check(&check.key)?;
+                }
+            }
+        }
+
         self.queue(Ask::Write(command), ticket, deadline)
     }
 
-    /// Sends a request to the member. The reply has the kind that the request names.
+    /// Sends a request to the member. A successful reply is guaranteed to be the [`Reply`] variant that is
+    /// documented for this variant of [`Ask`].
     pub(crate) fn ask(&self, ask: Ask) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
         let extra = if matches!(ask, Ask::Applied(..)) { LONG_WAIT } else { Duration::ZERO };
         let (responder, result) = Responder::new();
-        let queued = match self.process.is_current() {
-            true => self.push(ask, Some(self.request_deadline() + extra), Caller::Ask(responder)),
-            false => Err(Error::Forked),
+        let queued = if self.process.is_current() {
+            self.push(ask, Some(self.request_deadline() + extra), ReplyTarget::Ask(responder))
+        } else {
+            Err(Error::Forked)
         };
         async move {
             queued?;
@@ -231,7 +261,7 @@ impl MirrorEngine {
         }
     }
 
-    /// Has the member revert `dir` to `index`.
+    /// Asks the member to revert `dir` to the content that it had at `index`. Returns the resulting changes.
     pub(crate) async fn revert(
         &self,
         dir: Key,
@@ -243,7 +273,8 @@ impl MirrorEngine {
         Ok(changes)
     }
 
-    /// Tells the member the state of the settings `id` in `directory`. `None` ends them.
+    /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the
+    /// instance of the settings. A `state` of `None` means that the program has stopped using them.
     pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<Followed>) {
         if self.process.is_current() {
             self.step_locked(&mut self.inner.lock(), |inner, _| inner.session.report(id, directory, state));
@@ -251,14 +282,16 @@ impl MirrorEngine {
         }
     }
 
-    /// Keeps the state of settings for their next start. The [report](MirrorEngine::report) that follows writes the cache.
+    /// Remembers the active values of some settings, so that they can fall back on those values when they
+    /// next start. The cache file is updated after the next call of [`MirrorEngine::report`].
     pub(crate) fn remember_settings(&self, state: CachedSettings) {
         if self.process.is_current() {
             self.inner.lock().settings.update(state);
         }
     }
 
-    /// Returns the last states of all settings in `directory`, from this process and from the cache.
+    /// Returns the last active values of each instance of the settings in `directory`, whether they were
+    /// remembered by this process or loaded from the cache file.
     pub(crate) fn remembered_settings(&self, directory: &Key) -> Vec<CachedSettings> {
         self.inner.lock().settings.of_directory(directory)
     }
@@ -281,7 +314,7 @@ impl MirrorEngine {
         self.inner.lock().session.position().unwrap_or_default().cluster
     }
 
-    /// Lineage of the content.
+    /// Returns the lineage of the mirror's data, which identifies the store that it came from.
     pub(crate) fn lineage(&self) -> Option<Lineage> {
         self.inner.lock().session.lineage().cloned()
     }
@@ -300,18 +333,22 @@ impl MirrorEngine {
         (milliseconds > 0).then(|| Duration::from_millis(milliseconds).min(TIMEOUT_MAX))
     }
 
-    /// Returns the name of the member, and the time since the content was that of a member with a leader.
+    /// Returns the name of the connected member, and the time since the mirror's data was last known to be
+    /// current. The name is `None` while disconnected, and the time is `None` if the data was never known to
+    /// be current.
     pub(crate) fn member_and_age(&self) -> (Option<String>, Option<Duration>) {
         let inner = self.inner.lock();
         (inner.session.welcome().map(|welcome| welcome.member.clone()), inner.session.age(self.running()))
     }
 
+    /// Returns true if the mirror is open, but no member with a leader has confirmed its data yet.
     pub(crate) fn awaits_first_leader(&self) -> bool {
         let inner = self.inner.lock();
-        !inner.session.has_ended() && inner.session.age(self.running()).is_none()
+        !inner.session.is_closed() && inner.session.age(self.running()).is_none()
     }
 
-    /// A mirror has no log, only problems.
+    /// Returns the log statistics, which are always `None` because a mirror has no log, and the current
+    /// problems.
     pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
         let inner = self.inner.lock();
         let old = inner.session.problem().map(|cause| match cause {
@@ -325,7 +362,7 @@ impl MirrorEngine {
         (None, [old, cache, self.shared.tree_problem()].into_iter().flatten().collect())
     }
 
-    /// Tells `tracing` of problems that have begun or ended.
+    /// Emits a `tracing` event for each problem that has appeared or disappeared since the last call.
     fn trace_problems(&self) {
         #[cfg(feature = "tracing")]
         self.reported.lock().update(self.log_status().1);

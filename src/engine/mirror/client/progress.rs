@@ -1,4 +1,4 @@
-//! [`Progress`]: the rule by which a mirror judges its member.
+//! [`Progress`]: how a mirror detects that its member has stopped working.
 //!
 //! Heartbeats prove little. A member still sends them when its disk has stalled, when nothing that it sends reaches its
 //! leader, and when it receives no requests. So a mirror judges by progress: a successful write or linearizable read.
@@ -9,26 +9,30 @@
 //!            0 s         0.5 s: ask the member   1 s: ask the other    1.5 s: leave if another member has
 //!                        for a linearizable read members for the same  answered, or if this one is silent
 //! ```
-//! Progress ends this at any stage. All members get the same question, so a mirror stays where it is during an election,
-//! or when writes are slow in the whole cluster. Moving would not help then, and would fail the writes in flight.
+//! As soon as the member makes progress, the mirror returns to `Idle`. Because all members are tested with
+//! the same read, a mirror stays with its member during an election, or when writes are slow in the whole
+//! cluster. Moving would not help in those cases, and would fail the writes in flight.
 
 use std::time::Duration;
 
 use crate::engine::mirror::protocol::{HEARTBEAT_BUSY, PROGRESS_TIMEOUT};
 
-/// Interval between two stages.
+/// How long a mirror waits for its member to make progress before it escalates to the next [`ProgressStage`].
 const STEP: Duration = HEARTBEAT_BUSY;
 
 const _: () = assert!(3 * STEP.as_millis() == PROGRESS_TIMEOUT.as_millis());
 
-/// Time after which a mirror without requests wants to see progress. It is long because each check costs a read.
+/// A mirror without requests starts to test its member after this long without any sign of progress. The
+/// interval is long, because each test costs the cluster a linearizable read.
 const IDLE_MAX: Duration = Duration::from_millis(13_500);
 
-/// Speed of the slowest link over which a large write still gets through, in bytes per second.
+/// The slowest upload speed that a mirror allows for, in bytes per second. A large write gets enough extra
+/// time to reach the member at this speed.
 const UPLOAD_RATE_MIN: f64 = 64_000.0;
 
+/// How far the mirror has escalated while it waits for progress. The module documentation shows the stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum ProgressStage {
     Idle,
     Waiting,
     Checking,
@@ -36,51 +40,55 @@ enum Stage {
     Overdue,
 }
 
-/// Activity of the thread that reads the connection, with the time at which it began.
+/// Whether the reader thread is waiting for bytes or applying frames, and since when.
 #[derive(Clone, Copy, Debug)]
-enum Reader {
+enum ReaderActivity {
     Listening(Duration),
     Applying(Duration),
 }
 
-/// The progress of the member at the other end of one connection.
+/// Tracks whether the connected member still completes requests, and decides when the mirror should leave it.
 #[derive(Debug)]
 pub(super) struct Progress {
-    stage: Stage,
+    stage: ProgressStage,
     next_step_at: Duration,
     /// Time at which the mirror began to wait for progress.
     waiting_since: Duration,
-    reader: Reader,
+    reader: ReaderActivity,
 }
 
 impl Progress {
-    /// Starts to judge a new connection, whose member is overdue unless it sends content within `timeout`.
+    /// Starts to track a new connection. The member is considered overdue unless it sends data within
+    /// `timeout`.
     pub(super) fn new(now: Duration, timeout: Duration) -> Self {
-        let reader = Reader::Applying(now);
-        let mut progress = Self { stage: Stage::Waiting, next_step_at: now, waiting_since: now, reader };
+        let reader = ReaderActivity::Applying(now);
+        let mut progress =
+            Self { stage: ProgressStage::Waiting, next_step_at: now, waiting_since: now, reader };
         progress.expect_within(now, timeout);
         progress
     }
 
-    /// Records progress, which ends all doubt.
+    /// Records that the member has shown that it works, which cancels any escalation.
     pub(super) fn confirm(&mut self, now: Duration) {
-        self.enter(Stage::Idle, now, IDLE_MAX);
+        self.enter(ProgressStage::Idle, now, IDLE_MAX);
     }
 
     /// Starts to wait for progress, unless the mirror is waiting already.
     pub(super) fn expect(&mut self, now: Duration) {
-        if self.stage == Stage::Idle {
+        if self.stage == ProgressStage::Idle {
             self.waiting_since = now;
-            self.enter(Stage::Waiting, now, STEP);
+            self.enter(ProgressStage::Waiting, now, STEP);
         }
     }
 
-    /// Starts the wait anew, so that the member is overdue after `timeout`.
+    /// Restarts the wait, so that the member becomes overdue if it makes no progress within `timeout` from
+    /// now.
     pub(super) fn expect_within(&mut self, now: Duration, timeout: Duration) {
-        self.enter(Stage::Waiting, now, timeout.saturating_sub(2 * STEP));
+        self.enter(ProgressStage::Waiting, now, timeout.saturating_sub(2 * STEP));
     }
 
-    /// Lets a heartbeat restart the wait if a write of `bytes` may still be on its way to the member.
+    /// Called when a heartbeat arrives while a write of size `bytes` is unanswered. Restarts the member's
+    /// timeout if a slow network could still be uploading that write.
     pub(super) fn allow_for_upload(&mut self, now: Duration, bytes: usize) {
         let upload = Duration::from_secs_f64(bytes as f64 / UPLOAD_RATE_MIN);
         if now < self.waiting_since + upload {
@@ -91,35 +99,38 @@ impl Progress {
     /// Records that bytes have arrived. If they continue a transfer, the time since the previous bytes does not count
     /// against the member, because its answer may be queued behind that transfer.
     pub(super) fn mark_received(&mut self, now: Duration, continues_transfer: bool) {
-        if continues_transfer && let Reader::Listening(since) = self.reader {
+        if continues_transfer && let ReaderActivity::Listening(since) = self.reader {
             self.next_step_at += now.saturating_sub(since);
         }
-        self.reader = Reader::Applying(now);
+        self.reader = ReaderActivity::Applying(now);
     }
 
-    /// Records that the mirror has applied all that it received. The time that this took is not the member's fault.
+    /// Records that the mirror has applied all frames that it received. The member's timeout is extended by
+    /// the time that this took, because the delay was not the member's fault.
     pub(super) fn mark_listening(&mut self, now: Duration) {
-        if let Reader::Applying(since) = self.reader {
+        if let ReaderActivity::Applying(since) = self.reader {
             self.next_step_at += now.saturating_sub(since);
         }
-        self.reader = Reader::Listening(now);
+        self.reader = ReaderActivity::Listening(now);
     }
 
-    /// Takes the next step if it is due. Returns whether the member should be asked for a linearizable read now.
+    /// Escalates to the next stage if that is due. Returns true if the mirror should now test the member with
+    /// a linearizable read.
     ///
-    /// No stage is skipped. Otherwise a mirror whose own process was paused would leave a healthy member.
+    /// Each call advances by at most one stage, however much time has passed. Otherwise a mirror whose own
+    /// process was paused would leave a healthy member.
     pub(super) fn advance(&mut self, now: Duration) -> bool {
         if now < self.next_step_at || !self.is_listening() {
             return false;
         }
         let next = match self.stage {
-            Stage::Idle => {
+            ProgressStage::Idle => {
                 self.expect(now);
                 return false;
             }
-            Stage::Waiting => Stage::Checking,
-            Stage::Checking => Stage::Doubted,
-            Stage::Doubted | Stage::Overdue => Stage::Overdue,
+            ProgressStage::Waiting => ProgressStage::Checking,
+            ProgressStage::Checking => ProgressStage::Doubted,
+            ProgressStage::Doubted | ProgressStage::Overdue => ProgressStage::Overdue,
         };
         self.enter(next, now, STEP);
         true
@@ -131,33 +142,34 @@ impl Progress {
 
     /// Whether the member has made all progress that the mirror was waiting for.
     pub(super) fn is_idle(&self) -> bool {
-        self.stage == Stage::Idle
+        self.stage == ProgressStage::Idle
     }
 
-    /// Whether the mirror should ask the other members.
+    /// Returns true if the member has stalled for so long that the mirror should probe the other members.
     pub(super) fn is_doubted(&self) -> bool {
-        self.stage >= Stage::Doubted
+        self.stage >= ProgressStage::Doubted
     }
 
-    /// Whether the mirror should leave for a member that works.
+    /// Returns true if the member has stalled for so long that the mirror should move to one that works.
     pub(super) fn is_overdue(&self) -> bool {
-        self.stage == Stage::Overdue
+        self.stage == ProgressStage::Overdue
     }
 
-    /// Whether the mirror has applied all frames. It leaves only then, because the others may contain answers.
+    /// Returns true if the mirror has applied all received frames. It leaves a member only in this state,
+    /// because unprocessed frames may contain answers.
     pub(super) fn is_listening(&self) -> bool {
-        matches!(self.reader, Reader::Listening(_))
+        matches!(self.reader, ReaderActivity::Listening(_))
     }
 
-    /// Whether not even a heartbeat has arrived for as long as the mirror waits for progress.
+    /// Returns true if nothing has arrived from the member for [`PROGRESS_TIMEOUT`], not even a heartbeat.
     pub(super) fn is_silent(&self, now: Duration) -> bool {
-        matches!(self.reader, Reader::Listening(since) if since + PROGRESS_TIMEOUT <= now)
+        matches!(self.reader, ReaderActivity::Listening(since) if since + PROGRESS_TIMEOUT <= now)
     }
 
-    fn enter(&mut self, stage: Stage, now: Duration, duration: Duration) {
+    fn enter(&mut self, stage: ProgressStage, now: Duration, duration: Duration) {
         self.stage = stage;
         self.next_step_at = now + duration;
-        if let Reader::Applying(since) = &mut self.reader {
+        if let ReaderActivity::Applying(since) = &mut self.reader {
             *since = now;
         }
     }

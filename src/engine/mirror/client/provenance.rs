@@ -1,40 +1,46 @@
-//! [`Provenance`]: whose data a mirror has, and whose data may replace it.
+//! [`Provenance`]: where a mirror's data came from, and which data may replace it.
 //!
 //! Content is replaced only by the same lineage at the same or a later index, or by the result of a later restore or
 //! recovery. Otherwise one emptied server could reset the settings of a whole fleet.
 
-use super::{Greeting, Setback};
+use super::{ConnectError, Greeting};
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{ForeignData, Position, check_succession};
 
-/// The place of some content in the history of a store.
+/// Identifies the store that a mirror's data came from, and the point in that store's history.
 #[derive(Clone, Debug)]
 pub(super) struct Provenance {
-    /// `None` if the content came from a member of 0.3, or from a store without any change.
+    /// Identifies the store. `None` if the data came from a member that runs version 0.3, or from a store
+    /// that was never written to.
     pub(super) lineage: Option<Lineage>,
     pub(super) position: Position,
 }
 
 impl Provenance {
-    /// Checks that the member that has sent `greeting` can continue the content.
-    pub(super) fn check_member(&self, greeting: &Greeting) -> Result<(), Setback> {
-        let (own, welcome) = (self.position, &greeting.welcome);
+    /// Checks that the member that sent `greeting` has the same data as the mirror, or a valid successor of
+    /// it.
+    pub(super) fn check_member(&self, greeting: &Greeting) -> Result<(), ConnectError> {
+        let own = self.position;
+        let welcome = &greeting.welcome;
         check_succession(self.lineage.as_ref(), greeting.lineage.as_ref())?;
 
-        // Without a leader, a member may just be lagging, or be the remainder of a cluster that was replaced.
+        // If the member has no leader, treat a mismatch as transient. The member may just be lagging, or be
+        // left over from a cluster that was replaced.
         let is_other = own.cluster != welcome.cluster;
         let is_behind = welcome.index < own.index || (is_other && welcome.index == own.index);
         if !welcome.has_leader && (is_other || is_behind) {
-            return Err(Setback::Passing("it has no leader".to_owned()));
+            return Err(ConnectError::Transient("it has no leader".to_owned()));
         }
 
         if is_behind {
-            let (found, seen) = (welcome.index, own.index);
-            return Err(Setback::Foreign(format!(
-                "it is at index {found}, and this mirror has seen index {seen}"
+            return Err(ConnectError::Foreign(format!(
+                "it is at index {}, and this mirror has seen index {}",
+                welcome.index, own.index
             )));
         }
-        // A member of 0.3 names no lineage. It cannot belong to a cluster that a later version has created, though.
+
+        // A member of version 0.3 sends no lineage, so it has passed the check above. But if a later version
+        // created the mirror's cluster, such a member cannot belong to it.
         if greeting.is_old_member && self.lineage.as_ref().is_some_and(Lineage::is_stamped) {
             return Err(ForeignData::Stranger.into());
         }
@@ -42,21 +48,26 @@ impl Provenance {
     }
 
     /// Checks that an image of `lineage` at `position` may replace the content.
-    pub(super) fn check_image(&self, lineage: Option<&Lineage>, position: Position) -> Result<(), Setback> {
+    pub(super) fn check_image(
+        &self,
+        lineage: Option<&Lineage>,
+        position: Position,
+    ) -> Result<(), ConnectError> {
         check_succession(self.lineage.as_ref(), lineage)?;
 
-        // Watchers could not be told of other content at the same index.
+        // Refuse different data at the same index, because there would be no new index at which to notify
+        // watchers.
         let own = self.position;
         let has_forked = own.newest.zip(position.newest).is_some_and(|(own, other)| own != other);
         if own.index == position.index && (has_forked || own.cluster != position.cluster) {
             let why = format!("it is at index {}, but has other changes than this mirror", own.index);
-            return Err(Setback::Foreign(why));
+            return Err(ConnectError::Foreign(why));
         }
         Ok(())
     }
 }
 
-impl From<ForeignData> for Setback {
+impl From<ForeignData> for ConnectError {
     fn from(foreign: ForeignData) -> Self {
         Self::Foreign(format!("it has {foreign}"))
     }

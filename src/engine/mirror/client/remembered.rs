@@ -1,7 +1,7 @@
-//! [`Remembered`]: the active values of a mirror's settings, which it keeps for their next start.
+//! [`RememberedSettings`]: the active values of a mirror's settings, which it keeps for their next start.
 //!
-//! A mirror's tree always has the current content, even if that contains a typo. The values that its settings run with
-//! can be older, so the cache file stores them separately.
+//! A mirror's tree always contains the newest data, even if an edit has made the settings invalid. The
+//! program then keeps running with older values, so the cache file stores those values separately.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use crate::base::model::lineage::{Lineage, Relation};
 use crate::base::model::settings_fallback::Standing;
 use crate::engine::mirror::protocol::{CACHED_STATES_MAX, Image, Position, SentNode};
 
-/// The state of one `Live` of a mirror.
+/// The values that one instance of live settings (a `Live`) was last using in a mirror.
 // The order of the fields is part of the format of the cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedSettings {
@@ -20,15 +20,16 @@ pub struct CachedSettings {
     pub directory: Key,
     /// 0 for the first settings that a program starts on this directory, 1 for the second, and so on.
     pub number: u32,
-    /// Index of the active values, and the problem with newer ones.
+    /// The index of the values in use, and the reason why newer values were rejected, if they were.
     pub standing: Standing,
-    /// The directory that the active values were read from. `None` if it did not exist.
+    /// A copy of the directory as it was when the active values were read. `None` if it did not exist.
     pub content: Option<SentNode>,
 }
 
-/// The last states of a mirror's settings. A state stays when its settings end, until they start again.
+/// The values that each instance of live settings last used in this mirror. An entry outlives its instance,
+/// so that the same settings can fall back on it when they start again.
 #[derive(Clone, Default)]
-pub(super) struct Remembered {
+pub(super) struct RememberedSettings {
     /// The cluster to which the indexes of the states belong.
     cluster: ClusterId,
     lineage: Option<Lineage>,
@@ -36,12 +37,13 @@ pub(super) struct Remembered {
     states: Vec<CachedSettings>,
 }
 
-impl Remembered {
-    /// Takes over the states of the previous process from its cache.
+impl RememberedSettings {
+    /// Loads the settings that the previous process saved in its cache file.
     pub(super) fn restore(cache: &Cache) -> Self {
         let image = &cache.image;
         let mut states = cache.states.clone();
-        // A cache of 0.3 has no states. It was only written while the settings in its header ran with its content.
+        // Version 0.3 did not save settings separately. It wrote the cache only while all settings in the
+        // header were using the values in the image, so take the values from there.
         if states.is_empty() {
             for directory in &cache.header.settings {
                 let standing = Standing { active: image.position.index, problem: None };
@@ -52,7 +54,8 @@ impl Remembered {
         Self { cluster: image.position.cluster, lineage: cache.lineage.clone(), states }
     }
 
-    /// Replaces the previous state of the same settings.
+    /// Stores `state` in place of the previous state of the same settings. If the list is full, evicts the
+    /// oldest entry.
     pub(super) fn update(&mut self, state: CachedSettings) {
         self.states.retain(|old| old.directory != state.directory || old.number != state.number);
         if self.states.len() >= CACHED_STATES_MAX {
@@ -61,14 +64,14 @@ impl Remembered {
         self.states.push(state);
     }
 
-    /// Forgets the states that cannot belong to the history of the image at `position`: those of another cluster or
-    /// lineage, and those beyond its index.
+    /// Called when an image at `position` replaces the mirror's data. Forgets the remembered settings that
+    /// cannot be part of the image's history, because they come from another cluster or lineage, or from a
+    /// later index.
     pub(super) fn forget_foreign(&mut self, position: Position, lineage: Option<&Lineage>) {
-        let is_other_lineage = self
-            .lineage
-            .as_ref()
-            .zip(lineage)
-            .is_some_and(|(own, other)| own.relation_to(other) != Relation::Same);
+        let is_other_lineage = match (&self.lineage, lineage) {
+            (Some(own), Some(other)) => own.relation_to(other) != Relation::Same,
+            _ => false,
+        };
         self.lineage = lineage.cloned();
         if self.cluster != position.cluster || is_other_lineage {
             self.states.clear();
@@ -81,10 +84,12 @@ impl Remembered {
         self.states.iter().filter(|state| state.directory == *directory).cloned().collect()
     }
 
-    /// Returns the states for a cache whose content is `image`.
+    /// Returns the remembered settings in the form in which they are saved in a cache file together with
+    /// `image`.
     pub(super) fn into_cached(mut self, image: &Image) -> Vec<CachedSettings> {
-        // Give values that are still current the newest index. Another replica may report a later index for the same
-        // values, and once the edit log has moved on, the cached ones would seem to be behind that floor.
+        // If the values are still current, save them with the newest index. Another process may report a
+        // later index for the same values. Once the edit log no longer covers both indexes, the cached values
+        // would otherwise seem too old to start with.
         for state in &mut self.states {
             if let (Some(SentNode(active)), Some(current)) =
                 (&state.content, image.root.descendant(&state.directory))

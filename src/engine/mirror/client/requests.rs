@@ -1,12 +1,14 @@
-//! Requests of a mirror, from their submission to their result.
+//! Tracks the requests of a mirror from their submission to their result.
 //!
 //! ```text
-//!   submit ─► unsent ─────────────► sent ─► answer
-//!              │ ▲   ▲               │
-//!              ▼ │   └─ `Goodbye`, or the connection breaks and it is a read
-//!              held                  └─ the connection breaks and it is a write: the outcome is unknown
-//!   writes, until an unknown one cannot be applied any more
+//!   submit ─► unsent ─► sent ─► done
+//!              │ ▲
+//!              ▼ │
+//!              held
 //! ```
+//! If the connection breaks, unanswered reads return to `unsent`, and unanswered writes fail with an unknown
+//! outcome. New writes then wait in `held` until the lost writes can no longer be applied. After a `Goodbye`,
+//! all unanswered requests return to `unsent`, because the member has run none of them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,64 +20,74 @@ use crate::engine::mirror::protocol::{self, Answer, Ask, Reply, Request, ToMembe
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
-/// Maximum number and size of the requests without an answer. A member reads at least as many, so that its socket
-/// does not fill up.
+/// Limits on the number and the total size of sent requests that are still unanswered. A member is willing to
+/// read at least this much, so the socket does not fill up.
 const SENT_MAX: usize = 1_000;
 const SENT_BYTES_MAX: usize = 4 << 20;
 
-/// Time after its deadline for which a request waits for the member's answer, which has the exact reason.
+/// A sent request waits this long past its deadline, because the member's answer explains the failure more
+/// precisely than a local timeout could.
 const ANSWER_GRACE: Duration = Duration::from_millis(250);
 
-/// Time by which a fence outlasts the deadlines of its writes. The log times of members differ by less.
+/// The writes of a broken connection stay blocked for this long after their last deadline. The margin covers
+/// the differences between the members' clocks.
 pub(super) const FENCE_MARGIN: Duration = Duration::from_secs(1);
 
-/// Maximum time that a member gets for a write, whatever `request_timeout` is. A fence has to outlast the deadlines of
-/// its writes, and members create none for more than ten minutes.
+/// The longest timeout that is sent with a write, even if `request_timeout` is longer. If the connection
+/// breaks, a fence has to block the write until its deadline, and members create no fence for more than ten
+/// minutes.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Time that a member gets for the read that checks its progress.
+/// The timeout of the linearizable read with which a mirror tests whether its member works.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum interval between two searches for requests that have timed out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Maximum size of a request's frame besides its content.
+/// An upper bound for the bytes that a request frame needs in addition to its encoded [`Ask`].
 const HEADER_BYTES_MAX: usize = 32;
 
-/// Requests without a result, and results for the callers `T`.
+/// The pending requests of a mirror, and the results that have not been delivered yet. `T` identifies a
+/// caller.
 pub(super) struct Requests<T> {
-    unsent: VecDeque<Entry<T>>,
-    /// Writes that wait for a fence. They are older than all in `unsent`.
-    held: VecDeque<Entry<T>>,
-    /// Requests of the current connection without an answer, by number, with their deadlines in log time.
-    sent: BTreeMap<u64, (Entry<T>, Timestamp)>,
+    unsent: VecDeque<PendingRequest<T>>,
+    /// Writes that are held back until the lost writes of a broken connection can no longer be applied. They
+    /// are older than all requests in `unsent`.
+    held: VecDeque<PendingRequest<T>>,
+    /// The unanswered requests of the current connection, keyed by request number. Each is stored with the
+    /// deadline that was sent to the member.
+    sent: BTreeMap<u64, (PendingRequest<T>, Timestamp)>,
     sent_bytes: usize,
-    /// Number of the unanswered read that checks the member's progress. It has no caller, and is not in `sent`.
+    /// The request number of the read that tests whether the member works, while it is unanswered. That read
+    /// has no caller, and is not in `sent`.
     check: Option<u64>,
-    /// Last deadline of the writes whose outcome the member does not know. They may still be on their way to the leader.
+    /// The latest deadline among the writes that the member has answered with "outcome unknown". Until then,
+    /// they may still reach the leader and be applied.
     unknown_until: Option<Timestamp>,
     next_number: u64,
-    /// No request times out before this.
+    /// When to look for timed-out requests next. `None` if no request can time out.
     pub(super) next_expiry: Option<Duration>,
     pub(super) done: Vec<(T, Result<Reply, Error>)>,
 }
 
-struct Entry<T> {
+struct PendingRequest<T> {
     ask: Ask,
     bytes: usize,
     deadline: Duration,
-    /// `None` once a sent request has timed out. It still needs a fence if the connection breaks.
+    /// Who receives the result. This is `None` after a sent request has timed out. The request is still
+    /// tracked, because a write must be blocked by a fence if the connection breaks.
     caller: Option<T>,
 }
 
-/// Conditions under which requests are sent.
-pub(super) struct Channel<'a> {
+/// The output buffer of the current connection, and the facts that decide which requests may be sent on it.
+pub(super) struct SendContext<'a> {
     pub(super) outbox: &'a mut Vec<u8>,
     pub(super) frame_bytes_max: usize,
     pub(super) log_time: Timestamp,
-    /// Whether a write with an unknown outcome can still be applied.
+    /// True if new writes must be held back, because a write of a broken connection could still be applied.
     pub(super) holds_writes: bool,
-    /// Name of the member if it knows only version 1 of the protocol. It would end the connection after a newer question.
+    /// The member's name if it supports only version 1 of the protocol, and `None` otherwise. Newer kinds of
+    /// request must not be sent to such a member, because it would close the connection.
     pub(super) old_member: Option<&'a str>,
 }
 
@@ -84,17 +96,33 @@ fn is_renewal(ask: &Ask) -> bool {
     matches!(ask, Ask::Write(command) if command.operations().all(OperationRef::is_renewal))
 }
 
-impl<T> Entry<T> {
+/// Returns true if `reply` is a possible result of `ask`.
+fn is_valid_reply(ask: &Ask, reply: &Reply) -> bool {
+    match (ask, reply) {
+        (Ask::Write(command), Reply::Changes(changes)) => command.operations().count() == changes.len(),
+        (Ask::Revert(..), Reply::Changes(_))
+        | (Ask::Latest | Ask::Applied(..) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Done)
+        | (Ask::Node(_) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Node(_))
+        | (Ask::Fallback(_), Reply::Fallback(_))
+        | (Ask::Edits(_), Reply::Edits(_))
+        | (Ask::Members(_), Reply::Members(_)) => true,
+        _ => false,
+    }
+}
+
+impl<T> PendingRequest<T> {
     fn is_write(&self) -> bool {
         matches!(self.ask, Ask::Write(_) | Ask::Revert(..))
     }
 
-    /// Whether the order matters between this request and a write with an unknown outcome.
+    /// Returns true if this request must not be reordered with other writes when a connection breaks. That
+    /// applies to all writes except TTL renewals.
     fn needs_fence(&self) -> bool {
         self.is_write() && !is_renewal(&self.ask)
     }
 
-    /// Whether this is a write of a key that the `earlier` request may change.
+    /// Returns true if this request must stay behind `earlier`, because it writes a key that `earlier` may
+    /// change.
     fn follows(&self, earlier: &Self) -> bool {
         let Ask::Write(command) = &self.ask else { return false };
         let mut keys = command.operations().map(OperationRef::key);
@@ -150,29 +178,33 @@ impl<T> Requests<T> {
 
     pub(super) fn push(&mut self, ask: Ask, deadline: Duration, caller: T) {
         let bytes = codec::encoded_len(&ask) + HEADER_BYTES_MAX;
-        self.unsent.push_back(Entry { ask, bytes, deadline, caller: Some(caller) });
+        self.unsent.push_back(PendingRequest { ask, bytes, deadline, caller: Some(caller) });
         self.next_expiry = Some(self.next_expiry.map_or(deadline, |next| next.min(deadline)));
     }
 
     /// Sends requests in order, as far as the limits allow.
-    pub(super) fn send(&mut self, now: Duration, channel: Channel<'_>) {
-        self.unknown_until = self.unknown_until.filter(|last| channel.log_time < last.after(FENCE_MARGIN));
+    pub(super) fn send(&mut self, now: Duration, channel: SendContext<'_>) {
+        if self.unknown_until.is_some_and(|last| channel.log_time >= last.after(FENCE_MARGIN)) {
+            self.unknown_until = None;
+        }
         if !channel.holds_writes {
             self.release_held();
         }
+
         while self.sent.len() < SENT_MAX
             && self.sent_bytes < SENT_BYTES_MAX
             && let Some(entry) = self.unsent.pop_front()
         {
-            let (actual, limit) = (entry.bytes, channel.frame_bytes_max);
+            let actual = entry.bytes;
+            let limit = channel.frame_bytes_max;
             if actual > limit {
                 let error = Error::TooLarge { what: "write", actual, limit, setting: "transaction_bytes" };
-                self.done.extend(entry.caller.map(|caller| (caller, Err(error))));
+                self.complete(entry.caller, Err(error));
             } else if let Some(member) = channel.old_member
                 && matches!(entry.ask, Ask::Fallback(_) | Ask::SavedState(..))
             {
                 let error = Error::NotUpgraded { member: member.to_owned() };
-                self.done.extend(entry.caller.map(|caller| (caller, Err(error))));
+                self.complete(entry.caller, Err(error));
             } else if entry.deadline <= now {
                 self.fail(entry.caller, false, Error::TimedOut);
             } else if channel.holds_writes
@@ -180,20 +212,35 @@ impl<T> Requests<T> {
             {
                 self.held.push_back(entry);
             } else {
-                let mut time_left = entry.deadline - now;
-                if entry.is_write() {
-                    time_left = time_left.min(WRITE_TIME_MAX);
-                }
-                let number = self.next_number;
-                let deadline = channel.log_time.after(time_left);
-                let frame = ToMember::Request(Request { number, deadline, ask: entry.ask });
-                protocol::encode(&frame, channel.outbox).expect("the size was checked");
-                let ToMember::Request(Request { ask, .. }) = frame else { unreachable!("it was just made") };
-                self.sent.insert(number, (Entry { ask, ..entry }, deadline));
-                self.sent_bytes += actual;
-                self.next_number += 1;
+                self.send_one(entry, now, channel.log_time, channel.outbox);
             }
         }
+    }
+
+    /// Gives a request its number, encodes it into `outbox`, and records it as sent.
+    fn send_one(
+        &mut self,
+        entry: PendingRequest<T>,
+        now: Duration,
+        log_time: Timestamp,
+        outbox: &mut Vec<u8>,
+    ) {
+        // Convert the deadline from the mirror's clock to the cluster's.
+        let mut time_left = entry.deadline - now;
+        if entry.is_write() {
+            time_left = time_left.min(WRITE_TIME_MAX);
+        }
+        let deadline = log_time.after(time_left);
+
+        // Move the operation into the frame and out again, to avoid cloning it.
+        let number = self.next_number;
+        let frame = ToMember::Request(Request { number, deadline, ask: entry.ask });
+        protocol::encode(&frame, outbox).expect("the size was checked");
+        let ToMember::Request(Request { ask, .. }) = frame else { unreachable!("it was just made") };
+
+        self.sent_bytes += entry.bytes;
+        self.sent.insert(number, (PendingRequest { ask, ..entry }, deadline));
+        self.next_number += 1;
     }
 
     /// Asks the member for a linearizable read, unless it still has to answer the previous one.
@@ -207,7 +254,8 @@ impl<T> Requests<T> {
         }
     }
 
-    /// Whether `answer` proves that the member works with a majority. A member can answer other requests by itself.
+    /// Returns true if `answer` proves that the member can reach a majority of its cluster. Only successful
+    /// writes and linearizable reads do, because a member can answer other requests on its own.
     pub(super) fn shows_progress(&self, answer: &Answer) -> bool {
         let needs_majority = match self.sent.get(&answer.number) {
             Some((entry, _)) => matches!(entry.ask, Ask::Write(_) | Ask::Latest | Ask::Node(_)),
@@ -216,26 +264,19 @@ impl<T> Requests<T> {
         needs_majority && answer.result.is_ok()
     }
 
-    /// Takes an answer. Returns whether it fits a request.
-    pub(super) fn answered(&mut self, Answer { number, result }: Answer) -> bool {
+    /// Completes the request that an answer refers to. Returns false if there is no such request, or if the
+    /// reply is of the wrong kind.
+    pub(super) fn handle_answer(&mut self, Answer { number, result }: Answer) -> bool {
         if self.check == Some(number) {
             self.check = None;
             return true;
         }
-        let fits = |ask: &Ask, reply: &Reply| match (ask, reply) {
-            (Ask::Write(command), Reply::Changes(changes)) => command.operations().count() == changes.len(),
-            (Ask::Revert(..), Reply::Changes(_))
-            | (Ask::Latest | Ask::Applied(..) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Done)
-            | (Ask::Node(_) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Node(_))
-            | (Ask::Fallback(_), Reply::Fallback(_))
-            | (Ask::Edits(_), Reply::Edits(_))
-            | (Ask::Members(_), Reply::Members(_)) => true,
-            _ => false,
-        };
+
         let Some((entry, _)) = self.sent.get(&number) else { return false };
-        if result.as_ref().is_ok_and(|reply| !fits(&entry.ask, reply)) {
+        if result.as_ref().is_ok_and(|reply| !is_valid_reply(&entry.ask, reply)) {
             return false;
         }
+
         let result = result.map_err(Error::from);
         if let Some((entry, deadline)) = self.sent.remove(&number) {
             if entry.needs_fence() && matches!(result, Err(Error::Unavailable { may_have_applied: true, .. }))
@@ -243,29 +284,42 @@ impl<T> Requests<T> {
                 self.unknown_until = self.unknown_until.max(Some(deadline));
             }
             self.sent_bytes -= entry.bytes;
-            self.done.extend(entry.caller.map(|caller| (caller, result)));
+            self.complete(entry.caller, result);
         }
         true
     }
 
-    /// Ends the connection. Its writes fail with `cause`, unless the member has said that it `has_run_none`. Returns
-    /// the last deadline of all its writes that need a fence.
-    pub(super) fn disconnect(&mut self, has_run_none: bool, cause: impl Fn() -> Error) -> Option<Timestamp> {
+    /// Handles the end of the connection. Unanswered reads are queued again. Unanswered writes fail with
+    /// `cause`, unless `can_resend_writes` says that the member has not run them.
+    ///
+    /// If writes that could still be applied have to be blocked by a fence, returns the latest of their
+    /// deadlines.
+    pub(super) fn disconnect(
+        &mut self,
+        can_resend_writes: bool,
+        cause: impl Fn() -> Error,
+    ) -> Option<Timestamp> {
         self.check = None;
         self.release_held();
         self.sent_bytes = 0;
-        let (mut last, mut again) = (self.unknown_until.take(), VecDeque::new());
+
+        let mut last_deadline = self.unknown_until.take();
+        let mut to_resend = VecDeque::new();
         for (entry, deadline) in std::mem::take(&mut self.sent).into_values() {
-            if entry.is_write() && !has_run_none {
-                last = last.max(entry.needs_fence().then_some(deadline));
+            if entry.is_write() && !can_resend_writes {
+                if entry.needs_fence() {
+                    last_deadline = last_deadline.max(Some(deadline));
+                }
                 self.fail(entry.caller, true, cause());
             } else if entry.caller.is_some() {
-                again.push_back(entry);
+                to_resend.push_back(entry);
             }
         }
-        again.append(&mut self.unsent);
-        self.unsent = again;
-        last
+
+        // The requests to resend are older than the unsent ones, so they go first.
+        to_resend.append(&mut self.unsent);
+        self.unsent = to_resend;
+        last_deadline
     }
 
     /// Fails the requests that have timed out by `now` with `cause`.
@@ -273,8 +327,11 @@ impl<T> Requests<T> {
         if self.next_expiry.is_none_or(|next| now < next) {
             return;
         }
-        let (mut expired, mut next) = (Vec::new(), None::<Duration>);
-        let mut check = |entry: &mut Entry<T>, is_sent: bool| {
+
+        let mut expired = Vec::new();
+        let mut next: Option<Duration> = None;
+        // Takes the caller out of a request that has timed out. Returns true if the caller is still waiting.
+        let mut check = |entry: &mut PendingRequest<T>, is_sent: bool| {
             let end = entry.deadline.saturating_add(if is_sent { ANSWER_GRACE } else { Duration::ZERO });
             if end <= now {
                 expired.push((entry.caller.take(), is_sent && entry.is_write()));
@@ -283,10 +340,15 @@ impl<T> Requests<T> {
             }
             entry.caller.is_some()
         };
-        self.sent.values_mut().for_each(|(entry, _)| _ = check(entry, true));
+
+        // Sent requests stay in the map after they time out, because their answers may still arrive.
+        for (entry, _) in self.sent.values_mut() {
+            check(entry, true);
+        }
         self.held.retain_mut(|entry| check(entry, false));
         self.unsent.retain_mut(|entry| check(entry, false));
         self.next_expiry = next.map(|next| next.max(now + EXPIRY_INTERVAL));
+
         for (caller, may_have_applied) in expired {
             self.fail(caller, may_have_applied, cause());
         }
@@ -296,7 +358,7 @@ impl<T> Requests<T> {
     pub(super) fn end(&mut self, cause: impl Fn() -> Error) {
         self.disconnect(false, &cause);
         for entry in std::mem::take(&mut self.unsent) {
-            self.done.extend(entry.caller.map(|caller| (caller, Err(cause()))));
+            self.complete(entry.caller, Err(cause()));
         }
     }
 
@@ -308,7 +370,14 @@ impl<T> Requests<T> {
 
     fn fail(&mut self, caller: Option<T>, may_have_applied: bool, cause: Error) {
         let error = Error::Unavailable { may_have_applied, cause: Arc::new(cause) };
-        self.done.extend(caller.map(|caller| (caller, Err(error))));
+        self.complete(caller, Err(error));
+    }
+
+    /// Stores `result` for delivery. Does nothing if `caller` is `None` because the request has timed out.
+    fn complete(&mut self, caller: Option<T>, result: Result<Reply, Error>) {
+        if let Some(caller) = caller {
+            self.done.push((caller, result));
+        }
     }
 }
 
@@ -321,18 +390,13 @@ mod tests {
 
     #[test]
     fn a_write_follows_what_may_change_its_key_and_nothing_else() {
-        let (key, entry) = (Key::from_canonical, |ask| Entry::<()> {
-            ask,
-            bytes: 0,
-            deadline: Duration::ZERO,
-            caller: None,
-        });
+        let key = Key::from_canonical;
+        let entry = |ask| PendingRequest::<()> { ask, bytes: 0, deadline: Duration::ZERO, caller: None };
         let put = |path| {
-            let (mode, value) = (PutMode::Set, Value::default());
             Ask::Write(Command::Put(Put {
                 key: key(path),
-                mode,
-                value,
+                mode: PutMode::Set,
+                value: Value::default(),
                 ttl_ms: None,
                 dir: false,
                 refresh: false,

@@ -14,55 +14,62 @@ use crate::base::model::random::Random;
 use crate::engine::mirror::protocol::ConnectionId;
 use crate::error::Error;
 
-/// Limit of the pause before a search. For each address, it doubles with each failure, up to the maximum.
+/// The pause before a connection attempt is random, up to a limit. The limit starts at `PAUSE_MIN` and
+/// doubles with each failure of the address, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Limit of the pause after a transient failure, while a request waits or a lease runs.
+/// The longest pause before an address is retried after a transient failure, if the mirror has a pending
+/// request or a lease to renew.
 const URGENT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Maximum number of attempts at a time, and the interval between their starts, while no request waits.
+/// Maximum number of parallel connection attempts while no request is pending.
 const PARALLEL_MAX: usize = 2;
+/// The time between the starts of parallel connection attempts while no request is pending.
 const START_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The same while a request waits. A mirror gets past three addresses that do not answer before its member is overdue.
+/// Maximum number of parallel connection attempts while a request is pending. With four, a mirror can get
+/// past three unresponsive addresses before it is due to leave its current member.
 pub(super) const URGENT_PARALLEL_MAX: usize = 4;
+/// The time between the starts of parallel connection attempts while a request is pending.
 const URGENT_START_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Timeout of each step of an attempt. It doubles with each failure, since the member may be overloaded.
+/// The timeout for each step of a connection attempt. It doubles with each failure up to `TIMEOUT_MAX`,
+/// because the member may just be overloaded.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 /// Maximum number of addresses that are learned from members.
 const LEARNED_MAX: usize = 64;
 
-/// Maximum number of addresses that an error names.
+/// Maximum number of addresses that an error message lists.
 const NAMED_MAX: usize = 5;
 
 /// Reason why an attempt has failed, or a connection has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Setback {
+pub enum ConnectError {
     /// The member refuses the credentials or a prefix.
     Unauthorized(String),
-    /// The member does not know this protocol.
+    /// The member runs a version of Spinney that does not support mirrors.
     TooOld,
-    /// The server cannot serve this mirror, for another reason that time will not mend.
-    Unfit(String),
+    /// The server cannot serve this mirror for some other reason that retrying will not fix.
+    Permanent(String),
     /// The server has the data of another store, or older data than the mirror.
     Foreign(String),
-    /// The member has sent something impossible.
+    /// The member has sent data that violates the protocol, or that the mirror cannot apply.
     Invalid(String),
-    /// Anything else.
-    Passing(String),
+    /// A failure that may go away by itself, such as a timeout or a missing leader.
+    Transient(String),
 }
 
-/// The most pressing reason why a mirror needs a member.
+/// How urgently a mirror needs a connection. This determines how quickly it retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// The mirror only follows changes.
+    /// Nobody is waiting. The mirror needs the connection only to receive changes.
     Idle,
     /// A lease will need a renewal soon.
     LeaseRuns,
+    /// A caller is waiting for the result of a request.
     RequestWaits,
 }
 
@@ -71,10 +78,11 @@ struct Endpoint {
     address: Address,
     is_configured: bool,
     failures: u32,
-    setback: Option<Setback>,
+    last_error: Option<ConnectError>,
     /// Start of the pause before the next attempt.
     paused_at: Duration,
-    /// Length of that pause, as a share of its limit. The limit drops if a request arrives meanwhile.
+    /// The length of the pause before the next attempt, as a random fraction of the longest allowed pause. It
+    /// is stored as a fraction so that the pause shrinks if a request makes reconnecting urgent.
     pause_share: f64,
 }
 
@@ -84,7 +92,7 @@ impl Endpoint {
             address,
             is_configured,
             failures: 0,
-            setback: None,
+            last_error: None,
             paused_at: Duration::ZERO,
             pause_share: 0.0,
         }
@@ -92,11 +100,12 @@ impl Endpoint {
 
     fn pause_ends_at(&self, urgency: Urgency) -> Duration {
         // A server that has refused the mirror will refuse it again, however urgent the request is.
-        let is_transient = matches!(self.setback, None | Some(Setback::Passing(_)));
+        let is_transient = matches!(self.last_error, None | Some(ConnectError::Transient(_)));
         let max = if is_transient && urgency != Urgency::Idle { URGENT_PAUSE_MAX } else { PAUSE_MAX };
         self.paused_at + self.doubled(PAUSE_MIN, max).mul_f64(self.pause_share)
     }
 
+    /// Returns `first`, doubled once for each failure of this address, but at most `max`.
     fn doubled(&self, first: Duration, max: Duration) -> Duration {
         first.saturating_mul(2_u32.saturating_pow(self.failures)).min(max)
     }
@@ -113,15 +122,15 @@ pub(super) struct RunningAttempt {
 
 /// The addresses of members, and the attempts to reach them.
 pub(super) struct Search {
-    /// In the order in which they are tried.
+    /// All known addresses, in the order in which they will be tried.
     endpoints: Vec<Endpoint>,
-    /// Oldest first.
+    /// The connection attempts in progress, oldest first.
     running: Vec<RunningAttempt>,
     random: Random,
 }
 
 impl Search {
-    /// `configured` must not be empty.
+    /// Creates a search over the `configured` addresses, of which there must be at least one.
     pub(super) fn new(mut configured: Vec<Address>, seed: u64) -> Self {
         configured.sort();
         configured.dedup();
@@ -133,7 +142,8 @@ impl Search {
 
     /// Begins a search for an alternative to the member at `current`.
     ///
-    /// That address is tried, too. It may stand for several members, or only the connection may be at fault.
+    /// The address `current` is tried as well, because it may be a load balancer with several members behind
+    /// it, or only the existing connection may be broken.
     pub(super) fn restart_beside(&mut self, now: Duration, current: &Address) {
         self.restart(now);
         self.endpoints.sort_by_key(|endpoint| (!endpoint.is_configured, endpoint.address == *current));
@@ -144,14 +154,14 @@ impl Search {
         &mut self,
         now: Duration,
         lost: &Address,
-        setback: Setback,
+        error: ConnectError,
         preferred: Option<&Address>,
     ) {
         self.restart(now);
         self.endpoints
             .sort_by_key(|endpoint| (Some(&endpoint.address) != preferred, endpoint.address == *lost));
         if let Some(endpoint) = self.endpoint_mut(lost) {
-            endpoint.setback = Some(setback);
+            endpoint.last_error = Some(error);
         }
     }
 
@@ -175,7 +185,8 @@ impl Search {
         Some(attempt)
     }
 
-    /// Iterates over the positions of the endpoints that may be tried next, each with the earliest time for that.
+    /// Returns the endpoints that may be tried next. Each item is an index into `endpoints`, and the earliest
+    /// time at which the attempt may start.
     fn start_times(&self, urgency: Urgency) -> impl Iterator<Item = (usize, Duration)> {
         let (parallel_max, interval) = match urgency {
             Urgency::RequestWaits => (URGENT_PARALLEL_MAX, URGENT_START_INTERVAL),
@@ -184,7 +195,8 @@ impl Search {
         let has_free_slot = self.running.len() < parallel_max;
         let earliest = self.running.last().map_or(Duration::ZERO, |newest| newest.started_at + interval);
 
-        // A single URL may be that of a load balancer, where a second connection reaches another member.
+        // An address normally gets one attempt at a time. But if only one URL is configured, it may be a load
+        // balancer, where a second connection can reach another member.
         let is_busy =
             |endpoint: &Endpoint| self.running.iter().any(|attempt| attempt.address == endpoint.address);
         let may_repeat = urgency == Urgency::RequestWaits
@@ -193,7 +205,10 @@ impl Search {
 
         self.endpoints.iter().enumerate().filter_map(move |(position, endpoint)| {
             let may_start = has_free_slot && (!is_busy(endpoint) || (may_repeat && endpoint.is_configured));
-            may_start.then(|| (position, endpoint.pause_ends_at(urgency).max(earliest)))
+            if !may_start {
+                return None;
+            }
+            Some((position, endpoint.pause_ends_at(urgency).max(earliest)))
         })
     }
 
@@ -213,19 +228,20 @@ impl Search {
         now: Duration,
         id: ConnectionId,
         address: &Address,
-        setback: Setback,
+        error: ConnectError,
     ) {
         self.running.retain(|attempt| attempt.id != id);
         let pause_share = self.random_share();
         if let Some(endpoint) = self.endpoint_mut(address) {
             endpoint.failures = endpoint.failures.saturating_add(1);
-            endpoint.setback = Some(setback);
+            endpoint.last_error = Some(error);
             endpoint.paused_at = now;
             endpoint.pause_share = pause_share;
         }
     }
 
-    /// Replaces the learned addresses by those that the member at `source` has named.
+    /// Stores the `urls` that the member at `source` has advertised, in place of those that were advertised
+    /// earlier. The configured addresses are always kept.
     pub(super) fn learn(&mut self, source: &Address, urls: &[String]) {
         let addresses = urls.iter().filter_map(|url| url.parse().ok());
         let is_new = |address: &Address| source.may_refer_to(address) && !self.is_configured(address);
@@ -248,22 +264,26 @@ impl Search {
         self.endpoints.iter().any(|endpoint| endpoint.is_configured && endpoint.address == *address)
     }
 
-    /// Whether all addresses have failed, in a way that waiting will not mend.
+    /// Returns true if retrying is pointless: every address has failed, and either a member has refused the
+    /// mirror as unauthorized, or none of the failures is transient.
     pub(super) fn is_hopeless(&self) -> bool {
-        let is_refused = self.setbacks().any(|(_, setback)| matches!(setback, Setback::Unauthorized(_)));
-        let may_pass = self.setbacks().any(|(_, setback)| matches!(setback, Setback::Passing(_)));
-        self.has_tried_all() && (is_refused || !may_pass)
+        let is_refused = self.errors().any(|(_, error)| matches!(error, ConnectError::Unauthorized(_)));
+        let has_transient_error = self.errors().any(|(_, error)| matches!(error, ConnectError::Transient(_)));
+        self.has_tried_all() && (is_refused || !has_transient_error)
     }
 
-    /// Iterates over the servers that were skipped in this search because of their data, with the reasons.
+    /// Returns the servers that this search has rejected because their data is unrelated to the mirror's, or
+    /// older. Each address comes with an explanation.
     pub(super) fn foreign_servers(&self) -> impl Iterator<Item = (&Address, &str)> {
-        self.setbacks().filter_map(|(address, setback)| match setback {
-            Setback::Foreign(why) => Some((address, why.as_str())),
+        self.errors().filter_map(|(address, error)| match error {
+            ConnectError::Foreign(why) => Some((address, why.as_str())),
             _ => None,
         })
     }
 
-    /// Whether no address works, and most of the configured ones have other data. One stray server is not enough.
+    /// Returns true if the cluster appears to have lost its data: no address works, and most of the
+    /// configured ones serve unrelated or older data. Requiring a majority keeps one stray server from
+    /// triggering this.
     pub(super) fn has_found_cluster_replaced(&self) -> bool {
         let configured = self.endpoints.iter().filter(|endpoint| endpoint.is_configured).count();
         let foreign = self.foreign_servers().filter(|(address, _)| self.is_configured(address)).count();
@@ -272,22 +292,25 @@ impl Search {
 
     /// Returns the reason why there is no connection.
     pub(super) fn error(&self) -> Error {
-        // The text must not change with the order of the attempts, because programs print each new one.
-        let mut setbacks: Vec<_> = self.setbacks().collect();
-        setbacks.sort_by_key(|(address, _)| *address);
+        // Sort by address, so that the text does not depend on the order of the attempts. Programs print the
+        // error again whenever its text changes.
+        let mut errors: Vec<_> = self.errors().collect();
+        errors.sort_by_key(|(address, _)| *address);
 
         let mut texts = Vec::new();
-        for (address, setback) in setbacks {
-            texts.push(match setback {
-                Setback::Unauthorized(reason) => return Error::Unauthorized { reason: reason.clone() },
-                Setback::TooOld if self.setbacks().all(|(_, other)| other == setback) => {
+        for (address, error) in errors {
+            texts.push(match error {
+                ConnectError::Unauthorized(reason) => return Error::Unauthorized { reason: reason.clone() },
+                ConnectError::TooOld if self.errors().all(|(_, other)| other == error) => {
                     return Error::NotUpgraded { member: address.to_string() };
                 }
-                Setback::TooOld => format!("{address}: it runs an earlier version, which serves no mirrors"),
-                Setback::Unfit(why)
-                | Setback::Foreign(why)
-                | Setback::Invalid(why)
-                | Setback::Passing(why) => {
+                ConnectError::TooOld => {
+                    format!("{address}: it runs an earlier version, which serves no mirrors")
+                }
+                ConnectError::Permanent(why)
+                | ConnectError::Foreign(why)
+                | ConnectError::Invalid(why)
+                | ConnectError::Transient(why) => {
                     format!("{address}: {why}")
                 }
             });
@@ -300,22 +323,23 @@ impl Search {
         Error::NotConnected { why: texts.join("; ") }
     }
 
-    fn setbacks(&self) -> impl Iterator<Item = (&Address, &Setback)> {
-        self.endpoints.iter().filter_map(|endpoint| Some((&endpoint.address, endpoint.setback.as_ref()?)))
+    fn errors(&self) -> impl Iterator<Item = (&Address, &ConnectError)> {
+        self.endpoints.iter().filter_map(|endpoint| Some((&endpoint.address, endpoint.last_error.as_ref()?)))
     }
 
     fn endpoint_mut(&mut self, address: &Address) -> Option<&mut Endpoint> {
         self.endpoints.iter_mut().find(|endpoint| endpoint.address == *address)
     }
 
-    /// Forgets all failures. A random pause comes first, so that the mirrors of one member do not arrive together.
+    /// Starts a new search and forgets all failures. The search begins with a random pause, so that the
+    /// mirrors of a failed member do not all reconnect at once.
     fn restart(&mut self, now: Duration) {
         self.cancel();
         self.shuffle();
         let pause_share = self.random_share();
         for endpoint in &mut self.endpoints {
             endpoint.failures = 0;
-            endpoint.setback = None;
+            endpoint.last_error = None;
             endpoint.paused_at = now;
             endpoint.pause_share = pause_share;
         }
@@ -325,7 +349,7 @@ impl Search {
         self.endpoints.sort_by_cached_key(|endpoint| (!endpoint.is_configured, self.random.next()));
     }
 
-    /// Returns a number from 0 to 1.
+    /// Returns a random number between 0 and 1.
     fn random_share(&mut self) -> f64 {
         f64::from(self.random.next() as u32) / f64::from(u32::MAX)
     }

@@ -1,24 +1,27 @@
-//! [`Session`]: all decisions of a mirror, without threads, clock, sockets and tree.
+//! [`Session`]: the state machine that makes all decisions of a mirror. It uses no threads, clock, sockets or
+//! tree, so tests can simulate it. A connection goes through these stages:
 //!
 //! ```text
 //!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready
 //!      ▲                   │           │                           │
 //!      └── pause ◄─────────┴───────────┴── refusal, break, no progress, Goodbye
 //! ```
-//! A mirror that has content sends its requests from the first heartbeat on: without one, the member may let its image
-//! wait for longer than a lease lasts.
+//! A mirror that reconnects sends its requests as soon as the first heartbeat arrives, before the connection
+//! is ready. A member makes mirrors without requests queue for their images, and a lease could expire during
+//! that wait.
 //!
-//! [`Progress`] decides when the mirror doubts its member, and [`Search`] which addresses it tries. An attempt that is made
-//! while there is still a connection only asks whether that member works. The mirror connects to it again after it has left,
-//! because only then does it know the position and the fence for its `Hello`.
+//! [`Progress`] decides when the connected member seems to have failed, and [`Search`] decides which
+//! addresses to try. While the mirror is still connected, an attempt is only a probe that tests whether
+//! another member works. After leaving the old member, the mirror connects to the new one a second time,
+//! because only then does it know which position and fence to put in its `Hello`.
 //!
-//! Times of the type `Duration` count from the start of the mirror, by its monotonic clock.
+//! Points in time are given as the `Duration` since the mirror started, measured by its monotonic clock.
 //!
 //! Invariants:
-//! - The position never goes back, and the lineage changes only as [`Provenance`] allows.
-//! - A write is sent at most once, unless a member has said that it did not run it.
-//! - No write other than a renewal is sent while an earlier connection's write with an unknown outcome can still be
-//!   applied.
+//! - The position never moves backwards, and the lineage changes only as [`Provenance`] allows.
+//! - A write is sent at most once, unless a member has confirmed that it did not run the write.
+//! - While an unanswered write of an earlier connection could still be applied, no new writes are sent,
+//!   except for TTL renewals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,8 +29,8 @@ use std::time::Duration;
 use super::Address;
 use super::progress::Progress;
 use super::provenance::Provenance;
-use super::requests::{Channel, FENCE_MARGIN, Requests};
-use super::search::{RunningAttempt, Search, Setback, Urgency};
+use super::requests::{FENCE_MARGIN, Requests, SendContext};
+use super::search::{ConnectError, RunningAttempt, Search, Urgency};
 use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
@@ -38,100 +41,118 @@ use crate::engine::mirror::protocol::{
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
-/// Time that the own member still gets after another one has answered. An election ends for all members at about the
-/// same time, and is no reason to move.
+/// After another member has answered a probe, the mirror gives its current member this much longer to
+/// recover. If an election caused the delay, all members recover at about the same time, and there is no need
+/// to move.
 const ELECTION_GRACE: Duration = Duration::from_millis(200);
 
-/// Minimum age of a connection that the mirror replaces in order to ask for a fence again.
+/// If a member could not create the [`Fence`] that blocks the writes of the previous connection, the mirror
+/// reconnects to ask again. It does so only once the current connection is this old.
 const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// State of a mirror, whose callers have the type `T`.
+/// The state machine of a mirror. It decides where to connect, when to send requests, and when to leave a
+/// member.
+///
+/// `T` identifies the caller of a request. The session hands it back together with the result.
 pub struct Session<T> {
     name: String,
     prefixes: Prefixes,
     search: Search,
     requests: Requests<T>,
-    link: Option<Link>,
-    /// Position of the content; `None` before the first image.
+    link: Option<MemberLink>,
+    /// The point in the cluster's history that the mirror's data has reached. `None` until the first image is
+    /// loaded.
     position: Option<Position>,
-    /// Lineage of the content. Before the first image, that of the cache.
+    /// Identifies the store that the mirror's data came from. Until the first image is loaded, this is the
+    /// lineage from the cache file.
     lineage: Option<Lineage>,
-    /// Position of the cache.
+    /// The position of the data that the cache file contained at startup, if there was a usable one.
     cached: Option<Position>,
-    /// Whether the content cannot be continued by changes.
+    /// True after a member has sent invalid data. The next connection then asks for a full image instead of
+    /// resuming.
     needs_image: bool,
-    /// Connection whose writes may still be applied.
+    /// Set while writes that were sent on a broken connection could still be applied. New writes wait until
+    /// it is cleared.
     fence: Option<Fence>,
-    /// Log time of the last frame, and when it came.
+    /// The cluster's time according to the latest `Changes` frame, and the local time at which that frame
+    /// arrived.
     log_time: (Timestamp, Duration),
-    /// Last time at which the content was that of a member with a leader.
+    /// The last time at which a member with a leader confirmed that the mirror's data was current.
     current_at: Option<Duration>,
-    /// End of the longest TTL that this mirror has set. Until then, it may have leases.
+    /// The time at which the last of the TTLs that this mirror has written runs out. Until then it may have
+    /// leases to renew, so it reconnects more eagerly.
     leases_until: Duration,
-    /// Version of the protocol between members that all of them know.
+    /// The newest version of the member-to-member protocol that all members support. `None` until a member
+    /// has reported it.
     version: Option<u16>,
-    /// States of settings, by their id.
+    /// The directory and the state of each instance of live settings in this process, keyed by the id of the
+    /// instance.
     reports: BTreeMap<String, (Key, Followed)>,
     is_closed: bool,
 }
 
-/// Connection that a member has accepted.
-struct Link {
+/// The state of the mirror's current connection to a member.
+struct MemberLink {
     id: ConnectionId,
     address: Address,
     welcome: Welcome,
     lineage: Option<Lineage>,
     /// Whether the member knows only version 1 of the protocol.
     is_old_member: bool,
+    /// Encoded frames that are waiting to be written to the socket.
     outbox: Vec<u8>,
-    /// Whether the member has sent its log time, which deadlines need.
+    /// True once the member has sent the cluster's time. Requests cannot be sent earlier, because their
+    /// deadlines are expressed in that time.
     has_time: bool,
-    /// Whether a position has come.
+    /// True once the mirror has caught up with the member, which is when the first `Changes` frame with a
+    /// position arrives.
     is_ready: bool,
     has_leader: bool,
     opened_at: Duration,
-    /// Time that the member gets for each part of an image.
+    /// How long the mirror waits for each part of an image before it considers leaving the member.
     timeout: Duration,
     progress: Progress,
     alternative: Alternative,
 }
 
-/// State of the search for a better member than the connected one.
+/// Whether a connected mirror is looking for a member to replace its current one, and whether it has found
+/// one.
 #[derive(PartialEq, Eq)]
 enum Alternative {
     NotNeeded,
     Wanted,
-    /// The member at `address` works. The mirror does not leave for it before `move_at`.
+    /// The member at `address` has answered a probe. The mirror waits until `move_at` before it moves there,
+    /// in case its current member recovers.
     Found {
         address: Address,
         move_at: Duration,
     },
 }
 
-/// Attempt to connect.
+/// A connection attempt that the session wants its engine to make.
 #[derive(Clone, Debug)]
 pub struct Attempt {
     /// Address to connect to.
     pub address: Address,
-    /// Timeout of each step.
+    /// The timeout for each step of the attempt, such as connecting or waiting for the HTTP response.
     pub timeout: Duration,
-    /// First frame.
+    /// The first frame to send once the connection is open.
     pub hello: Hello,
 }
 
 /// A member's response to an [`Attempt`].
 #[derive(Clone, Debug)]
 pub struct Greeting {
-    /// The member's introduction.
+    /// The frame with which the member has accepted the mirror.
     pub welcome: Welcome,
-    /// The lineage of the member's data, if it has one.
+    /// Identifies the store that the member's data comes from. `None` if the member sent no lineage.
     pub lineage: Option<Lineage>,
     /// Whether the member knows only version 1 of the protocol.
     pub is_old_member: bool,
 }
 
 impl<T> Session<T> {
-    /// Creates a mirror without content. `addresses` must not be empty.
+    /// Creates the session of a mirror that has no data and no connection yet. `addresses` must not be empty.
     pub fn new(
         name: String,
         prefixes: Prefixes,
@@ -159,23 +180,27 @@ impl<T> Session<T> {
         }
     }
 
-    /// Records that there is a cache at `position`. The mirror prefers it to older data of a member without a leader.
+    /// Records that the cache file contains data up to `position`. If a member has no leader and its data is
+    /// older than that, the mirror starts from the cache instead.
     pub fn set_cache_position(&mut self, position: Position, lineage: Option<Lineage>) {
         self.lineage = lineage;
         self.cached = Some(position);
     }
 
-    /// Queues a request. It has its result by `deadline`, or a moment later.
+    /// Queues a request. Its result is available from [`Session::take_done`] by `deadline`, or shortly
+    /// afterwards.
     ///
     /// # Errors
     ///
-    /// If the mirror is closed, or while its cluster has lost data.
+    /// Fails if the mirror is closed, or while the cluster appears to have lost its data.
     pub fn submit(&mut self, now: Duration, ask: Ask, deadline: Duration, caller: T) -> Result<(), Error> {
         if self.is_closed {
             return Err(Error::Closed);
         }
-        // This error would end a registration, which has to continue if the right cluster returns. That includes the
-        // renewal that writes a missing key again.
+
+        // While the cluster appears to have lost its data, refuse all requests except those that renew a TTL.
+        // The error would end a service registration for good, although it has to continue if the right
+        // cluster returns. A renewal that also recreates a missing key is exempt, too.
         let keeps_lease =
             matches!(&ask, Ask::Write(command) if command.operations().any(OperationRef::is_renewal));
         if let Some(error) = self.lost_data_error()
@@ -183,32 +208,42 @@ impl<T> Session<T> {
         {
             return Err(error);
         }
+
+        // A key with a TTL may need renewals, which makes reconnecting urgent until it expires.
         if let Ask::Write(command) = &ask {
-            let ttls = command.operations().filter_map(OperationRef::ttl_ms).map(Duration::from_millis);
-            self.leases_until =
-                ttls.map(|ttl| now.saturating_add(ttl)).fold(self.leases_until, Duration::max);
+            for ttl_ms in command.operations().filter_map(OperationRef::ttl_ms) {
+                let expires_at = now.saturating_add(Duration::from_millis(ttl_ms));
+                self.leases_until = self.leases_until.max(expires_at);
+            }
         }
+
         self.requests.push(ask, deadline, caller);
         self.send(now);
         Ok(())
     }
 
-    /// Sets the state of the settings `id` in `directory`. `None` ends them.
+    /// Records the state of the settings instance `id`, which reads `directory`, and tells the member if the
+    /// state has changed. `None` means that the program has stopped using the instance.
     pub fn report(&mut self, id: &str, directory: &Key, state: Option<Followed>) {
-        let state = state.map(|state| (directory.clone(), state));
-        if self.reports.get(id) != state.as_ref() {
-            let has_new_keys =
-                self.reports.get(id).map(|old| &old.1.keys) != state.as_ref().map(|new| &new.1.keys);
-            match state {
-                Some(state) => self.reports.insert(id.to_owned(), state),
-                None => self.reports.remove(id),
-            };
-            self.send_report(directory.clone(), has_new_keys);
+        let new = state.map(|state| (directory.clone(), state));
+        let old = self.reports.get(id);
+        if old == new.as_ref() {
+            return;
         }
+
+        let old_keys = old.map(|(_, state)| &state.keys);
+        let new_keys = new.as_ref().map(|(_, state)| &state.keys);
+        let has_new_keys = old_keys != new_keys;
+        match new {
+            Some(report) => self.reports.insert(id.to_owned(), report),
+            None => self.reports.remove(id),
+        };
+        self.send_report(directory.clone(), has_new_keys);
     }
 
-    /// Returns an attempt to connect if one is due. Several can run at a time.
-    pub fn attempt(&mut self, now: Duration) -> Option<Attempt> {
+    /// Returns the next connection attempt to make, or `None` if none is due now. Several attempts can run in
+    /// parallel.
+    pub fn next_attempt(&mut self, now: Duration) -> Option<Attempt> {
         if !self.is_searching() {
             return None;
         }
@@ -224,6 +259,9 @@ impl<T> Session<T> {
         if !self.needs_image {
             hello.position = self.position;
         }
+
+        // While the mirror is still connected, the attempt is only a probe, which asks for no data and no
+        // fence.
         if self.link.is_none() {
             hello.prefixes = self.prefixes.clone();
             hello.fence = self.fence;
@@ -236,7 +274,8 @@ impl<T> Session<T> {
     }
 
     fn urgency(&self, now: Duration) -> Urgency {
-        // With long pauses, a start could fall back to its cache although a server with other data would do.
+        // A starting mirror accepts data that differs from its cache only after it has tried every address.
+        // Retry quickly, or the start could time out and use the cache although such a server is available.
         let is_about_to_use_cache = self.position.is_none() && self.cached.is_some();
         if self.requests.len() > 0 {
             Urgency::RequestWaits
@@ -247,8 +286,14 @@ impl<T> Session<T> {
         }
     }
 
-    /// Takes the result of `attempt`. Returns whether the connection is to be used.
-    pub fn attempted(&mut self, now: Duration, attempt: Attempt, result: Result<Greeting, Setback>) -> bool {
+    /// Handles the result of a connection attempt. Returns true if the new connection becomes the current
+    /// one, and false if the caller should close it.
+    pub fn finish_attempt(
+        &mut self,
+        now: Duration,
+        attempt: Attempt,
+        result: Result<Greeting, ConnectError>,
+    ) -> bool {
         let Attempt { address, hello, timeout } = attempt;
         if !self.awaits_attempt(hello.connection) {
             return false;
@@ -256,22 +301,24 @@ impl<T> Session<T> {
         let checked = result.and_then(|greeting| self.check(&address, &hello, &greeting).map(|()| greeting));
         let Greeting { welcome, lineage, is_old_member } = match checked {
             Ok(greeting) => greeting,
-            Err(setback) => {
-                self.search.record_failure(now, hello.connection, &address, setback);
+            Err(error) => {
+                self.search.record_failure(now, hello.connection, &address, error);
                 return false;
             }
         };
         self.search.cancel();
 
+        // If the mirror is still connected, this was a probe. Remember that the other member works.
         if let Some(link) = &mut self.link {
             link.alternative = Alternative::Found { address, move_at: now + ELECTION_GRACE };
-            // The previous check may have timed out just before an election ended.
+            // Test the current member again, because its previous check may have timed out just before an
+            // election ended.
             self.send_check(now);
             return false;
         }
 
         self.search.learn(&address, &welcome.client_urls);
-        self.link = Some(Link {
+        self.link = Some(MemberLink {
             id: hello.connection,
             address,
             is_old_member,
@@ -290,26 +337,29 @@ impl<T> Session<T> {
     }
 
     /// Checks that the mirror should follow the member at `address`, which has responded to `hello`.
-    fn check(&self, address: &Address, hello: &Hello, greeting: &Greeting) -> Result<(), Setback> {
+    fn check(&self, address: &Address, hello: &Hello, greeting: &Greeting) -> Result<(), ConnectError> {
         let welcome = &greeting.welcome;
-        // `hello` comes first, because the current connection may have delivered changes since the member responded.
+        // Compare with the position that was sent in `hello`, if any. The current connection may have
+        // delivered more changes since then, which would make the other member seem to be behind.
         if let Some(own) = hello.position.or(self.position) {
             if own.cluster != welcome.cluster && !self.search.is_configured(address) {
-                return Err(Setback::Foreign("it belongs to another cluster".to_owned()));
+                return Err(ConnectError::Foreign("it belongs to another cluster".to_owned()));
             }
             self.provenance_at(own).check_member(greeting)?;
         } else if let Some(cached) = self.cached {
-            // A program that starts may take other data than its cache has, but only if no address has the same.
+            // A starting mirror may accept data that does not continue its cache, but only after it has tried
+            // every address.
             let is_last_resort = welcome.has_leader && self.search.has_tried_all();
             if !is_last_resort && self.provenance_at(cached).check_member(greeting).is_err() {
-                return Err(Setback::Passing("it has other or older data than the cache".to_owned()));
+                return Err(ConnectError::Transient("it has other or older data than the cache".to_owned()));
             }
         }
 
-        // Stale content is better than none. A mirror that has some content looks for a leader first.
+        // A member without a leader may have stale data. That is better than no data at all, but a mirror
+        // that already has data first looks for a member with a leader.
         let can_wait = self.link.is_some() || (self.position.is_some() && !self.search.has_tried_all());
         if !welcome.has_leader && can_wait {
-            return Err(Setback::Passing("it has no leader".to_owned()));
+            return Err(ConnectError::Transient("it has no leader".to_owned()));
         }
         Ok(())
     }
@@ -318,61 +368,69 @@ impl<T> Session<T> {
         Provenance { lineage: self.lineage.clone(), position }
     }
 
-    /// Records the lineage of the content that the member sends from now on.
+    /// Handles a `Lineage` frame, in which the member says which store all its following data comes from.
     pub fn set_member_lineage(&mut self, lineage: Lineage) {
         if let Some(link) = &mut self.link {
             link.lineage = Some(lineage);
         }
     }
 
-    /// Checks that the member's changes or image may take the content to `position`, and adopts the member's lineage.
+    /// Checks that the mirror may advance to `position`, before it applies the member's changes or image. On
+    /// success, the mirror adopts the member's lineage.
     ///
     /// # Errors
     ///
-    /// If they may not.
-    pub fn accept_position(&mut self, position: Position, is_image: bool) -> Result<(), Setback> {
-        let Some(link) = &self.link else { return Err(Setback::from(None)) };
-        // Only an image can be the first content, or come from another cluster.
+    /// Fails if there is no connection, or if the received data is not a valid successor of the mirror's
+    /// data.
+    pub fn accept_position(&mut self, position: Position, is_image: bool) -> Result<(), ConnectError> {
+        let Some(link) = &self.link else { return Err(ConnectError::from(None)) };
+        // Individual changes can only continue data from the same cluster. Anything else requires an image.
         let is_same_cluster = self.position.is_some_and(|own| own.cluster == position.cluster);
         let goes_back = self.position.is_some_and(|own| position.index < own.index);
         if link.welcome.cluster != position.cluster || goes_back || !(is_image || is_same_cluster) {
             let why = format!("it has sent content at the impossible index {}", position.index);
-            return Err(Setback::Invalid(why));
+            return Err(ConnectError::Invalid(why));
         }
         if is_image && let Some(own) = self.position {
             self.provenance_at(own).check_image(link.lineage.as_ref(), position)?;
         }
 
-        // A member of an earlier version names no lineage, which is no reason to forget that of its cluster.
+        // Members of earlier versions send no lineage. Keep the known lineage if such a member belongs to the
+        // same cluster.
         if self.lineage != link.lineage && (link.lineage.is_some() || !is_same_cluster) {
             self.lineage.clone_from(&link.lineage);
         }
         Ok(())
     }
 
-    /// Records that the content is at `position` now.
-    pub fn reached(&mut self, now: Duration, position: Position) {
+    /// Records that the mirror has applied all data up to `position`.
+    pub fn set_position(&mut self, now: Duration, position: Position) {
         if self.position.is_some_and(|own| own.cluster != position.cluster) {
             self.fence = None;
         }
-        // A mirror without requests only needs changes, so it checks no member whose index advances.
+
+        // A mirror without pending requests only needs to receive changes. An advancing index is therefore
+        // enough proof that the member works.
         if let Some(link) = &mut self.link
             && link.progress.is_idle()
             && self.position.is_some_and(|own| own.index < position.index)
         {
             link.progress.confirm(now);
         }
+
         self.position = Some(position);
         self.needs_image = false;
     }
 
-    /// Takes the state of the member from `frame`, whose position was reached if it has one.
-    pub fn heard(&mut self, now: Duration, frame: &Changes) {
+    /// Handles the status that the member reports in every `Changes` frame, such as its time and whether it
+    /// has a leader. If the frame contains a position, the caller must have applied the changes first.
+    pub fn handle_status(&mut self, now: Duration, frame: &Changes) {
         let Some(link) = &mut self.link else { return };
         self.log_time = (frame.time, now);
         self.version = Some(frame.version);
         link.has_time = true;
         link.has_leader = frame.has_leader;
+
         if link.welcome.is_fenced {
             self.fence = None;
         }
@@ -382,8 +440,11 @@ impl<T> Session<T> {
             link.is_ready = true;
             link.progress.confirm(now);
         }
+
+        // Decide how long the member may take to show progress.
         if frame.position.is_none() && !self.requests.awaits_answer() {
-            // The mirror is queued for an image, and would be at any other member, too.
+            // The mirror is queued for an image. Keep waiting, because it would have to queue at any other
+            // member, too.
             link.progress.expect_within(now, link.timeout);
         } else if !frame.has_leader || (is_first_position && !link.welcome.has_leader) {
             link.progress.expect(now);
@@ -394,41 +455,49 @@ impl<T> Session<T> {
             self.current_at = Some(now);
         }
 
+        // The member knows nothing about this mirror's settings on a new connection, so send all reports.
         if is_first_position {
-            for directory in self.followed().into_keys() {
+            for directory in self.merged_reports().into_keys() {
                 self.send_report(directory, true);
             }
         }
         self.send(now);
     }
 
-    /// Records that a part of an image has arrived. That is progress, because all answers have to follow the image.
+    /// Records that a part of an image has arrived. This restarts the member's timeout, because the member
+    /// cannot answer any request before it has sent the whole image.
     pub fn mark_image_part(&mut self, now: Duration) {
         if let Some(link) = &mut self.link {
             link.progress.expect_within(now, link.timeout);
         }
     }
 
-    /// Takes an answer.
+    /// Handles the member's answer to a request.
     ///
     /// # Errors
     ///
-    /// If it fits no request.
-    pub fn answered(&mut self, now: Duration, answer: Answer) -> Result<(), Setback> {
+    /// Fails if the answer does not match any pending request.
+    pub fn handle_answer(&mut self, now: Duration, answer: Answer) -> Result<(), ConnectError> {
         if let Some(link) = &mut self.link
             && self.requests.shows_progress(&answer)
         {
             link.progress.confirm(now);
             self.current_at = Some(now);
         }
-        let fits = self.requests.answered(answer);
+
+        let matches_request = self.requests.handle_answer(answer);
         self.send(now);
-        fits.then_some(())
-            .ok_or_else(|| Setback::Invalid("it has sent an answer that fits no request".to_owned()))
+        if !matches_request {
+            return Err(ConnectError::Invalid("it has sent an answer that fits no request".to_owned()));
+        }
+        Ok(())
     }
 
-    /// Records that bytes have arrived. `continues_transfer` tells whether the previous bytes ended in the middle of a
-    /// frame or of a batch of changes. The session keeps the connection at least until [`Session::mark_listening`].
+    /// Records that bytes have arrived from the member. The session will not leave the member until the
+    /// caller has processed them and called [`Session::mark_listening`].
+    ///
+    /// `continues_transfer` is true if the previous bytes ended in the middle of a frame or of a batch of
+    /// changes.
     pub fn mark_received(&mut self, now: Duration, continues_transfer: bool) {
         if let Some(link) = &mut self.link {
             link.progress.mark_received(now, continues_transfer);
@@ -443,39 +512,49 @@ impl<T> Session<T> {
     }
 
     /// Ends the connection after the member's `Goodbye`.
-    pub fn goodbye(&mut self, now: Duration, reason: Option<Failure>) {
+    pub fn handle_goodbye(&mut self, now: Duration, reason: Option<Failure>) {
         self.disconnect(now, reason.into(), true, None);
     }
 
     /// Ends the connection after a failure.
-    pub fn broke(&mut self, now: Duration, setback: Setback) {
-        self.disconnect(now, setback, false, None);
+    pub fn handle_disconnect(&mut self, now: Duration, error: ConnectError) {
+        self.disconnect(now, error, false, None);
     }
 
+    /// Ends the current connection and starts to search for a new one, trying `preferred` first.
+    ///
+    /// `can_resend_writes` is true if the member has confirmed that it ran none of the unanswered writes.
     fn disconnect(
         &mut self,
         now: Duration,
-        setback: Setback,
-        has_run_none: bool,
+        error: ConnectError,
+        can_resend_writes: bool,
         preferred: Option<&Address>,
     ) {
         let Some(link) = self.link.take() else { return };
-        let is_invalid = matches!(setback, Setback::Invalid(_));
+        let is_invalid = matches!(error, ConnectError::Invalid(_));
         self.needs_image |= is_invalid;
+
+        // After a connection that worked, start a fresh search. Otherwise count a failed attempt, so that the
+        // mirror backs off from this address.
         if link.is_ready && !is_invalid {
-            self.search.restart_after(now, &link.address, setback, preferred);
+            self.search.restart_after(now, &link.address, error, preferred);
         } else {
             self.search.cancel();
-            self.search.record_failure(now, link.id, &link.address, setback);
+            self.search.record_failure(now, link.id, &link.address, error);
         }
-        if let Some(last) = self.requests.disconnect(has_run_none, || self.search.error()) {
+
+        // If some writes have an unknown outcome, the next member must block them.
+        if let Some(last) = self.requests.disconnect(can_resend_writes, || self.search.error()) {
             self.fence = Some(Fence { connection: link.id, until: last.after(FENCE_MARGIN) });
         }
     }
 
-    /// Fails requests that have timed out, and judges the member, which can end the connection.
+    /// Does the work that depends on time: fails requests that have timed out, and leaves the member if it
+    /// has stopped making progress.
     ///
-    /// Returns the time of the next tick or [attempt](Session::attempt). Any other call can make that time earlier.
+    /// Returns when this method or [`Session::next_attempt`] should be called next, or `None` if nothing is
+    /// scheduled. Any other call to the session can move that time earlier.
     pub fn tick(&mut self, now: Duration) -> Option<Duration> {
         self.requests.expire(now, || match &self.link {
             Some(link) if link.is_ready && link.has_leader => Error::TimedOut,
@@ -488,24 +567,28 @@ impl<T> Session<T> {
         self.next_tick(now)
     }
 
-    /// Takes the steps that [`Progress`] asks for: checks the member, asks the others, and leaves.
+    /// Escalates while the connected member makes no progress: first sends it a test read, then probes the
+    /// other members, and finally disconnects. [`Progress`] decides when each step is due.
     fn judge_member(&mut self, now: Duration) {
         if self.link.as_mut().is_some_and(|link| link.progress.advance(now)) {
             self.send_check(now);
         }
 
+        // Search for another member for as long as the current one is in doubt.
         let Some(link) = &mut self.link else { return };
         if !link.progress.is_doubted() {
             link.alternative = Alternative::NotNeeded;
             self.search.cancel();
         } else if link.alternative == Alternative::NotNeeded {
             link.alternative = Alternative::Wanted;
-            // Before the first content, the previous search goes on, so that its timeouts keep growing.
+            // If this connection never became ready, continue the previous search, so that its timeouts keep
+            // growing.
             if link.is_ready {
                 self.search.restart_beside(now, &link.address);
             }
         }
 
+        // Leave an overdue member if it is silent, or if another member is known to work.
         if !link.progress.is_overdue() || !link.progress.is_listening() {
             return;
         }
@@ -522,12 +605,14 @@ impl<T> Session<T> {
         } else {
             "it has no leader"
         };
-        self.disconnect(now, Setback::Passing(why.to_owned()), false, found.as_ref());
+        self.disconnect(now, ConnectError::Transient(why.to_owned()), false, found.as_ref());
     }
 
+    /// Asks the connected member for a linearizable read, to test whether it still works.
     fn send_check(&mut self, now: Duration) {
         let log_time = self.log_time(now);
-        // Before the first content, a request would let this mirror jump the member's queue for images.
+        // Send no check while waiting for the initial data, because any request would let this mirror jump
+        // the member's queue for images.
         if let Some(link) = &mut self.link
             && link.is_ready
         {
@@ -535,8 +620,11 @@ impl<T> Session<T> {
         }
     }
 
-    /// Reconnects if writes wait for a fence that the member could not create, for example during an election. Only
-    /// `Hello` can ask for one, and without it the writes would wait for a whole `request_timeout`.
+    /// Reconnects if new writes are held back because the member could not create a [`Fence`] against the
+    /// previous connection's writes, for example during an election.
+    ///
+    /// A fence can only be requested in `Hello`. Without one, the new writes would have to wait for a whole
+    /// `request_timeout`.
     fn retry_fence(&mut self, now: Duration) {
         if let Some(link) = &self.link
             && self.requests.has_held()
@@ -544,10 +632,11 @@ impl<T> Session<T> {
             && link.progress.is_idle()
             && link.progress.is_listening()
         {
-            let setback =
-                Setback::Passing("it could not cancel the writes of the previous connection".to_owned());
+            let error = ConnectError::Transient(
+                "it could not cancel the writes of the previous connection".to_owned(),
+            );
             let address = link.address.clone();
-            self.disconnect(now, setback, false, Some(&address));
+            self.disconnect(now, error, false, Some(&address));
         }
     }
 
@@ -585,95 +674,114 @@ impl<T> Session<T> {
         self.is_closed = true;
     }
 
+    /// Encodes the queued requests into the connection's outbox, if they can be sent now.
     fn send(&mut self, now: Duration) {
-        let (log_time, cluster) = (self.log_time(now), self.position.map(|own| own.cluster));
-        let is_usable = |link: &Link| link.has_time && cluster == Some(link.welcome.cluster);
-        let Some(link) = self.link.as_mut().filter(|link| is_usable(link)) else { return };
-        self.fence = self.fence.filter(|fence| log_time < fence.until);
+        let log_time = self.log_time(now);
+        let cluster = self.position.map(|own| own.cluster);
+        let Some(link) = &mut self.link else { return };
+        let is_usable = link.has_time && cluster == Some(link.welcome.cluster);
+        if !is_usable {
+            return;
+        }
+
+        // Once the deadlines of the lost writes have passed, they can no longer be applied.
+        if self.fence.is_some_and(|fence| log_time >= fence.until) {
+            self.fence = None;
+        }
+
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
         let holds_writes = self.fence.is_some();
-        let old_member = link.is_old_member.then_some(link.welcome.member.as_str());
+        let old_member = if link.is_old_member { Some(link.welcome.member.as_str()) } else { None };
         let outbox = &mut link.outbox;
-        self.requests.send(now, Channel { outbox, frame_bytes_max, log_time, holds_writes, old_member });
+        self.requests.send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, old_member });
         if self.requests.awaits_answer() {
             link.progress.expect(now);
         }
     }
 
     fn send_report(&mut self, directory: Key, with_keys: bool) {
-        let mut state = self.followed().remove(&directory);
+        let mut state = self.merged_reports().remove(&directory);
         if !with_keys && let Some(state) = &mut state {
             state.keys.clear();
         }
         if let Some(problem) = state.as_mut().and_then(|state| state.problem.as_mut()) {
             problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
         }
-        if let Some(link) = self.link.as_mut().filter(|link| link.is_ready) {
+
+        if let Some(link) = &mut self.link
+            && link.is_ready
+        {
             let report = ToMember::Report(Report { directory, state });
-            // Only a key of many megabytes does not fit.
+            // Skip a report that is too large for a frame. That would take a key of many megabytes.
             let _ = protocol::encode(&report, &mut link.outbox);
         }
     }
 }
 
-/// Outputs and state.
+/// Methods with which the engine collects the session's output and inspects its state.
 impl<T> Session<T> {
-    /// Takes the bytes for the current connection.
+    /// Removes and returns the bytes that are waiting to be sent on the current connection.
     pub fn take_outbox(&mut self) -> Vec<u8> {
         self.link.as_mut().map(|link| std::mem::take(&mut link.outbox)).unwrap_or_default()
     }
 
-    /// Takes the results of requests.
+    /// Removes and returns the results of the finished requests, each with its caller.
     pub fn take_done(&mut self) -> Vec<(T, Result<Reply, Error>)> {
         std::mem::take(&mut self.requests.done)
     }
 
-    /// Whether the writer has work: bytes to send, or its own end.
+    /// Returns true if the writer thread must wake up, either to send bytes or to exit because the mirror is
+    /// closed.
     pub(super) fn needs_writer(&self) -> bool {
-        self.has_ended() || self.link.as_ref().is_some_and(|link| !link.outbox.is_empty())
+        self.is_closed() || self.link.as_ref().is_some_and(|link| !link.outbox.is_empty())
     }
 
-    /// Id of the connection that the session uses. An earlier one is to be closed.
+    /// Returns the id of the current connection, or `None` while disconnected. The caller should close any
+    /// earlier connection.
     pub fn connection(&self) -> Option<ConnectionId> {
         self.link.as_ref().map(|link| link.id)
     }
 
-    /// Whether the session still wants the result of the attempt `id`. Otherwise its socket is to be closed.
+    /// Returns true if the session still wants the result of the connection attempt `id`. If not, the caller
+    /// should close the attempt's socket.
     pub fn awaits_attempt(&self, id: ConnectionId) -> bool {
         self.search.is_running(id)
     }
 
-    /// Whether the content has reached a position on the current connection.
+    /// Returns true if the mirror is connected, and has caught up with the member since it connected.
     pub fn is_ready(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.is_ready)
     }
 
     /// Whether the mirror is closed.
-    pub fn has_ended(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Position of the content.
+    /// Returns the point in the cluster's history that the mirror's data has reached, or `None` if it has no
+    /// data yet.
     pub fn position(&self) -> Option<Position> {
         self.position
     }
 
-    /// Lineage of the content.
+    /// Returns the lineage of the mirror's data, which identifies the store that it came from.
     pub fn lineage(&self) -> Option<&Lineage> {
         self.lineage.as_ref()
     }
 
-    /// Log time: that of the last frame, plus the time since then. An earlier, greater estimate does not count.
+    /// Estimates the cluster's current time as the time in the latest frame, plus the time since that frame
+    /// arrived. The estimate can move backwards when a new frame arrives.
     pub fn log_time(&self, now: Duration) -> Timestamp {
         self.log_time.0.after(now.saturating_sub(self.log_time.1))
     }
 
-    /// Introduction of the current member.
+    /// Returns the `Welcome` frame of the connected member, or `None` while disconnected.
     pub(super) fn welcome(&self) -> Option<&Welcome> {
         self.link.as_ref().map(|link| &link.welcome)
     }
 
-    /// Time since the content was that of a member with a leader.
+    /// Returns the time since a member with a leader last confirmed that the mirror's data was current, or
+    /// `None` if none ever has.
     pub(super) fn age(&self, now: Duration) -> Option<Duration> {
         self.current_at.map(|at| now.saturating_sub(at))
     }
@@ -690,7 +798,7 @@ impl<T> Session<T> {
         &self.search
     }
 
-    /// Returns the reason why the content may be old.
+    /// Returns the reason why the mirror's data may be stale, or `None` if it is following a healthy member.
     pub fn problem(&self) -> Option<Error> {
         if self.is_closed {
             return Some(Error::Closed);
@@ -724,9 +832,10 @@ impl<T> Session<T> {
         Some(Error::Stopped { why })
     }
 
-    /// Returns the states of settings by directory. If a program follows one twice, an edit is active when both have
-    /// it.
-    fn followed(&self) -> BTreeMap<Key, Followed> {
+    /// Returns the state to report for each directory of settings. If the program has several instances of
+    /// the same settings, their states are merged, so that an edit counts as active only when all instances
+    /// use it.
+    fn merged_reports(&self) -> BTreeMap<Key, Followed> {
         let mut merged = BTreeMap::new();
         for (directory, state) in self.reports.values() {
             let first = || Followed { keys: Vec::new(), ..state.clone() };
@@ -740,13 +849,13 @@ impl<T> Session<T> {
     }
 }
 
-/// The reason of a `Goodbye`.
-impl From<Option<Failure>> for Setback {
+/// Converts the reason that a member gave in its `Goodbye` frame.
+impl From<Option<Failure>> for ConnectError {
     fn from(reason: Option<Failure>) -> Self {
         match reason.map(Error::from) {
             Some(Error::Unauthorized { reason }) => Self::Unauthorized(reason),
-            Some(error) => Self::Passing(error.to_string()),
-            None => Self::Passing("it has said goodbye".to_owned()),
+            Some(error) => Self::Transient(error.to_string()),
+            None => Self::Transient("it has said goodbye".to_owned()),
         }
     }
 }

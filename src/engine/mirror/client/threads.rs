@@ -1,5 +1,5 @@
-//! The two permanent threads of a mirror. One reads and applies frames. The other writes, keeps the deadlines, and
-//! starts the [attempts to connect](super::dialing).
+//! The two permanent threads of a mirror. The reader receives frames and applies them. The writer sends
+//! requests, enforces their deadlines, and starts the [connection attempts](super::dialing).
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 
 use super::connection::Connection;
-use super::{MirrorEngine, Setback, content_bytes_max};
+use super::{ConnectError, MirrorEngine, content_bytes_max};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::engine::mirror::protocol::{
@@ -20,56 +20,58 @@ use crate::state::watch::History;
 /// Maximum size of one write to the socket. Deadlines are checked in between.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// Content that has come since the last position.
+/// Changes or image parts that have been received, but cannot be applied until the rest arrives.
 struct Incoming {
     changes: Vec<Arc<Change>>,
     image: ImageLoader,
-    /// Size of the changes, or of the nodes of the image. Its history has limits of its own.
+    /// The size of the buffered changes, or of the image's nodes so far. The image's history is not counted,
+    /// because the loader limits it separately.
     bytes: usize,
 }
 
 impl MirrorEngine {
-    /// Follows one connection after the other, until the mirror ends.
+    /// Runs the reader thread, which processes the frames of one connection after another until the mirror is
+    /// closed.
     pub(super) fn run_reader(self: &Arc<Self>) {
         while let Some((id, mut connection)) = self.next_connection() {
-            if let Err(setback) = self.follow(id, &mut connection) {
+            if let Err(error) = self.follow(id, &mut connection) {
                 self.step(|inner, now| {
                     if inner.session.connection() == Some(id) {
-                        inner.session.broke(now, setback);
+                        inner.session.handle_disconnect(now, error);
                     }
                 });
             }
         }
     }
 
-    /// Waits until the session has accepted a member. Returns `None` if the mirror has ended.
+    /// Waits for the next connection that the session accepts. Returns `None` if the mirror is closed.
     fn next_connection(&self) -> Option<(ConnectionId, Connection)> {
         let mut inner = self.inner.lock();
-        self.changed.wait_while(&mut inner, |inner| inner.accepted.is_none() && !inner.session.has_ended());
+        self.changed.wait_while(&mut inner, |inner| inner.accepted.is_none() && !inner.session.is_closed());
         inner.accepted.take()
     }
 
     /// Reads and applies frames until the session has left the member, or the connection fails.
-    fn follow(self: &Arc<Self>, id: ConnectionId, connection: &mut Connection) -> Result<(), Setback> {
+    fn follow(self: &Arc<Self>, id: ConnectionId, connection: &mut Connection) -> Result<(), ConnectError> {
         let image = ImageLoader::within(self.shared.config.history);
         let mut incoming = Incoming { changes: Vec::new(), image, bytes: 0 };
         loop {
             while let Some(frame) = connection.next_frame(FRAME_BYTES_MAX)? {
                 match frame {
-                    ToMirror::Changes(changes) => self.take_changes(changes, &mut incoming)?,
-                    ToMirror::Image(part) => self.take_image_part(part, &mut incoming)?,
+                    ToMirror::Changes(changes) => self.handle_changes(changes, &mut incoming)?,
+                    ToMirror::Image(part) => self.handle_image_part(part, &mut incoming)?,
                     ToMirror::Answer(answer) => {
-                        self.step(|inner, now| inner.session.answered(now, answer))?
+                        self.step(|inner, now| inner.session.handle_answer(now, answer))?
                     }
                     ToMirror::Goodbye(reason) => {
-                        self.step(|inner, now| inner.session.goodbye(now, reason));
+                        self.step(|inner, now| inner.session.handle_goodbye(now, reason));
                         return Ok(());
                     }
                     ToMirror::Lineage(lineage) => {
                         self.inner.lock().session.set_member_lineage(lineage);
                     }
                     ToMirror::Welcome(_) => {
-                        return Err(Setback::Invalid("it has sent a second welcome".to_owned()));
+                        return Err(ConnectError::Invalid("it has sent a second welcome".to_owned()));
                     }
                 }
             }
@@ -87,17 +89,28 @@ impl MirrorEngine {
         }
     }
 
-    fn take_changes(self: &Arc<Self>, mut frame: Changes, incoming: &mut Incoming) -> Result<(), Setback> {
-        // Connections share the frame of a large change, so its state of the member may be old.
+    fn handle_changes(
+        self: &Arc<Self>,
+        mut frame: Changes,
+        incoming: &mut Incoming,
+    ) -> Result<(), ConnectError> {
+        // Changes without a position are part of a larger batch, so only buffer them. Ignore the member's
+        // status in such a frame. It may be stale, because the member reuses the frame of a large change for
+        // several connections.
         if frame.position.is_none() && !frame.changes.is_empty() {
             if incoming.bytes > content_bytes_max(&self.shared.config) {
                 // The next connection asks for an image, which may be far smaller.
-                return Err(Setback::Invalid("its changes do not fit (setting `history_bytes`)".to_owned()));
+                return Err(ConnectError::Invalid(
+                    "its changes do not fit (setting `history_bytes`)".to_owned(),
+                ));
             }
             incoming.bytes += frame.changes.iter().map(|change| change.bytes()).sum::<usize>();
             incoming.changes.append(&mut frame.changes);
             return Ok(());
         }
+
+        // A position completes the batch. Apply all its changes at once, so that readers never see half a
+        // transaction.
         if let Some(position) = frame.position {
             let _content = self.content.lock();
             let mut changes = std::mem::take(&mut incoming.changes);
@@ -109,25 +122,37 @@ impl MirrorEngine {
                 inner.session.accept_position(position, false)?;
                 had_none && inner.session.lineage().is_some()
             };
+
+            let misfit = || ConnectError::Invalid("it has sent a change that does not fit".to_owned());
             let are_mirrored = changes.iter().all(|change| self.config.prefixes.matches(change));
-            let followed =
-                are_mirrored.then(|| self.shared.state.follow(&changes, position.index, frame.time));
-            let misfit = || Setback::Invalid("it has sent a change that does not fit".to_owned());
-            self.start_catch_up(followed.flatten().ok_or_else(misfit)?);
-            self.inner.lock().session.reached(self.running(), position);
+            if !are_mirrored {
+                return Err(misfit());
+            }
+            let catch_up =
+                self.shared.state.follow(&changes, position.index, frame.time).ok_or_else(misfit)?;
+            self.start_catch_up(catch_up);
+
+            self.inner.lock().session.set_position(self.running(), position);
             if !changes.is_empty() || has_new_lineage {
                 self.cache_changed();
             }
         }
-        self.step(|inner, now| inner.session.heard(now, &frame));
+
+        self.step(|inner, now| inner.session.handle_status(now, &frame));
         if frame.position.is_some() {
             self.trace_problems();
         }
         Ok(())
     }
 
-    fn take_image_part(self: &Arc<Self>, part: ImagePart, incoming: &mut Incoming) -> Result<(), Setback> {
+    fn handle_image_part(
+        self: &Arc<Self>,
+        part: ImagePart,
+        incoming: &mut Incoming,
+    ) -> Result<(), ConnectError> {
         self.inner.lock().session.mark_image_part(self.running());
+
+        // An image supersedes any changes that are still buffered.
         if !std::mem::take(&mut incoming.changes).is_empty() {
             incoming.bytes = 0;
         }
@@ -136,10 +161,13 @@ impl MirrorEngine {
         }
         if incoming.bytes > content_bytes_max(&self.shared.config) {
             let why = "its content does not fit (setting `tree_bytes`): raise it, or mirror less";
-            return Err(Setback::Unfit(why.to_owned()));
+            return Err(ConnectError::Permanent(why.to_owned()));
         }
-        let invalid = |error| Setback::Invalid(format!("its image is invalid: {error}"));
+
+        let invalid = |error| ConnectError::Invalid(format!("its image is invalid: {error}"));
         let Some(image) = incoming.image.add(part).map_err(invalid)? else { return Ok(()) };
+
+        // That was the last part, so the image can replace the mirror's data.
         incoming.bytes = 0;
         let _content = self.content.lock();
         let own = self.step(|inner, _| {
@@ -150,10 +178,13 @@ impl MirrorEngine {
         Ok(())
     }
 
-    /// Replaces the content, which is at the index `own`. The caller has the lock `content`.
+    /// Replaces the mirror's data with `image`. `own` is the index of the old data, if there is any. The
+    /// caller must hold the `content` lock.
     pub(super) fn install(self: &Arc<Self>, image: Image, own: Option<Index>) {
         let Image { root, history: changes, history_from, position, time } = image;
-        // The member could not continue the old content, so its history may not lead there. Watchers need a resync.
+
+        // The member could not resume from the old data, so the image's history may not be a continuation of
+        // it. Leave a gap in the history after the old index, which forces existing watchers to resync.
         let before = own.map_or(0, |own| own.get() + 1).max(history_from.get().saturating_sub(1));
         let mut history = History::new(self.shared.config.history, Index::new(before).min(position.index));
         for change in changes.into_iter().filter(|change| change.index().get() > before) {
@@ -161,16 +192,19 @@ impl MirrorEngine {
             history.push(change);
         }
         history.pass_to(position.index);
+
         let tree = Tree::from_root(self.config.prefixes.select(&root), 0, position.index, time);
-        // Leases end by the new id of a cluster, before they can see its content.
+        // Update the session before the tree. If the image comes from another cluster, leases then notice the
+        // new cluster id and end before they can see the new data.
         self.step(|inner, now| {
-            inner.session.reached(now, position);
+            inner.session.set_position(now, position);
             inner.settings.forget_foreign(position, inner.session.lineage());
         });
         self.start_catch_up(self.shared.state.replace(tree, history));
     }
 
-    /// Writes requests, fails those that time out, and starts attempts to connect, until the mirror ends.
+    /// Runs the writer thread until the mirror is closed. It sends requests, fails those that time out, and
+    /// starts connection attempts.
     pub(super) fn run_writer(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         loop {
@@ -179,7 +213,8 @@ impl MirrorEngine {
             inner.wake_at = inner.session.tick(now);
             inner.close_unwanted_sockets();
 
-            let (done, bytes) = (inner.session.take_done(), inner.session.take_outbox());
+            let done = inner.session.take_done();
+            let bytes = inner.session.take_outbox();
             if !done.is_empty() || !bytes.is_empty() {
                 let socket = inner.socket.clone();
                 MutexGuard::unlocked(&mut inner, || {
@@ -187,11 +222,12 @@ impl MirrorEngine {
                     if let Some(mut socket) = socket
                         && self.write(&mut socket, &bytes).is_err()
                     {
-                        // The reader may still find the member's `Goodbye`.
+                        // Close only the sending side, because the reader thread may still receive the
+                        // member's `Goodbye`.
                         socket.shut_down(Shutdown::Write);
                     }
                 });
-            } else if inner.session.has_ended() {
+            } else if inner.session.is_closed() {
                 return;
             } else if let Some(wake_at) = inner.wake_at {
                 self.wake_writer.wait_for(&mut inner, wake_at.saturating_sub(now));
@@ -201,7 +237,8 @@ impl MirrorEngine {
         }
     }
 
-    /// Writes in steps, so that the session can leave a member that reads slowly. The next step then fails.
+    /// Writes `bytes` in chunks, and lets the session check its timeouts in between. If the member reads too
+    /// slowly, the session closes the socket, and writing the next chunk fails.
     fn write(self: &Arc<Self>, socket: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let count = match socket.write(&bytes[..bytes.len().min(WRITE_BYTES_MAX)]) {

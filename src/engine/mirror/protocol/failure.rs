@@ -1,4 +1,4 @@
-//! Errors in frames.
+//! Converts a member's errors to a form that can be sent to a mirror, and back.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::base::node::Node;
 use crate::error::{Error, explain};
 use crate::state::tree::NodeImage;
 
-/// Texts of [`Error::TooLarge`] that a mirror knows.
+/// The strings that a mirror recognizes in the fields `what` and `setting` of [`Error::TooLarge`]. Those
+/// fields are `&'static str`, so a received string has to be looked up here.
 const SIZE_TEXTS: &[&str] = &[
     "key",
     "value",
@@ -23,15 +24,17 @@ const SIZE_TEXTS: &[&str] = &[
     "segment_bytes",
 ];
 
-/// An [`Error`] of a member, as its mirror gets it.
+/// An [`Error`] in the serializable form in which a member sends it to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// `may_have_applied` of an [`Error::Unavailable`], whose root cause is `reason`.
+    /// If the error was [`Error::Unavailable`], this is its `may_have_applied` flag, and `reason` is its root
+    /// cause. `None` for all other errors.
     unavailable: Option<bool>,
     reason: Reason,
 }
 
-/// Variants of [`Error`] by which callers decide, with their fields in the same order.
+/// Serializable copies of the [`Error`] variants that callers match on. The fields are in the same order as
+/// in `Error`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Reason {
     /// Any other error: its code and its message.
@@ -52,11 +55,13 @@ enum Reason {
     NoSpace(String),
     NoLeader,
     TimedOut,
-    /// The member is closed or has stopped, which says nothing about the mirror's own store.
+    /// The member is closing or has stopped. The mirror reports this as [`Error::NotConnected`], because its
+    /// own store is still open.
     Gone(String),
 }
 
-/// Node that is encoded without its children: those of the root include the hashes of passwords.
+/// A node that is serialized without its children. Otherwise an error about the root would reveal the
+/// password hashes that are stored below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Childless(Node);
 
@@ -124,8 +129,8 @@ impl From<Failure> for Error {
             Reason::TooLarge(what, actual, limit, setting) => {
                 let known = |text: &str| SIZE_TEXTS.iter().copied().find(|known| *known == text);
                 let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
-                let (what, setting) = (known(&what), known(&setting));
-                let (what, setting) = (what.unwrap_or("write"), setting.unwrap_or("transaction_bytes"));
+                let what = known(&what).unwrap_or("write");
+                let setting = known(&setting).unwrap_or("transaction_bytes");
                 Self::TooLarge { what, actual: size(actual), limit: size(limit), setting }
             }
             Reason::HistoryGone(oldest) => Self::HistoryGone { oldest },

@@ -1,4 +1,6 @@
-//! Frames of both directions. The order of variants and fields is the format.
+//! The messages (frames) that a mirror and a member exchange.
+//!
+//! Do not reorder variants or fields, because their order defines the wire format.
 
 use std::sync::Arc;
 
@@ -15,65 +17,74 @@ use crate::base::model::settings_problem::Problem;
 use crate::base::node::Node;
 use crate::state::tree::Command;
 
-/// Frame from a mirror.
+/// A message that a mirror sends to a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToMember {
-    /// The first frame.
+    /// Introduces the mirror. This is the first frame that it sends on a connection.
     Hello(Hello),
-    /// A write or a question. Each gets one [`Answer`].
+    /// A write or a query. The member responds to each request with one [`Answer`].
     Request(Request),
-    /// The state of settings. It gets no answer.
+    /// Tells the member which version of some settings the mirror is using. The member does not respond.
     Report(Report),
 }
 
-/// Frame from a member.
+/// A message that a member sends to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToMirror {
     /// The response to `Hello`, if the member accepts the mirror.
     Welcome(Welcome),
-    /// A part of an image, which replaces the content of the mirror.
+    /// One part of a complete copy of the mirrored keys. After the last part, the copy replaces the mirror's
+    /// content.
     Image(ImagePart),
-    /// Changes, or a heartbeat.
+    /// New changes to the mirrored keys. A frame without any changes is a heartbeat.
     Changes(Changes),
     /// The result of a request.
     Answer(Answer),
-    /// The last frame, with the reason if the member refuses the mirror. Requests without an answer have changed
-    /// nothing, and never will.
+    /// The last frame of a connection. It contains an error if the member refuses the mirror. Requests that
+    /// are still unanswered have not been applied and never will be, so the mirror can safely send them
+    /// again.
     Goodbye(Option<Failure>),
-    /// The lineage of all content that follows. It precedes `Welcome`, or the first change of a new store.
+    /// Identifies the store that all following data comes from. The member sends it before `Welcome`. A new
+    /// store has no lineage yet, so it sends this frame before its first change instead.
     Lineage(Lineage),
 }
 
-/// Introduction of a mirror.
+/// The first frame from a mirror, which says who the mirror is and what it needs from the member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Id of this connection.
     pub connection: ConnectionId,
-    /// Name for messages, of at most [`NAME_BYTES_MAX`](super::NAME_BYTES_MAX).
+    /// The mirror's name, for use in messages to people. It is at most
+    /// [`NAME_BYTES_MAX`](super::NAME_BYTES_MAX) bytes long.
     pub name: String,
     /// Keys to mirror.
     pub prefixes: Prefixes,
-    /// State that the mirror has. Without one, it gets an image.
+    /// The point that the mirror's copy has reached, so that the member can resume from there. If this is
+    /// `None`, the member sends a complete image.
     pub position: Option<Position>,
-    /// Earlier connection that broke with unanswered writes.
+    /// If an earlier connection broke while writes were unanswered, this asks the member to block those
+    /// writes.
     pub fence: Option<Fence>,
-    /// Maximum time that the member waits for its linearizable read and for the fence, in milliseconds.
+    /// How long the member may wait, in milliseconds, for the two things that it does before it responds:
+    /// making a linearizable read, and creating the requested `fence`.
     pub timeout_ms: u64,
 }
 
-/// State of a cluster that a mirror has.
+/// The point in a cluster's history up to which a mirror has received the data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// Id of the cluster.
     pub cluster: ClusterId,
-    /// Index up to which the mirror has all changes of its prefixes.
+    /// The mirror has received all changes to its prefixes up to and including this index.
     pub index: Index,
-    /// Newest change up to `index` in the member's history, at any key. A cluster that was wiped can have the same
-    /// id and index, so a member resumes only if its history has this change.
+    /// The newest change up to `index` in the member's history, whether or not its key is mirrored.
+    ///
+    /// A cluster that was wiped can reach the same id and index again with different data. To detect that, a
+    /// member resumes from this position only if its history contains this change.
     pub newest: Option<Stamp>,
 }
 
-/// Identity of a change.
+/// Identifies a change by its index and the time at which it was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// Index of the change.
@@ -88,65 +99,75 @@ impl From<&Change> for Stamp {
     }
 }
 
-/// Request to create [`ConnectionId::fence_key`], so that a write with an unknown outcome cannot undo a later one.
+/// Asks a member to block the unanswered writes of a broken connection. Otherwise such a write could arrive
+/// late and undo a newer one.
+///
+/// The member creates the key [`ConnectionId::fence_key`]. Every write of that connection is conditional on
+/// the absence of this key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
-    /// Connection that broke.
+    /// The broken connection whose writes must be blocked.
     pub connection: ConnectionId,
-    /// Log time until which the key must exist. It is beyond the deadlines of that connection's writes.
+    /// The writes must stay blocked until this log time, by which all their deadlines have passed.
     pub until: Timestamp,
 }
 
-/// Introduction of a member.
+/// The frame with which a member accepts a mirror and describes itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// Id of the cluster.
     pub cluster: ClusterId,
     /// Name of the member.
     pub member: String,
-    /// Index of the member. If the mirror is ahead of it, nothing follows.
+    /// The index of the member's tree. If the mirror has already seen a later index, the member sends it no
+    /// data.
     pub index: Index,
-    /// Whether a linearizable read has confirmed `index`.
+    /// True if the member could make a linearizable read, which proves that it has a leader and that `index`
+    /// is current.
     pub has_leader: bool,
-    /// Whether the member has created the fence of [`Hello`]. The first position is after it.
+    /// True if the member has created the [`Fence`] that [`Hello`] asked for. The first position that the
+    /// member sends is then later than the creation of the fence.
     pub is_fenced: bool,
     /// Client URLs of all members.
     pub client_urls: Vec<String>,
-    /// Maximum length of a frame to this member.
+    /// The length of the largest frame that this member accepts, in bytes.
     pub frame_bytes_max: u32,
-    /// Election timeout in milliseconds; 0 without a cluster.
+    /// The cluster's election timeout in milliseconds, or 0 if the server is a standalone store.
     pub election_timeout_ms: u64,
 }
 
-/// Changes of the prefixes since the last position. Without any, the frame is a heartbeat.
+/// The changes to the mirrored keys since the last position that the member sent. If there are none, the
+/// frame serves as a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
     /// Changes in the order of their indexes, including removals of directories above a prefix.
     #[serde(with = "image::changes")]
     pub changes: Vec<Arc<Change>>,
-    /// Position after the changes. Without one, the mirror keeps the changes until a later frame has one, or
-    /// an image replaces them. Heartbeats before an image have none either.
+    /// The position that the mirror reaches by applying the changes.
+    ///
+    /// If this is `None`, the mirror must buffer the changes until a later frame contains a position, or
+    /// until an image replaces them. It is also `None` in heartbeats while the mirror waits for an image.
     pub position: Option<Position>,
     /// Current log time of the member.
     pub time: Timestamp,
     /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// Version of the protocol between members that all of them know.
+    /// The newest version of the member-to-member protocol that all members of the cluster support.
     pub version: u16,
 }
 
-/// Write or question of a mirror.
+/// A write or a query that a mirror sends to its member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// Number for the answer. The numbers of a mirror rise.
+    /// The member repeats this number in its [`Answer`]. A mirror numbers its requests in increasing order.
     pub number: u64,
     /// Log time after which the request must not be applied.
     pub deadline: Timestamp,
-    /// Content of the request.
+    /// The operation to run.
     pub ask: Ask,
 }
 
-/// Content of a request.
+/// An operation that a mirror asks its member to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
     /// Runs the command. The reply is [`Reply::Changes`].
@@ -163,46 +184,48 @@ pub enum Ask {
     Applied(Key, Index),
     /// Runs `Store::edits`. The reply is [`Reply::Edits`].
     Edits(Key),
-    /// Runs `Store::get_at`. The reply is [`Reply::Node`], or [`Reply::Done`] if there was none.
+    /// Runs `Store::get_at`. The reply is [`Reply::Node`], or [`Reply::Done`] if the key did not exist at
+    /// that index.
     NodeAt(Key, Index),
-    /// Asks which earlier states of its settings the mirror may start with. The reply is [`Reply::Fallback`].
+    /// Asks which earlier versions of its settings the mirror may start with, if it cannot use the current
+    /// version. The reply is [`Reply::Fallback`].
     Fallback(FallbackQuestion),
-    /// Gets the content of a copy or record of the settings in this directory. The reply is [`Reply::Node`], or
-    /// [`Reply::Done`] if the directory did not exist in that state.
+    /// Fetches an earlier, saved version of the settings in this directory. The reply is [`Reply::Node`], or
+    /// [`Reply::Done`] if the directory did not exist in that version.
     SavedState(Key, SavedState),
 }
 
-/// Result of a request.
+/// A member's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// Number of the request.
     pub number: u64,
-    /// Its result.
+    /// The result of the request.
     pub result: Result<Reply, Failure>,
 }
 
 /// Result of a request that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// There is nothing more to say.
+    /// The request succeeded and returns no data.
     Done,
     /// Changes of a write, in order.
     Changes(#[serde(with = "image::changes")] Vec<Arc<Change>>),
-    /// Node with everything below it, except for `/_spinney`.
+    /// A node with everything below it, except for the store's internal directory `/_spinney`.
     Node(#[serde(with = "image::subtree")] Node),
-    /// State of settings on the members and their mirrors.
+    /// Which version of some settings each member and its mirrors are using.
     Members(Vec<MemberState>),
     /// Edits, oldest first.
     Edits(Vec<SentEdit>),
-    /// Earlier states of settings.
+    /// The earlier versions of its settings that the mirror may start with.
     Fallback(FallbackPlan),
 }
 
-/// A [`Node`] with everything below it, in a frame.
+/// Wraps a [`Node`] so that it is serialized together with everything below it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentNode(#[serde(with = "image::subtree")] pub Node);
 
-/// An [`Edit`] in a frame.
+/// Wraps an [`Edit`] so that it can be serialized in a frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentEdit(#[serde(with = "EditFields")] pub Edit);
 
@@ -218,37 +241,40 @@ struct EditFields {
     changes: Vec<Arc<Change>>,
 }
 
-/// State of the settings of one directory in a mirror. A mirror repeats its reports on each connection.
+/// Tells a member which version of the settings in one directory a mirror is using. A mirror sends all its
+/// reports again after it reconnects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Directory of the settings.
     pub directory: Key,
-    /// `None` if the mirror no longer follows them.
+    /// The state of the settings in the mirror, or `None` if the mirror has stopped using them.
     pub state: Option<Followed>,
 }
 
-/// State of settings that a process follows.
+/// Describes which version of some live settings a process is using, and whether it has rejected a newer one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
-    /// Index of the active value.
+    /// The index of the version of the settings that the process is using.
     pub index: Index,
-    /// Reason why the newest edit is not active.
+    /// If the process has rejected the newest edit of the settings, this is the reason.
     pub problem: Option<Problem>,
-    /// Whether the process refuses bad edits.
+    /// True if the process validates writes to the settings, and refuses invalid ones before they are stored.
     pub has_guard: bool,
-    /// Encoded reports about the keys of the settings. A frame has them only if they are new on its connection.
+    /// Encoded reports about the individual keys of the settings. A mirror leaves this empty if it has
+    /// already sent the same reports on this connection.
     pub keys: Vec<u8>,
 }
 
-/// State of settings on a member, or on all mirrors of a member.
+/// One row in the overview of who uses which version of some settings. It describes either a member, or all
+/// mirrors of that member together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberState {
     /// Name of the member.
     pub member: String,
-    /// Number of the mirrors that the row sums up; 0 for the member itself.
+    /// The number of mirrors that this row summarizes, or 0 if the row describes the member itself.
     pub mirrors: u64,
     /// State of the settings.
     pub state: Followed,
-    /// Whether the member that answers is connected to this one.
+    /// True if the member that answered the request is connected to the member that this row describes.
     pub is_reachable: bool,
 }

@@ -1,4 +1,4 @@
-//! Frames as bytes.
+//! Encodes frames as length-prefixed bytes, and decodes them again.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 /// Maximum length of a frame.
 pub const FRAME_BYTES_MAX: usize = 60 << 20;
 
-/// Maximum length of the first frame of each side.
+/// Maximum length in bytes of the first frame that each side sends on a connection.
 pub const HELLO_BYTES_MAX: usize = 256 << 10;
 
 const LENGTH_BYTES: usize = size_of::<u32>();
@@ -26,11 +26,13 @@ pub struct FrameError(String);
 ///
 /// # Errors
 ///
-/// If it is longer than [`FRAME_BYTES_MAX`]. Nothing is appended then.
+/// Fails if the encoded frame is longer than [`FRAME_BYTES_MAX`]. In that case `bytes` is left unchanged.
 pub fn encode(frame: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), FrameError> {
+    // Leave room for the length, which is known only after the frame is encoded.
     let start = bytes.len();
     bytes.extend([0; LENGTH_BYTES]);
     codec::encode_into(frame, bytes);
+
     let length = bytes.len() - start - LENGTH_BYTES;
     if length > FRAME_BYTES_MAX {
         bytes.truncate(start);
@@ -40,18 +42,20 @@ pub fn encode(frame: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), FrameEr
     Ok(())
 }
 
-/// Decodes the frame at the start of `bytes`, and returns it with the number of its bytes. Returns `None` if it is
-/// not complete yet.
+/// Decodes the frame at the start of `bytes`. Returns the frame and the number of bytes that it occupied, or
+/// `None` if more bytes have to arrive first.
 ///
 /// # Errors
 ///
-/// If the frame is invalid, or as soon as it claims to be longer than `limit`.
+/// Fails if the frame is invalid, or if its length prefix exceeds `limit`. The length is checked even if the
+/// rest of the frame has not arrived.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<Option<(T, usize)>, FrameError> {
     let Some((length, rest)) = bytes.split_first_chunk() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
     if length > limit {
         return Err(too_long(length, limit));
     }
+
     let Some(body) = rest.get(..length) else { return Ok(None) };
     let frame =
         codec::decode(body).map_err(|error| FrameError(format!("a frame cannot be decoded: {error}")))?;

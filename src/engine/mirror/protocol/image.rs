@@ -1,4 +1,5 @@
-//! Images: the whole content of a mirror, in parts of about 64 KiB.
+//! An image is a complete copy of the mirrored keys and their recent history. It is sent in parts of about 64
+//! KiB:
 //!
 //! ```text
 //!   History … History │ Nodes … Nodes │ End         changes and nodes are encoded as in a snapshot
@@ -18,42 +19,44 @@ use crate::base::node::Node;
 use crate::state::tree::{ImageError, Loader, NodeImages, decode_changes, encode_change};
 use crate::state::watch::HistoryLimits;
 
-/// Size at which a part with changes is complete.
+/// Once a part of the history has reached this size, further changes go into the next part.
 const PART_BYTES: usize = 64 << 10;
 
-/// First byte of a chunk of nodes, as in a snapshot.
+/// The tag byte that starts each chunk of encoded nodes. Snapshots use the same tag.
 const NODES: u8 = 2;
 
-/// Nodes and history of the prefixes at one position.
+/// A complete copy of the mirrored keys at one position, together with their recent changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
-    /// Root with the mirrored nodes.
+    /// The root of a tree that contains only the mirrored nodes.
     pub root: Node,
     /// All changes of the prefixes from `history_from` to the position, oldest first.
     pub history: Vec<Arc<Change>>,
-    /// Index from which on no change is missing. It is at most the one after the position.
+    /// `history` is complete from this index on. The value is at most `position.index + 1`.
     pub history_from: Index,
-    /// Position of the nodes.
+    /// The point in the cluster's history that `root` reflects.
     pub position: Position,
     /// Log time at which the image was taken.
     pub time: Timestamp,
 }
 
-/// Part of an image.
+/// A piece of an [`Image`] that is small enough to be sent in one frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of `Image`")]
 pub enum ImagePart {
-    /// The next changes of the history.
+    /// The next batch of encoded changes from the image's history.
     History(#[serde(with = "codec::bytes")] Vec<u8>),
-    /// The next nodes.
+    /// The next batch of encoded nodes from the image's tree.
     Nodes(#[serde(with = "codec::bytes")] Vec<u8>),
-    /// The last part. A [`Changes`](super::Changes) follows, with the state of the member.
+    /// Ends the image. The member then sends a [`Changes`](super::Changes) frame to report its own state.
     End { history_from: Index, position: Position, time: Timestamp },
 }
 
 impl Image {
-    /// Takes the image of `prefixes` from a `root` at `position`. `history` has all changes from `history_from`
-    /// to the position. Those of other keys and later ones are left out.
+    /// Creates an image of `prefixes` from the tree `root`, which is at `position`.
+    ///
+    /// `history` must contain all changes from `history_from` up to `position`. It may also contain later
+    /// changes, and changes to other keys. The image leaves those out.
     #[must_use]
     pub fn new(
         prefixes: &Prefixes,
@@ -64,18 +67,23 @@ impl Image {
         time: Timestamp,
     ) -> Self {
         history.retain(|change| change.index() <= position.index && prefixes.matches(change));
+
+        // A change that does not fit into a frame cannot be sent. The history must have no gaps, so drop all
+        // earlier changes as well.
         let is_too_large = |change: &Arc<Change>| change.bytes() > FRAME_BYTES_MAX - 2 * PART_BYTES;
         if let Some(last) = history.iter().rposition(is_too_large) {
             history_from = history[last].index().next();
             history.drain(..=last);
         }
-        // A slow mirror keeps its image for long, and may get few of the changes.
+
+        // Free the unused capacity. Most changes may have been filtered out, and the image stays in memory
+        // for a long time if the mirror reads slowly.
         history.shrink_to_fit();
         let history_from = history_from.min(position.index.next());
         Self { root: prefixes.select(root), history, history_from, position, time }
     }
 
-    /// Iterates over the parts. Each is encoded when it is asked for, and fits into a frame.
+    /// Splits the image into parts that each fit into a frame. The parts are encoded lazily.
     pub fn parts(&self) -> impl Iterator<Item = ImagePart> + Send {
         let mut changes = self.history.iter();
         let history = std::iter::from_fn(move || {
@@ -85,7 +93,7 @@ impl Image {
             {
                 encode_change(change, &mut part);
             }
-            (!part.is_empty()).then_some(ImagePart::History(part))
+            if part.is_empty() { None } else { Some(ImagePart::History(part)) }
         });
         let end =
             ImagePart::End { history_from: self.history_from, position: self.position, time: self.time };
@@ -100,46 +108,64 @@ pub struct ImageLoader {
     history: VecDeque<Arc<Change>>,
     /// Size of the keys and values in `history`.
     history_bytes: usize,
-    /// Index after the last change that was dropped.
+    /// The index after the newest change that was dropped from `history` to stay within `limits`.
     kept_from: Index,
     limits: Option<HistoryLimits>,
 }
 
 impl ImageLoader {
-    /// Creates a loader that drops the oldest changes of the history beyond `limits`. The default keeps all.
+    /// Creates a loader that drops the oldest changes whenever the image's history exceeds `limits`. A loader
+    /// from `default()` keeps the whole history.
     #[must_use]
     pub fn within(limits: HistoryLimits) -> Self {
         Self { limits: Some(limits), ..Self::default() }
     }
 
-    /// Adds the next part. After the last one, returns the image, and is ready for another.
+    /// Adds the next part. Returns the finished image if this was the last part, and `None` otherwise. After
+    /// the last part, the loader can be reused.
     ///
     /// # Errors
     ///
-    /// If the part is invalid, or does not fit the earlier ones.
+    /// Fails if the part is invalid, or inconsistent with the earlier parts.
     pub fn add(&mut self, part: ImagePart) -> Result<Option<Image>, ImageError> {
         match part {
             ImagePart::History(bytes) => self.add_history(&bytes)?,
             ImagePart::Nodes(chunk) => load_chunk(&mut self.nodes, &chunk)?,
             ImagePart::End { history_from, position, time } => {
-                let next = Self { limits: self.limits, ..Self::default() };
-                let Self { nodes, history, kept_from, .. } = std::mem::replace(self, next);
-                let (history, history_from) = (Vec::from(history), history_from.max(kept_from));
-                // No tree can have counted that far, and the index would soon overflow.
-                if position.index.get() > u64::MAX / 2 || history_from > position.index.next() {
-                    return Err(ImageError::Indexes);
-                }
-                let mut next = history_from.max(Index::new(1));
-                for change in &history {
-                    if !(next..=position.index).contains(&change.index()) {
-                        return Err(ImageError::Indexes);
-                    }
-                    next = change.index().next();
-                }
-                return Ok(Some(Image { root: nodes.into_root(), history, history_from, position, time }));
+                return self.finish(history_from, position, time).map(Some);
             }
         }
         Ok(None)
+    }
+
+    /// Assembles the image from the parts so far, validates its indexes, and resets the loader.
+    fn finish(
+        &mut self,
+        history_from: Index,
+        position: Position,
+        time: Timestamp,
+    ) -> Result<Image, ImageError> {
+        let empty = Self { limits: self.limits, ..Self::default() };
+        let Self { nodes, history, kept_from, .. } = std::mem::replace(self, empty);
+        let history = Vec::from(history);
+        let history_from = history_from.max(kept_from);
+
+        // No real tree makes this many changes, and accepting such an index could lead to an overflow.
+        let is_index_too_large = position.index.get() > u64::MAX / 2;
+        if is_index_too_large || history_from > position.index.next() {
+            return Err(ImageError::Indexes);
+        }
+
+        // The changes must be in increasing order, and lie between `history_from` and the position.
+        let mut next = history_from.max(Index::new(1));
+        for change in &history {
+            if !(next..=position.index).contains(&change.index()) {
+                return Err(ImageError::Indexes);
+            }
+            next = change.index().next();
+        }
+
+        Ok(Image { root: nodes.into_root(), history, history_from, position, time })
     }
 
     fn add_history(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
@@ -147,6 +173,7 @@ impl ImageLoader {
         decode_changes(bytes, &mut changes).map_err(ImageError::Decode)?;
         self.history_bytes += changes.iter().map(|change| change.content_bytes()).sum::<usize>();
         self.history.extend(changes);
+
         while let Some(limits) = self.limits
             && (self.history.len() > limits.changes || self.history_bytes > limits.bytes)
             && let Some(oldest) = self.history.pop_front()
@@ -165,7 +192,8 @@ fn load_chunk(loader: &mut Loader, chunk: &[u8]) -> Result<(), ImageError> {
     }
 }
 
-/// Serde module for changes, as one byte string. Directories have no children there.
+/// Serializes a list of changes as one byte string, for `#[serde(with)]`. Directories in the changes are
+/// encoded without their children.
 pub(super) mod changes {
     use super::*;
 
@@ -174,7 +202,9 @@ pub(super) mod changes {
         to: S,
     ) -> Result<S::Ok, S::Error> {
         let mut bytes = Vec::new();
-        changes.iter().for_each(|change| encode_change(change, &mut bytes));
+        for change in changes {
+            encode_change(change, &mut bytes);
+        }
         to.serialize_bytes(&bytes)
     }
 
@@ -187,7 +217,8 @@ pub(super) mod changes {
     }
 }
 
-/// Serde module for a node with everything below it: its key, and the chunks of a tree with nothing else.
+/// Serializes a node and everything below it, for `#[serde(with)]`. The encoding is the node's key, followed
+/// by a tree that contains only this subtree.
 pub(super) mod subtree {
     use super::*;
     use crate::base::model::key::Key;
@@ -206,7 +237,9 @@ pub(super) mod subtree {
     ) -> Result<Node, D::Error> {
         let (key, chunks) = <(Key, Vec<Slice<'de>>)>::deserialize(from)?;
         let mut loader = Loader::new();
-        chunks.iter().try_for_each(|chunk| load_chunk(&mut loader, chunk.0)).map_err(D::Error::custom)?;
+        for chunk in &chunks {
+            load_chunk(&mut loader, chunk.0).map_err(D::Error::custom)?;
+        }
         loader.into_root().descendant(&key).cloned().ok_or_else(|| D::Error::custom("the node is missing"))
     }
 }

@@ -1,7 +1,8 @@
-//! Protocol between a mirror and a member. It has no I/O, no clock and no state.
+//! The protocol between a mirror and a member. This module defines the messages and their encoding. It does
+//! no I/O, reads no clock and keeps no state. Start reading in `frames.rs`.
 //!
-//! A mirror is a store in a process that is no member. It asks for [`PATH`] with the header `Upgrade` and the value
-//! [`UPGRADE`]. After status 101, both sides send frames:
+//! A mirror opens a connection with an HTTP request for [`PATH`], in which the `Upgrade` header is set to
+//! [`UPGRADE`]. Once the member has responded with status 101, both sides exchange binary frames:
 //!
 //! ```text
 //!   frame      │ length u32 │ kind u8 │ fields │        the length is little-endian and counts the bytes after it
@@ -13,13 +14,17 @@
 //!   mirror ─►  Request, Report                          from then on; requests also after a heartbeat
 //!   member ─►  Changes, Image, Answer, Goodbye
 //! ```
-//! Fields are encoded by `codec`. Any change of them needs a new version in [`UPGRADE`].
+//! The fields are encoded by `codec`. Any change to them requires a new version number in [`UPGRADE`].
 //!
 //! Invariants:
-//! - [`Changes`] with a position end between two commands, so a mirror never shows half a transaction.
-//! - Renewals of TTLs and keys below `/_spinney` are in no frame, except for a renewal in its own answer.
-//! - An [`Answer`] follows the changes that the request has made or seen.
-//! - A [`ToMirror::Goodbye`] follows the answer to each write that the member has run. It runs no later one.
+//! - A position in a [`Changes`] frame always lies between two commands, so a mirror never shows half a
+//!   transaction.
+//! - Keys below `/_spinney` are never sent. Neither are TTL renewals, except in the answer to the renewal
+//!   itself.
+//! - The member sends an [`Answer`] only after the changes that the request has made or seen, so a mirror can
+//!   read its own writes.
+//! - The member sends [`ToMirror::Goodbye`] only after it has answered every write that it ran. It runs no
+//!   further writes from that connection.
 
 mod failure;
 mod frames;
@@ -53,27 +58,33 @@ pub const PATH: &str = "/spinney/v1/mirror";
 /// Name and version of the protocol, in the header `Upgrade`.
 pub const UPGRADE: &str = "spinney-mirror/2";
 
-/// The version of Spinney 0.3, which lacks [`ToMirror::Lineage`], [`Ask::Fallback`] and [`Ask::SavedState`]. A mirror
-/// offers both versions, and the member's response names the newest that it knows.
+/// The previous version of the protocol, which Spinney 0.3 speaks. It lacks [`ToMirror::Lineage`],
+/// [`Ask::Fallback`] and [`Ask::SavedState`]. A mirror offers both versions, and the member picks the newest
+/// one that it supports.
 pub const UPGRADE_1: &str = "spinney-mirror/1";
 
-/// Maximum length of the reason of a problem that a mirror sends. A member ends a connection with a frame beyond its limit.
+/// When a mirror reports a problem with its settings, it truncates the explanation to this many characters.
+/// Otherwise the frame could exceed the member's size limit, and the member would close the connection.
 pub const REASON_CHARS_MAX: usize = 1_000;
 
-/// Maximum number of settings whose states a mirror remembers, and so of the cached states in a [`FallbackQuestion`].
+/// A mirror remembers the active values of at most this many sets of settings. This also limits the number of
+/// cached versions that it lists in a [`FallbackQuestion`].
 pub const CACHED_STATES_MAX: usize = 256;
 
-/// Maximum interval between two frames of a member.
+/// A member sends a heartbeat to an idle mirror if it has sent nothing else for this long.
 pub const HEARTBEAT_IDLE: Duration = Duration::from_secs(5);
 
-/// Maximum interval between two frames of a member while a request waits, or the mirror waits for an image.
+/// The shorter heartbeat interval that a member uses while the mirror is waiting for an answer or an image.
 pub const HEARTBEAT_BUSY: Duration = Duration::from_millis(500);
 
-/// Time without progress after which a mirror leaves its member for one that works.
+/// If a mirror has waited this long for its member to complete a write or a linearizable read, it moves to a
+/// member that works.
 pub const PROGRESS_TIMEOUT: Duration = HEARTBEAT_BUSY.saturating_mul(3);
 
-/// Time from a request that a failed member does not answer until another member has answered it again. The mirror has
-/// found that member by the time it leaves, so only a new connection and the request itself remain.
+/// The time that a request takes if the mirror's member has failed, and another member has to answer it.
+///
+/// The mirror finds the other member while it waits for [`PROGRESS_TIMEOUT`]. After that, it only needs to
+/// reconnect and to repeat the request.
 pub const FAILOVER_TIME: Duration = PROGRESS_TIMEOUT.saturating_add(Duration::from_millis(200));
 
 /// Maximum length of the name of a mirror.

@@ -1,4 +1,4 @@
-//! The parts of the tree that a mirror has.
+//! [`Prefixes`]: the parts of the tree that a mirror copies.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,19 +8,19 @@ use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{self, Operation, Transaction};
 
-/// Maximum number of prefixes of a mirror. Each costs a watch on its member.
+/// Maximum number of prefixes that one mirror can copy. The member has to run a watch for each prefix.
 pub const PREFIXES_MAX: usize = 64;
 
 /// Directory of the store's own data, such as the hashes of passwords. It is never mirrored.
 const OWN_DIRECTORY: &str = "/_spinney";
 
-/// Keys that are mirrored with everything below them. They are sorted, and none is below another.
+/// The keys that a mirror copies, each with everything below it. They are sorted, and none is below another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Key>")]
 pub struct Prefixes(Vec<Key>);
 
 impl Prefixes {
-    /// Returns the prefixes of the whole tree.
+    /// Returns a single prefix, the root, which mirrors the whole tree.
     #[must_use]
     pub fn all() -> Self {
         Self(vec![Key::root()])
@@ -32,7 +32,8 @@ impl Prefixes {
         &self.0
     }
 
-    /// Whether the canonical `path` is mirrored. A directory above a prefix is not.
+    /// Returns true if `path` is mirrored, which means that it is at or below a prefix and outside
+    /// `/_spinney`. The path must be in canonical form.
     #[must_use]
     pub fn contains(&self, path: &str) -> bool {
         !is_within(path, OWN_DIRECTORY) && self.0.iter().any(|prefix| is_within(path, prefix))
@@ -47,15 +48,16 @@ impl Prefixes {
         if self.contains(path) { Ok(()) } else { Err(Error::NotMirrored { key: Key::from_canonical(path) }) }
     }
 
-    /// Whether a mirror gets `change`: it is no renewal, and is at a mirrored key or removes a directory above one.
+    /// Returns true if `change` must be sent to the mirror, because it affects a mirrored key or removes a
+    /// directory that contains a prefix. TTL renewals are never sent.
     #[must_use]
     pub fn matches(&self, change: &Change) -> bool {
         let removes_directory = change.action.is_removal() && change.node.is_dir();
         !change.refresh && (self.contains(change.key()) || (removes_directory && self.is_above(change.key())))
     }
 
-    /// Removes the conditions and operations that neither read nor change a mirrored key. A deletion above a prefix
-    /// stays.
+    /// Removes the conditions and operations of `transaction` that neither read nor change a mirrored key.
+    /// Deleting a directory that contains a prefix does change mirrored keys, so that operation is kept.
     pub fn retain_in(&self, transaction: &mut Transaction) {
         transaction.checks.retain(|check| self.contains(&check.key));
         transaction.operations.retain(|operation| match operation {
@@ -69,19 +71,22 @@ impl Prefixes {
         self.0.iter().any(|prefix| prefix.is_below(key))
     }
 
-    /// Returns a root with the mirrored nodes below `root`. The directories above them have no other content.
+    /// Returns a copy of the tree `root` that contains only the mirrored nodes and the directories that lead
+    /// to them.
     #[must_use]
     pub fn select(&self, root: &Node) -> Node {
         isolate(self.0.iter().filter_map(|prefix| root.descendant(prefix)))
     }
 }
 
-/// Returns a root with `nodes`, but without the store's own data.
+/// Builds a tree that contains only `nodes` and their parent directories, and returns its root. The store's
+/// internal directory `/_spinney` is left out.
 pub(super) fn isolate<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Node {
     tree::graft(nodes, OWN_DIRECTORY)
 }
 
-/// The error completes a sentence about the setting `mirror`.
+/// Validates and normalizes a list of prefixes. The error text is worded to follow the name of the option
+/// `mirror` in a message.
 impl TryFrom<Vec<Key>> for Prefixes {
     type Error = String;
 
@@ -95,6 +100,8 @@ impl TryFrom<Vec<Key>> for Prefixes {
         if let Some(key) = keys.iter().find(|key| is_within(key, OWN_DIRECTORY)) {
             return Err(format!("names {key}, but {OWN_DIRECTORY} is reserved and cannot be mirrored"));
         }
+
+        // Drop the keys that another prefix already covers.
         keys.sort();
         keys.dedup();
         let is_topmost = |key: &&Key| !keys.iter().any(|other| key.is_below(other));

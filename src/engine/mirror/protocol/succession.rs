@@ -7,19 +7,21 @@ use crate::base::model::lineage::{Lineage, Relation};
 /// Reason why the data of a server must not replace what a process has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForeignData {
-    /// The two have no common history.
+    /// The server's data shares no history with the data that the process has seen.
     Stranger,
-    /// The process has seen the result of a later restore or recovery.
+    /// The server's data predates a restore or recovery whose result the process has already seen.
     Superseded,
 }
 
-/// Checks that data of the lineage `offered` may replace data of the lineage `seen`.
+/// Checks that a server's data may replace the data that this process has seen, by comparing their lineages
+/// (the records of which store the data comes from).
 ///
-/// A server of an earlier version names no lineage, and passes. The caller still has to compare the indexes.
+/// The check passes if either lineage is unknown, because servers of earlier versions send none. The caller
+/// still has to compare the indexes.
 ///
 /// # Errors
 ///
-/// Unless `offered` is the same lineage, or stems from a later restore or recovery.
+/// Fails if `offered` belongs to an unrelated store, or predates the restore or recovery that created `seen`.
 pub fn check_succession(seen: Option<&Lineage>, offered: Option<&Lineage>) -> Result<(), ForeignData> {
     let (Some(seen), Some(offered)) = (seen, offered) else { return Ok(()) };
     match offered.relation_to(seen) {

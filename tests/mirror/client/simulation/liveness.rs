@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use spinney::internals::mirror::{
-    self, Answer, Ask, Attempt, Changes, FRAME_BYTES_MAX, Prefixes, Reply, Request, Session, Setback,
+    self, Answer, Ask, Attempt, Changes, ConnectError, FRAME_BYTES_MAX, Prefixes, Reply, Request, Session,
     ToMember,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
@@ -264,7 +264,7 @@ impl World {
                 self.continue_dial(dial);
             }
         }
-        while let Some(attempt) = self.session.attempt(time(self.now)) {
+        while let Some(attempt) = self.session.next_attempt(time(self.now)) {
             self.balancer = self.balancer.map(|last| last + 1);
             let member = self.balancer.unwrap_or(port_of(&attempt).into()) % self.members.len();
             self.dials.push(Dial { attempt, member, started_at: self.now });
@@ -280,7 +280,7 @@ impl World {
         let works = self.works(member);
         let result = match self.members[member].fault {
             Some(Fault::Frozen) if time(waited) < attempt.timeout => return self.dials.push(dial),
-            Some(Fault::Frozen | Fault::Killed) => Err(Setback::Passing(String::new())),
+            Some(Fault::Frozen | Fault::Killed) => Err(ConnectError::Transient(String::new())),
             _ if !works && waited < attempt.hello.timeout_ms => return self.dials.push(dial),
             _ => {
                 let mut greeting = greeting(self.members[member].index, works);
@@ -291,7 +291,7 @@ impl World {
                 Ok(greeting)
             }
         };
-        if self.session.attempted(time(self.now), dial.attempt, result) {
+        if self.session.finish_attempt(time(self.now), dial.attempt, result) {
             self.session.mark_listening(time(self.now));
             self.connection =
                 Some(Connection { member, fault: None, running: Vec::new(), sent_index: 0, heartbeat_at: 0 });
@@ -320,7 +320,9 @@ impl World {
         let Member { fault, index, leader_from } = self.members[connection.member];
         match fault.or(connection.fault) {
             Some(Fault::Killed) => {
-                return self.session.broke(time(self.now), Setback::Passing(String::new()));
+                return self
+                    .session
+                    .handle_disconnect(time(self.now), ConnectError::Transient(String::new()));
             }
             Some(Fault::Frozen | Fault::FramesAreLost) => {}
             _ => {
@@ -367,10 +369,10 @@ impl World {
             version: 3,
         };
         self.session.mark_received(now, false);
-        self.session.reached(now, position(index));
-        self.session.heard(now, &frame);
+        self.session.set_position(now, position(index));
+        self.session.handle_status(now, &frame);
         for answer in answers {
-            self.session.answered(now, answer).unwrap();
+            self.session.handle_answer(now, answer).unwrap();
         }
         self.session.mark_listening(now);
     }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::mirror::{
-    self, Address, Answer, Ask, Attempt, Changes, ConnectionId, FRAME_BYTES_MAX, Failure, Greeting, Position,
-    Prefixes, Reply, Request, Session, Setback, ToMember, ToMirror, Welcome,
+    self, Address, Answer, Ask, Attempt, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Failure,
+    Greeting, Position, Prefixes, Reply, Request, Session, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
@@ -169,7 +169,7 @@ impl World {
         if self.fault(600) {
             self.offset -= 3_000;
             self.connections.clear();
-            self.leave(|session, now| session.broke(now, Setback::Passing(String::new())));
+            self.leave(|session, now| session.handle_disconnect(now, ConnectError::Transient(String::new())));
         }
         self.index += u64::from(self.random.one_in(10));
         let mut connections = std::mem::take(&mut self.connections);
@@ -182,7 +182,7 @@ impl World {
         self.dial();
         self.session.tick(time(self.now));
         if self.session.connection().is_none() || self.fault(150) {
-            self.leave(|session, now| session.broke(now, Setback::Passing(String::new())));
+            self.leave(|session, now| session.handle_disconnect(now, ConnectError::Transient(String::new())));
         }
         assert!(self.waiting_since.is_none_or(|since| self.now <= since + 2_000), "the mirror bears silence");
         self.write();
@@ -219,7 +219,7 @@ impl World {
         for (attempt, _) in ended {
             self.end_attempt(attempt);
         }
-        while let Some(attempt) = self.session.attempt(time(self.now)) {
+        while let Some(attempt) = self.session.next_attempt(time(self.now)) {
             // The result of a slow attempt can arrive after the session has used and left another connection.
             let takes_max = if self.fault(4) { 3_000 } else { 200 };
             self.dialing.push((attempt, self.now + self.random.below(takes_max)));
@@ -241,8 +241,8 @@ impl World {
             self.fences.insert(fence.connection.0, fence.until);
             greeting.welcome.is_fenced = true;
         }
-        let result = if self.fault(4) { Err(Setback::Passing(String::new())) } else { Ok(greeting) };
-        if self.session.attempted(time(self.now), attempt, result) {
+        let result = if self.fault(4) { Err(ConnectError::Transient(String::new())) } else { Ok(greeting) };
+        if self.session.finish_attempt(time(self.now), attempt, result) {
             self.session.mark_listening(time(self.now));
             let (unread, running, to_mirror) = Default::default();
             let (frozen_until, is_leaving) = (0, false);
@@ -335,13 +335,13 @@ impl World {
                         let own = self.session.position();
                         assert!(own.is_none_or(|own| own.index <= position.index), "the mirror goes back");
                         self.session.accept_position(position, own.is_none()).unwrap();
-                        self.session.reached(now, position);
+                        self.session.set_position(now, position);
                     }
                     self.has_heard = true;
-                    self.session.heard(now, &changes);
+                    self.session.handle_status(now, &changes);
                 }
-                ToMirror::Answer(answer) => self.session.answered(now, answer).unwrap(),
-                _ => return self.leave(|session, now| session.goodbye(now, None)),
+                ToMirror::Answer(answer) => self.session.handle_answer(now, answer).unwrap(),
+                _ => return self.leave(|session, now| session.handle_goodbye(now, None)),
             }
             self.session.mark_listening(now);
         }
@@ -431,7 +431,7 @@ quick_and_long!(faults_break_no_promise, 30, 3_000);
 
 #[test]
 fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
-    let pauses = |seed, is_waiting, setback: &Setback| {
+    let pauses = |seed, is_waiting, error: &ConnectError| {
         let addresses = vec!["member:1".parse().unwrap()];
         let mut session = Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(0), seed);
         if is_waiting {
@@ -441,14 +441,14 @@ fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
         [(); 10].map(|()| {
             let pause = session.tick(now).unwrap().saturating_sub(now);
             now += pause;
-            let attempt = session.attempt(now).unwrap();
-            session.attempted(now, attempt, Err(setback.clone()));
+            let attempt = session.next_attempt(now).unwrap();
+            session.finish_attempt(now, attempt, Err(error.clone()));
             pause.as_millis()
         })
     };
-    let down = Setback::Passing(String::new());
-    let refused = Setback::Unauthorized(String::new());
-    for (is_waiting, setback, round, limit) in [
+    let down = ConnectError::Transient(String::new());
+    let refused = ConnectError::Unauthorized(String::new());
+    for (is_waiting, error, round, limit) in [
         (false, &down, 1, 100),
         (false, &down, 3, 400),
         (false, &down, 9, 5_000),
@@ -457,7 +457,7 @@ fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
     ] {
         let mut quarters = [0; 5];
         (0..200)
-            .for_each(|seed| quarters[(pauses(seed, is_waiting, setback)[round] * 4 / limit) as usize] += 1);
+            .for_each(|seed| quarters[(pauses(seed, is_waiting, error)[round] * 4 / limit) as usize] += 1);
         assert!(quarters[..4].iter().all(|&count| count > 25) && quarters[4] == 0, "{limit}: {quarters:?}");
     }
 }
@@ -470,8 +470,8 @@ fn a_member_without_a_leader_is_not_preferred_to_a_newer_cache() {
         world.session.set_cache_position(position(cached), None);
         let has_connected = (0..4).any(|second| {
             let now = Duration::from_secs(second);
-            let attempt = world.session.attempt(now).unwrap();
-            world.session.attempted(now, attempt, Ok(greeting(3, has_leader)))
+            let attempt = world.session.next_attempt(now).unwrap();
+            world.session.finish_attempt(now, attempt, Ok(greeting(3, has_leader)))
         });
         assert_eq!(has_connected, is_taken);
     }

@@ -4,7 +4,7 @@
 //! as one address has data that continues its own. The model judges by what has happened, and not by comparing lineages.
 
 use spinney::internals::lineage::Lineage;
-use spinney::internals::mirror::{Attempt, Changes, Position, Prefixes, Session, Setback};
+use spinney::internals::mirror::{Attempt, Changes, ConnectError, Position, Prefixes, Session};
 use spinney::{ClusterId, Index, Timestamp};
 
 use super::{greeting, port_of, time};
@@ -96,7 +96,7 @@ impl World {
             data.index += self.random.below(500);
         }
 
-        self.session.broke(time(self.now), Setback::Passing(String::new()));
+        self.session.handle_disconnect(time(self.now), ConnectError::Transient(String::new()));
         if self.session.position().is_some() && self.servers[server].is_some() && self.random.one_in(8) {
             let lineage = self.session.lineage().cloned();
             self.session = new_session(self.now);
@@ -111,7 +111,7 @@ impl World {
     fn settle(&mut self) {
         for _ in 0..SETTLING_TIME / STEP {
             self.now += STEP;
-            while let Some(attempt) = self.session.attempt(time(self.now)) {
+            while let Some(attempt) = self.session.next_attempt(time(self.now)) {
                 self.respond(attempt);
             }
         }
@@ -123,14 +123,14 @@ impl World {
     fn respond(&mut self, attempt: Attempt) {
         let now = time(self.now);
         let Some(data) = self.servers[usize::from(port_of(&attempt) - 1)].clone() else {
-            self.session.attempted(now, attempt, Err(Setback::Passing(String::new())));
+            self.session.finish_attempt(now, attempt, Err(ConnectError::Transient(String::new())));
             return;
         };
         let position = data.position();
         let mut greeting = greeting(data.index, true);
         greeting.welcome.cluster = position.cluster;
         greeting.lineage = Some(data.lineage.clone());
-        if !self.session.attempted(now, attempt, Ok(greeting)) {
+        if !self.session.finish_attempt(now, attempt, Ok(greeting)) {
             return;
         }
 
@@ -138,11 +138,11 @@ impl World {
         assert!(may_take_any || data.continues(&self.content), "{data:?} replaces {:?}", self.content);
         self.content = data;
         self.session.accept_position(position, true).unwrap();
-        self.session.reached(now, position);
+        self.session.set_position(now, position);
         let time = Timestamp::new(self.now);
         let frame =
             Changes { changes: Vec::new(), position: Some(position), time, has_leader: true, version: 3 };
-        self.session.heard(now, &frame);
+        self.session.handle_status(now, &frame);
     }
 }
 
