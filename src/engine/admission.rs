@@ -1,14 +1,16 @@
-//! Admission control: the memory that writes in progress may take, in the queues and in the tree.
+//! Admission control: limits the memory that pending writes can use, both while they are queued and once they
+//! are in the tree. A write reserves its memory in advance, and is refused if too little is left.
 //!
 //! ```text
 //!   submit ─► queue_bytes: `Busy` ─► guards ─► tree_bytes: `NoSpace` ─► log ─► tree ─► result
 //!             └─ the command is reserved ──────└─ its growth is reserved ──────────────┘
 //! ```
-//! A reservation ends with the result of its write. By then the size of the tree includes the write, so no growth
-//! is missed in between.
+//! A reservation is released when its write completes. By then the size of the tree includes the write, so
+//! there is no moment at which the memory goes uncounted.
 //!
-//! Renewals of TTLs need no space in the tree, and have a queue limit of their own: other writes cannot end a lease.
-//! The replica decides about a full disk or log (`replica/admission.rs`).
+//! TTL renewals need no space in the tree, and have a separate queue limit, so that a flood of other writes
+//! cannot make a lease expire. A full disk or log is handled by the replica, in
+//! `src/state/replica/admission.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,36 +25,41 @@ use crate::state::tree::{
     Command, OperationRef, Transaction, growth, growth_bound, v3_growth, v3_growth_bound,
 };
 
-/// The last write may take the tree beyond its limit by one part in this number. So a store that fills up with
-/// ordinary writes reaches the limit, and reports that it is full.
+/// The write that fills the tree may exceed the limit by `tree_bytes / EXCESS_DIVISOR`. Without this
+/// allowance, the store would refuse writes just below its limit, and never report that it is full.
 const EXCESS_DIVISOR: usize = 8;
 
-/// Range of that excess: from a small write to a value of the default maximum size.
+/// Bounds for the amount by which the last write may exceed the tree's size limit. The minimum fits a small
+/// write, and the maximum fits a value of the default maximum size.
 const EXCESS_BYTES_MIN: usize = 4 << 10;
 const EXCESS_BYTES_MAX: usize = 1 << 20;
 
-/// Upper bounds stand in for the growth of writes while all reservations take less than one part in this number of
-/// the free space. They need no look at the tree, and they waste little of that space.
+/// While all reservations together fit into `free space / BOUNDS_DIVISOR`, a write reserves a cheap upper
+/// bound instead of its exact size. The bound can be computed without reading the tree, and overestimating
+/// does little harm while so much space is free.
 const BOUNDS_DIVISOR: usize = 16;
 
-/// Minimum size of the renewals that may wait. With a small `queue_bytes`, leases still need several at once.
+/// Queued TTL renewals may always use this many bytes, so that several leases can be renewed at once even if
+/// `queue_bytes` is small.
 const RENEWAL_QUEUE_BYTES_MIN: usize = 4 << 20;
 
-/// Limits of a store, and the reservations of its writes in progress.
+/// Tracks the memory that pending writes have reserved, and refuses writes that would exceed the store's
+/// limits.
 pub(super) struct Admission {
     state: Arc<StateMachine>,
     tree_bytes_max: usize,
     queue_bytes_max: usize,
-    /// Submitted writes without a result, other than renewals.
+    /// The bytes that pending submitted writes occupy in the queue, not counting TTL renewals.
     writes: Counter,
     renewals: Counter,
-    /// Growth of the tree by writes without a result.
+    /// The bytes that pending writes are expected to add to the tree.
     growth: Counter,
-    /// Growth of the views on which previews run. It takes no space from writes.
+    /// The bytes that previews (dry runs of writes) add to their temporary copies of the tree. They are
+    /// counted separately, so that previews take no space away from real writes.
     previews: Counter,
 }
 
-/// Reservations of a submitted write.
+/// Holds the queue memory and the tree space that are reserved for one write. Dropping it releases both.
 #[derive(Default)]
 pub(super) struct Ticket {
     _queued: Reservation,
@@ -78,29 +85,34 @@ impl Admission {
         })
     }
 
-    /// Reserves the memory of a submitted command. A command that blocks its caller needs no reservation: the
-    /// number of threads limits those.
+    /// Reserves queue memory for a command that is submitted asynchronously. Blocking writes need no
+    /// reservation, because each thread can have only one of them pending.
     ///
     /// Fails with [`Error::Busy`] if the submitted writes exceed the setting `queue_bytes` already.
     pub(super) fn reserve_queue(&self, command: &Command) -> Result<Reservation, Error> {
         let mut operations = command.operations().peekable();
         let is_renewal = operations.peek().is_some() && operations.all(OperationRef::is_renewal);
-        let (counter, limit) = match is_renewal || matches!(command.v3_action(), Some(Action::Renew { .. })) {
-            true => (&self.renewals, self.queue_bytes_max.max(RENEWAL_QUEUE_BYTES_MIN)),
-            false => (&self.writes, self.queue_bytes_max),
+        let (counter, limit) = if is_renewal || matches!(command.v3_action(), Some(Action::Renew { .. })) {
+            (&self.renewals, self.queue_bytes_max.max(RENEWAL_QUEUE_BYTES_MIN))
+        } else {
+            (&self.writes, self.queue_bytes_max)
         };
+
         let bytes = codec::encoded_len(command) + QUEUED_WRITE_BYTES;
         counter.reserve(bytes, |reserved| reserved <= limit).map_err(|_| Error::Busy)
     }
 
     /// Reserves the space in the tree that `command` needs.
     ///
-    /// Fails with [`Error::NoSpace`] if the tree is full, or would exceed the setting `tree_bytes` with the writes in progress.
+    /// Fails with [`Error::NoSpace`] if the tree is full, or if this write and the other pending writes
+    /// together would exceed the setting `tree_bytes`.
     pub(super) fn reserve_growth(&self, command: &Command) -> Result<Reservation, Error> {
         let bound = command.v3_action().map_or_else(|| growth_bound(command.operations()), v3_growth_bound);
         if bound == 0 {
             return Ok(Reservation::default());
         }
+
+        // While there is plenty of space, reserve the upper bound, which avoids reading the tree.
         let is_ample = |reserved: usize| {
             let free = self.tree_bytes_max.saturating_sub(self.state.tree_bytes());
             reserved.saturating_add(bound) <= free / BOUNDS_DIVISOR
@@ -108,6 +120,8 @@ impl Admission {
         if let Ok(reservation) = self.growth.reserve(bound, is_ample) {
             return Ok(reservation);
         }
+
+        // Space is tight, so work out what the command really needs.
         let root = self.state.tree().root().clone();
         let bytes = match command.v3_action() {
             Some(action) => self.needed_by_v3(&root, action)?,
@@ -117,10 +131,10 @@ impl Admission {
         self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(bytes, reserved))
     }
 
-    /// Reserves the memory for a preview of `transaction` on the view of `root`.
+    /// Reserves the memory for a preview (a dry run) of `transaction` on the tree `root`.
     ///
-    /// Fails with [`Error::NoSpace`] if the tree has no space for the transaction, and with [`Error::Busy`] if it is
-    /// large and other previews take that space.
+    /// Fails with [`Error::NoSpace`] if the tree has no space for the transaction. Fails with [`Error::Busy`]
+    /// if the transaction is large, and other previews are currently using the space.
     pub(super) fn reserve_preview(
         &self,
         root: &Node,
@@ -141,29 +155,37 @@ impl Admission {
         self.previews.reserve(bytes, fits).map_err(|_| Error::Busy)
     }
 
-    /// Returns the growth by `operations`, if the tree has space for them alone.
+    /// Returns the number of bytes that `operations` would add to the tree. Fails if they would not fit, even
+    /// without any other pending writes.
     fn needed_bytes<'a>(
         &self,
         root: &'a Node,
         operations: impl Iterator<Item = OperationRef<'a>> + Clone,
     ) -> Result<usize, Error> {
         let keeps_size = operations.clone().all(|operation| operation.is_delete() || operation.is_renewal());
-        self.fitting(keeps_size, |limit| growth(root, operations, limit))
+        self.checked_growth(keeps_size, |limit| growth(root, operations, limit))
     }
 
-    /// Returns the growth by `action`, if the tree has space for it alone.
+    /// Like [`Admission::needed_bytes`], for a write of etcd's v3 API.
     fn needed_by_v3(&self, root: &Node, action: &Action) -> Result<usize, Error> {
-        self.fitting(action.is_freeing(), |limit| v3_growth(root, action, limit))
+        self.checked_growth(action.is_freeing(), |limit| v3_growth(root, action, limit))
     }
 
-    /// Returns the result of `growth`, if it fits. That function need not count beyond its argument.
-    fn fitting(&self, keeps_size: bool, growth: impl FnOnce(usize) -> usize) -> Result<usize, Error> {
-        let (used, limit, available) = (self.state.tree_bytes(), self.tree_bytes_max, self.available_bytes());
-        if used >= limit && !keeps_size {
+    /// Calls `growth` to measure how many bytes a write adds to the tree, and returns that number if it fits.
+    /// `growth` receives a limit at which it may stop counting.
+    ///
+    /// `keeps_size` is true for writes that only delete or renew. Those are accepted even if the tree is
+    /// full.
+    fn checked_growth(&self, keeps_size: bool, growth: impl FnOnce(usize) -> usize) -> Result<usize, Error> {
+        let used = self.state.tree_bytes();
+        let available = self.available_bytes();
+        if used >= self.tree_bytes_max && !keeps_size {
             return Err(Error::NoSpace { what: self.usage() });
         }
+
         match growth(available.max(self.excess_bytes())) {
-            // A node that is renewed twice is copied twice, but only until the command has run.
+            // A command that renews a node twice copies it twice. The copies are freed once the command has
+            // run, so a small amount needs no reservation.
             bytes if keeps_size && bytes <= self.excess_bytes() => Ok(0),
             bytes if bytes <= available => Ok(bytes),
             bytes => Err(self.no_space(bytes, 0)),
@@ -175,6 +197,7 @@ impl Admission {
         self.tree_bytes_max.saturating_add(self.excess_bytes()).saturating_sub(self.state.tree_bytes())
     }
 
+    /// Returns how far the write that fills the tree may exceed the limit `tree_bytes`.
     fn excess_bytes(&self) -> usize {
         (self.tree_bytes_max / EXCESS_DIVISOR).clamp(EXCESS_BYTES_MIN, EXCESS_BYTES_MAX)
     }
@@ -195,24 +218,29 @@ impl Admission {
     }
 }
 
-/// Sum of the reservations of one kind.
+/// The total number of bytes that are currently reserved for one purpose.
 #[derive(Default)]
 struct Counter(Arc<AtomicUsize>);
 
-/// Bytes that count until this is dropped.
+/// A number of bytes that is reserved in a [`Counter`]. Dropping the reservation releases them.
 #[derive(Default)]
 #[must_use = "dropping it ends the reservation"]
 pub(super) struct Reservation(Option<(Arc<AtomicUsize>, usize)>);
 
 impl Counter {
-    /// Reserves `bytes` if `fits` holds for the sum of the other reservations. The error is that sum.
+    /// Reserves `bytes` if `fits` returns true for the number of bytes that are already reserved. Otherwise
+    /// returns that number as the error.
     ///
-    /// `fits` sees all that the writes of ended reservations have done to the tree.
+    /// If a write has released its reservation, the memory ordering guarantees that `fits` sees the write's
+    /// effect on the size of the tree.
     fn reserve(&self, bytes: usize, fits: impl Fn(usize) -> bool) -> Result<Reservation, usize> {
         if bytes == 0 {
             return Ok(Reservation::default());
         }
-        let add = |reserved: usize| reserved.checked_add(bytes).filter(|_| fits(reserved));
+        let add = |reserved: usize| {
+            let total = reserved.checked_add(bytes)?;
+            if fits(reserved) { Some(total) } else { None }
+        };
         self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, add)?;
         Ok(Reservation(Some((Arc::clone(&self.0), bytes))))
     }

@@ -1,4 +1,5 @@
-//! Clock of an engine. No other file of the crate reads a clock.
+//! The clock of an engine. Stores and engines read the system's clocks only through this file, and a lint
+//! enforces that.
 #![allow(clippy::disallowed_methods, reason = "all other files read the clock by this one")]
 
 #[cfg(feature = "testing")]
@@ -16,7 +17,7 @@ use crate::state::replica::ClockReading;
 #[cfg(feature = "testing")]
 pub(crate) use faults::{ClockControl, ClockFaults};
 
-/// Faults of a member's clocks. Only the feature `testing` has any.
+/// A stand-in that injects no clock faults. The feature `testing` replaces it with the real implementation.
 #[cfg(not(feature = "testing"))]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClockFaults;
@@ -34,11 +35,13 @@ impl ClockFaults {
     }
 }
 
-/// Maximum timeout: a thousand years. It keeps sums with an `Instant` from overflowing.
+/// Timeouts are capped at a thousand years, so that adding one to an `Instant` cannot overflow.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
 
-/// Log time: the wall clock when the store was opened, plus the monotonic time since then. So log time
-/// neither jumps nor goes back when the wall clock is changed.
+/// The source of log time, which is the time that the store uses for log entries and TTLs.
+///
+/// Log time is the wall clock at the moment when the store was opened, plus the monotonic time since then. It
+/// therefore neither jumps nor goes back when someone changes the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     base: Timestamp,
@@ -47,12 +50,13 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Starts at the wall clock's time, but not before `newest`, the time of the last entry.
+    /// Starts a clock at the current wall time, or at `newest` if that is later. Pass the time of the last
+    /// log entry, so that time does not go back across a restart.
     pub(crate) fn start(newest: Timestamp) -> Self {
         Self { base: Self::wall().max(newest), started: Instant::now(), faults: ClockFaults::NONE }
     }
 
-    /// Adds the faults of a test.
+    /// Returns a clock that a test can skew or freeze through `faults`.
     #[cfg(feature = "cluster")]
     pub(crate) fn with_faults(self, faults: ClockFaults) -> Self {
         Self { started: faults.instant(Instant::now), faults, ..self }
@@ -63,11 +67,12 @@ impl Clock {
         Timestamp::default().after(wall)
     }
 
-    /// First boot id of a member with an empty disk: the wall clock in nanoseconds.
+    /// Returns the boot id for a member that starts with an empty disk, which is the wall clock in
+    /// nanoseconds.
     ///
-    /// A member adds one to its boot id each time it starts. A start takes longer than a nanosecond, so the
-    /// id after a lost disk is greater than all before, unless the wall clock was set back. From the year
-    /// 2262 on, the id stays the same.
+    /// A boot id identifies one run of a member, and is incremented at each start. A start takes longer than
+    /// a nanosecond, so a member that has lost its disk still gets a higher id than it ever had, unless the
+    /// wall clock was set back. The value stops growing in the year 2262.
     #[cfg(feature = "cluster")]
     pub(crate) fn first_boot_id() -> BootId {
         BootId::new(Self::wall().get().saturating_mul(1_000_000).min(u64::MAX / 2))
@@ -79,7 +84,8 @@ impl Clock {
         ClockReading { wall: self.faults.wall(Self::wall), running: self.running() }
     }
 
-    /// The current instant of this member's monotonic clock, by which its requests have their deadlines.
+    /// Reads this member's monotonic clock, including any faults that a test has injected. Request deadlines
+    /// are measured by this clock.
     pub(crate) fn monotonic(&self) -> Instant {
         #[cfg(test)]
         if let Some(instant) = stepping::read() {
@@ -99,7 +105,7 @@ impl Clock {
         self.monotonic().saturating_duration_since(self.started)
     }
 
-    /// Reads both clocks.
+    /// Reads the wall clock and the monotonic clock together.
     pub(crate) fn moment(&self) -> Moment {
         Moment { wall: self.faults.wall(Self::wall), running: self.monotonic() }
     }
@@ -109,7 +115,8 @@ impl Clock {
         self.base.after(self.running())
     }
 
-    /// Reads log time for a replica without peers. Both of its clocks then advance at the same moments.
+    /// Reads the clock for the replica of a standalone store. Both fields of the reading are derived from the
+    /// same number of milliseconds, so they always advance together.
     pub(crate) fn log_reading(&self) -> ClockReading {
         let running = self.running().as_millis();
         let running = Duration::from_millis(u64::try_from(running).unwrap_or(u64::MAX));
@@ -121,7 +128,7 @@ impl Clock {
         self.started + time.since(self.base).min(TIMEOUT_MAX)
     }
 
-    /// The current instant of the monotonic clock.
+    /// Reads the system's monotonic clock, which tests cannot skew or freeze.
     pub(crate) fn instant() -> Instant {
         Instant::now()
     }
@@ -142,7 +149,8 @@ impl Clock {
     }
 }
 
-/// Moment, read by both clocks of a member. It measures time that must not be underestimated.
+/// A point in time according to both the wall clock and the monotonic clock. Having both readings helps where
+/// elapsed time must not be underestimated, even if one of the clocks stops.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     wall: Timestamp,
@@ -150,7 +158,7 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    /// Returns the monotonic time since `origin`, and the wall clock.
+    /// Returns the monotonic time from `origin` to this moment, and the wall clock's reading at this moment.
     pub(crate) fn readings(self, origin: Self) -> (Duration, Timestamp) {
         (self.running.saturating_duration_since(origin.running), self.wall)
     }

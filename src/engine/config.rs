@@ -4,15 +4,15 @@ use crate::error::Error;
 use crate::state::tree::EditLimits;
 use crate::state::watch::HistoryLimits;
 
-/// Options that a store has with or without a cluster.
+/// The options that all kinds of store have in common.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreConfig {
     /// Name that the program has given to this store.
     pub(crate) name: Option<String>,
     pub(crate) durability: Durability,
-    /// Number and size of the changes that are kept for watches.
+    /// Limits on the recent changes that are kept so that watches can catch up.
     pub(crate) history: HistoryLimits,
-    /// Number and size of the edits that are kept.
+    /// Limits on the edit log, which keeps past edits so that they can be listed and reverted.
     pub(crate) edits: EditLimits,
     /// Maximum length of a key.
     pub(crate) key_bytes: usize,
@@ -22,25 +22,25 @@ pub(crate) struct StoreConfig {
     pub(crate) transaction_bytes: usize,
     /// Maximum memory of all nodes, approximately.
     pub(crate) tree_bytes: usize,
-    /// Size of the log at which a snapshot replaces it.
+    /// When the log reaches this size, the store takes a snapshot and discards the entries that it covers.
     pub(crate) log_bytes: u64,
     /// Whether `log_bytes` grows with the size of the tree.
     pub(crate) log_grows: bool,
     /// Size of a segment, which is one file of the log.
     pub(crate) segment_bytes: u32,
-    /// Maximum size of the submitted writes without a result.
+    /// Maximum total size of the writes that have been submitted but have not completed.
     pub(crate) queue_bytes: usize,
 }
 
-/// Durability that a write has when it returns.
+/// How safely a write is stored by the time it returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
     /// The write is on disk, and survives a loss of power. This is the default.
     #[default]
     Disk,
-    /// The operating system has the write, and it survives a crash of this process. A loss of power may undo
-    /// the writes of the last tenth of a second.
+    /// The write has been handed to the operating system, so it survives a crash of this process. A loss of
+    /// power may undo the writes of the last tenth of a second.
     Process,
 }
 
@@ -63,17 +63,18 @@ impl Default for StoreConfig {
     }
 }
 
-/// Maximum overhead of an encoded command besides its keys and values, and of a segment besides its records.
-/// It is more than the real overhead, and only limits the options.
+/// The space in a log segment that is set aside for headers and encoding, as opposed to keys and values. It
+/// is a generous estimate, which is used only to compute size limits.
 const OVERHEAD_BYTES: usize = 16 << 10;
 
-/// Space for the writes in progress that `queue_bytes` does not count. It holds the renewals of 100,000 small leases.
+/// Extra memory for the pending writes that `queue_bytes` does not count, which are TTL renewals and blocking
+/// writes. It is enough to renew 100,000 small leases at once.
 #[cfg(feature = "cluster")]
 const UNQUEUED_BYTES: usize = 16 << 20;
 
 impl StoreConfig {
-    /// Maximum size of the log, before it grows with the tree. Writes wait for a snapshot when the log reaches
-    /// it.
+    /// Returns the log size at which writes have to wait for a snapshot. If `log_grows` is set, a large tree
+    /// raises the actual limit above this value.
     #[cfg(feature = "http")]
     pub(crate) fn log_bytes_max(&self) -> u64 {
         self.log_bytes.saturating_mul(crate::state::replica::LOG_SIZES_MAX)
@@ -90,8 +91,8 @@ impl StoreConfig {
         (self.segment_bytes as usize - OVERHEAD_BYTES).min(crate::base::model::codec::ENCODED_BYTES_MAX / 2)
     }
 
-    /// Maximum size of the writes in progress at a member. It is more than `queue_bytes` admits, so that submitted
-    /// writes leave space for renewals and for callers that block.
+    /// Returns the maximum total size of the pending writes at a member. It exceeds `queue_bytes`, so that
+    /// TTL renewals and blocking writes still fit when the queue is full.
     #[cfg(feature = "cluster")]
     pub(super) fn in_progress_bytes_max(&self) -> u64 {
         // The last submitted write can exceed `queue_bytes`.
@@ -113,6 +114,7 @@ impl StoreConfig {
                 "must be a multiple of 4096 from 65536 (64 KiB) to 1073741824 (1 GiB)".to_owned(),
             );
         }
+
         let max = self.record_bytes_max();
         let fits = format!("must be at most {max} to fit into a segment (setting `segment_bytes`)");
         if self.transaction_bytes > max {

@@ -1,4 +1,4 @@
-//! [`Engine`]: the one type that a store calls, whatever the kind of its engine.
+//! [`Engine`]: the common interface through which a store calls its standalone, cluster or mirror engine.
 //!
 //! ```text
 //!   read  ──► Shared: tree, watchers
@@ -41,8 +41,8 @@ use crate::state::replica::StateMachine;
 use crate::state::tree::{self, Command, OperationRef, Transaction, Tree};
 use crate::state::watch::{Watch, WatchRequest};
 
-/// Maximum time that closing waits for the cluster to answer one guarded write. It is longer than an election with
-/// the default timeouts.
+/// While a store closes, it waits this long for the cluster to answer each queued write to a guarded
+/// directory. That is longer than an election takes with the default timeouts.
 #[cfg(any(feature = "cluster", feature = "connect"))]
 const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,24 +51,26 @@ const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Engine {
     shared: Arc<Shared>,
     kind: EngineKind,
-    /// The process that opened the store. A fork has neither its threads nor its file lock, so it must not
-    /// write.
+    /// The process that opened the store. A forked child must not write, because it has neither the store's
+    /// threads nor its file lock.
     process: Process,
     /// Advice about the data directory: see [`Status::warnings`](crate::Status::warnings).
     warning: Option<String>,
-    /// The disk, while the member has it open.
+    /// The disk of the data directory, if there is one. The reference is weak, so it does not keep the disk
+    /// open.
     #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics read it"))]
     disk: Option<Weak<dyn Disk>>,
     guards: Arc<Guards>,
-    /// Keys of the records that the settings of this store write.
+    /// Live settings record their state under keys in the tree. This set identifies the records that this store's
+    /// settings are writing.
     settings_records: Arc<Mutex<BTreeSet<String>>>,
 }
 
-/// A view, and the content that a transaction would leave in it.
+/// The result of a dry run of a transaction: the root of the tree before and after it.
 pub(crate) struct Preview {
     pub(crate) before: Node,
     pub(crate) after: Node,
-    /// Index of the view.
+    /// The index of the tree `before`.
     pub(crate) index: Index,
     _memory: Reservation,
 }
@@ -102,7 +104,8 @@ impl From<Arc<MirrorEngine>> for Engine {
     }
 }
 
-/// Makes a call that every kind of engine has. A mirror can have a result of its own.
+/// Evaluates an expression on whichever kind of engine the store has. The second form takes a separate
+/// expression for mirrors.
 macro_rules! dispatch {
     ($self:expr, $engine:ident => $call:expr) => {
         dispatch!($self, $engine => $call, $engine => $call)
@@ -183,10 +186,13 @@ impl Engine {
         }
     }
 
-    /// Adds a guard: see [`guards`](super::guards).
+    /// Adds a guard, which validates writes to a directory before they are stored. See
+    /// [`guards`](super::guards).
     pub(crate) fn add_guard(&self, directory: &Arc<GuardedDirectory>) -> Result<(), Error> {
         self.check_process()?;
         self.check_mirrored(&directory.dir)?;
+
+        // The guards write through a handle without guards, so that an approved write is not checked again.
         let unguarded = Self { guards: Arc::default(), ..self.clone() };
         self.guards.add(unguarded, Arc::clone(directory))
     }
@@ -195,14 +201,15 @@ impl Engine {
         self.guards.remove(directory);
     }
 
-    /// Whether a guard checks something at, above or below `key`.
+    /// Returns true if a guard validates writes to `key`, to one of its ancestors, or to a directory below
+    /// it.
     #[cfg(feature = "connect")]
     pub(crate) fn has_guard_near(&self, key: &Key) -> bool {
         self.guards.are_near(key)
     }
 
-    /// Queues a write whose command depends on the current content: see [`Guards::submit_prepared`]. There must be
-    /// a guard of what it depends on.
+    /// Queues a read-modify-write, whose command `prepare` builds from the current content. The directory
+    /// that `prepare` reads must have a guard. See [`Guards::submit_prepared`].
     pub(crate) fn submit_prepared<T: Outcome>(
         &self,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -211,7 +218,7 @@ impl Engine {
         self.guards.submit_prepared(prepare, deadline)
     }
 
-    /// Returns the error that the guards or the tree currently have for `command`.
+    /// Checks whether the guards and the tree would accept `command` right now, without writing anything.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         let guards = self.guards.concerned(command, self.state());
         let transaction = command.transaction().cloned().unwrap_or_default();
@@ -219,12 +226,16 @@ impl Engine {
         guards::check(self, transaction, &guards).map(drop)
     }
 
-    /// Runs `transaction` on a view of the tree. Other reads and writes do not wait for it.
+    /// Runs `transaction` on a private copy of the tree, as a dry run. It does not block other reads and
+    /// writes.
     pub(crate) fn preview(&self, transaction: Transaction) -> Result<Preview, Error> {
         self.check_all_mirrored(&transaction)?;
         let tree = self.tree();
-        let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
+        let before = tree.root().clone();
+        let index = tree.index();
+        let time = tree.time();
         drop(tree);
+
         let memory = self.shared.admission.reserve_preview(&before, &transaction)?;
         let after = tree::preview(before.clone(), index, time, transaction, drop)?;
         Ok(Preview { before, after, index, _memory: memory })
@@ -234,7 +245,7 @@ impl Engine {
         &self.shared.admission
     }
 
-    /// Whether all members know this version of the protocol.
+    /// Returns true if all members support `version` of the member-to-member protocol.
     #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "a store alone has one version"))]
     pub(crate) fn knows_version(&self, version: u16) -> bool {
         match &self.kind {
@@ -246,8 +257,11 @@ impl Engine {
         }
     }
 
-    /// Checks a write, and reserves its memory. Returns the guards that it concerns. If there are any, the growth of
-    /// the tree is reserved later, when they have agreed.
+    /// Reserves the memory for a write. Returns the guarded directories that the write affects, and its
+    /// reservations.
+    ///
+    /// If the write affects a guarded directory, its space in the tree is reserved later, after the guards
+    /// have approved it. `is_submitted` is false for a blocking write, which needs no queue memory.
     fn admit(
         &self,
         command: &Command,
@@ -267,11 +281,14 @@ impl Engine {
         self.write_until(command, self.deadline())
     }
 
-    /// Writes as a step of a request that has a deadline already, and waits for the result.
+    /// Like [`Engine::write`], but uses the `deadline` of a larger request that this write is part of.
     pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> Answer {
         let (guards, _ticket) = self.admit(&command, false)?;
+        if !guards.is_empty() {
+            return self.guards.write(command, guards, deadline);
+        }
+
         match &self.kind {
-            _ if !guards.is_empty() => self.guards.write(command, guards, deadline),
             EngineKind::Standalone(engine) => engine.write(command),
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => engine.write(&command, deadline),
@@ -286,19 +303,21 @@ impl Engine {
         self.submit_until(command, self.deadline())
     }
 
-    /// Queues a write as a step of a request that has a deadline already.
+    /// Queues a write, with the `deadline` of a larger request that it is part of.
     pub(crate) fn submit_until<T: Outcome>(&self, command: Command, deadline: Deadline) -> Pending<T> {
         self.submit_with(command, deadline, Help::Driver)
     }
 
-    /// Queues a write, and leaves all work to the store's threads. For callers that hold a lock: the driver of a
-    /// member wakes other callers, and so runs code of the program.
+    /// Queues a write, and leaves all work to the store's threads. Use this while holding a lock.
+    ///
+    /// [`Engine::submit`] may run the member's event loop on the calling thread. That wakes other callers,
+    /// and so runs application code under the caller's lock.
     pub(crate) fn post<T: Outcome>(&self, command: Command) -> Pending<T> {
         self.submit_with(command, self.deadline(), Help::None)
     }
 
-    /// Writes on this thread if that is quick, else queues the write. For threads that other requests wait
-    /// for.
+    /// Performs the write on this thread if that is likely to be quick, and queues it otherwise. This is
+    /// meant for server threads, which must not block for long because they also handle other requests.
     #[cfg(feature = "http")]
     pub(crate) fn write_or_submit<T: Outcome>(&self, command: Command) -> Pending<T> {
         self.submit_with(command, self.deadline(), Help::QuickWrite)
@@ -309,8 +328,11 @@ impl Engine {
             Ok(admitted) => admitted,
             Err(error) => return Pending::ready(Err(error)),
         };
+        if !guards.is_empty() {
+            return self.guards.submit(command, guards, ticket, deadline);
+        }
+
         let queued = match (&self.kind, help) {
-            _ if !guards.is_empty() => return self.guards.submit(command, guards, ticket, deadline),
             #[cfg(feature = "http")]
             (EngineKind::Standalone(engine), Help::QuickWrite) => {
                 return engine.write_or_submit(command, ticket);
@@ -324,8 +346,8 @@ impl Engine {
         Pending::new(queued, &self.shared.callbacks)
     }
 
-    /// Starts a linearizable read: once the result is there, the tree has all that was committed before this
-    /// call. Without a cluster, it always has, and this returns `None`.
+    /// Starts a linearizable read. When it completes, the local tree contains every write that was committed
+    /// before this call. Returns `None` for a standalone store, whose tree is always current.
     pub(crate) fn start_linearizable_read<T: Outcome>(&self) -> Option<Pending<T>> {
         if let Err(forked) = self.check_process() {
             return Some(Pending::ready(Err(forked)));
@@ -341,13 +363,14 @@ impl Engine {
         }
     }
 
-    /// Waits until the tree has all that was committed before this call.
+    /// Waits until the local tree contains every write that was committed before this call.
     pub(crate) fn wait_for_linearizable_read(&self) -> Result<(), Error> {
         self.check_process()?;
         self.wait_for_linearizable_read_until(self.deadline())
     }
 
-    /// Does the same as [`Engine::wait_for_linearizable_read`], as a step of a request that has a deadline already.
+    /// Like [`Engine::wait_for_linearizable_read`], but uses the `deadline` of a larger request that the read
+    /// is part of.
     pub(super) fn wait_for_linearizable_read_until(&self, deadline: Deadline) -> Result<(), Error> {
         match (&self.kind, deadline) {
             #[cfg(feature = "cluster")]
@@ -379,28 +402,37 @@ impl Engine {
         dispatch!(self, _engine => false, _ => true)
     }
 
-    /// Whether this store has an edit log, or is a mirror that is connected to a member.
+    /// Returns true if past edits can be looked up now. This is false only for a disconnected mirror, because
+    /// a mirror has to ask its member for them.
     pub(crate) fn reaches_edits(&self) -> bool {
         dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())
     }
 
-    /// Whether this is an open mirror that has started with old content, and has heard no leader since.
+    /// Returns true if this is an open mirror that started with possibly stale data, and has not reached a
+    /// member with a leader since.
     pub(crate) fn has_only_old_content(&self) -> bool {
         dispatch!(self, _engine => false, mirror => self.process.is_current() && mirror.awaits_first_leader())
     }
 
-    /// Checks that the tree has all there is at the canonical `path`. Only that of a mirror may not.
+    /// Fails if this store is a mirror and `path` is outside the prefixes that it copies. The path must be in
+    /// canonical form.
     #[cfg_attr(not(feature = "connect"), allow(unused_variables, reason = "only a mirror lacks keys"))]
     pub(crate) fn check_mirrored(&self, path: &str) -> Result<(), Error> {
         dispatch!(self, _engine => Ok(()), mirror => mirror.config.prefixes.check(path))
     }
 
     fn check_all_mirrored(&self, transaction: &Transaction) -> Result<(), Error> {
-        let checked = transaction.checks.iter().map(|check| &check.key);
-        checked.chain(transaction.iter().map(OperationRef::key)).try_for_each(|key| self.check_mirrored(key))
+        for check in &transaction.checks {
+            self.check_mirrored(&check.key)?;
+        }
+        for key in transaction.iter().map(OperationRef::key) {
+            self.check_mirrored(key)?;
+        }
+        Ok(())
     }
 
-    /// Returns the part of `transaction` that this store can preview. The member of a mirror runs the rest.
+    /// Returns the part of `transaction` that this store can evaluate locally. A mirror drops the conditions
+    /// and operations on keys that it does not copy. Other stores return the whole transaction.
     #[cfg_attr(not(feature = "connect"), allow(unused_mut, reason = "only a mirror lacks keys"))]
     pub(crate) fn mirrored_part(&self, mut transaction: Transaction) -> Transaction {
         dispatch!(self, _engine => {}, mirror => mirror.config.prefixes.retain_in(&mut transaction));
@@ -417,7 +449,7 @@ impl Engine {
         dispatch!(self, engine => engine.now())
     }
 
-    /// Reads both clocks of this member.
+    /// Reads this store's wall clock and monotonic clock together.
     pub(crate) fn moment(&self) -> Moment {
         self.shared.clock.moment()
     }
@@ -450,7 +482,8 @@ impl Engine {
         dispatch!(self, engine => engine.log_status())
     }
 
-    /// Reason why a write that needs space would fail now.
+    /// Returns the reason why the store currently refuses writes that need space, or `None` if it accepts
+    /// them.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         dispatch!(self, engine => engine.why_read_only(), _ => None)
@@ -472,7 +505,7 @@ impl Engine {
         }))
     }
 
-    /// Position and term of the last applied entry.
+    /// Returns the log index and the term of the last applied entry. A mirror has no log, and returns zeros.
     #[cfg(feature = "http")]
     pub(crate) fn position(&self) -> (LogIndex, Term) {
         dispatch!(self, engine => engine.position(), _ => Default::default())
@@ -486,6 +519,7 @@ impl Engine {
         if self.check_process().is_err() {
             return std::mem::forget(self.clone());
         }
+
         let patience = match self.kind {
             EngineKind::Standalone(_) => Duration::MAX,
             #[cfg(feature = "cluster")]

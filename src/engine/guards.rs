@@ -1,4 +1,5 @@
-//! Guards: checks of the content that a write would lead to.
+//! Guards validate writes before they are stored. A guard belongs to one directory. It sees the content that
+//! a write would leave there, and can refuse the write.
 //!
 //! ```text
 //!   write ──► is a guarded directory concerned? ──no──► engine
@@ -7,16 +8,19 @@
 //!                              ▲                                   │
 //!                              └────── another write was faster ◄──┘
 //! ```
-//! The condition closes the gap between check and write: two edits that are good alone cannot store a bad
-//! combination, also if they are made at different members. Members without the guard do not check their writes.
+//! An approved write is made conditional on the directory being unchanged since the check. So two edits that
+//! are valid separately cannot combine into invalid content, even if they are made at different members. A
+//! guard applies only to the member that has added it, so other members do not check their writes.
 //!
-//! Guarded writes of one member run one after the other, so they do not disturb each other. A lone caller runs
-//! its write on its own thread. Submitted writes, and those that have to wait, run on the guard thread. So do writes
-//! whose command depends on the current content, if other writers were faster: see [`Guards::submit_prepared`].
+//! A member runs its guarded writes one at a time, so that they do not fail each other's conditions. A
+//! blocking write runs on the caller's thread if no other guarded write is pending. All other writes are
+//! queued for the guard thread. That includes read-modify-writes that have lost a race: see
+//! [`Guards::submit_prepared`].
 //!
-//! In a cluster, the wait in the queue and all tries of a write count towards its one deadline.
+//! In a cluster, a write has a single deadline, which covers its time in the queue and all retries.
 //!
-//! The renewal of a TTL changes no content, so it concerns no guard. Neither does the end of a lease of etcd's v3 API.
+//! Guards do not check TTL renewals, because those change no content. Nor do they check the end of a lease of
+//! etcd's v3 API.
 
 mod v3;
 
@@ -45,85 +49,98 @@ use crate::state::replica::StateMachine;
 use crate::state::tree::v3::Action;
 use crate::state::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
 
-/// Maximum number of tries, if other members change the directory at the same time.
+/// A guarded write is retried if another member changes the directory between the check and the write. After
+/// this many tries, it fails with [`Error::Busy`].
 const TRIES_MAX: usize = 100;
 
-/// Maximum number of times that a write is prepared, if other members change what it depends on.
+/// A read-modify-write builds its command again if another member changes the data that it has read. After
+/// this many tries, it fails with [`Error::Busy`].
 const PREPARATIONS_MAX: usize = 1_000;
 
-/// First version of the protocol between members with [`Expect::Unchanged`].
+/// The first version of the member-to-member protocol that supports the condition [`Expect::Unchanged`].
 pub(crate) const VERSION_WITH_UNCHANGED: u16 = 3;
 
 /// Directory of the store's own data, which is no part of the users' tree.
 pub(crate) const OWN_DIRECTORY: &str = "/_spinney";
 
-/// Function that accepts or refuses a write. It gets the guarded directory before and after the write, or `None` if it
-/// does not exist. It must not panic.
+/// A function that accepts or refuses a write. Its arguments are the guarded directory before and after the
+/// write, each `None` if the directory does not exist at that point. It must not panic.
 pub(crate) type GuardCheck = dyn Fn(Option<&Node>, Option<&Node>) -> Result<(), Refusal> + Send + Sync;
 
-/// Reason why a check refuses a directory.
+/// A guard's explanation for refusing a write: the offending key, and what is wrong with it.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) key: Key,
     pub(crate) reason: String,
 }
 
-/// Guard of one directory.
+/// A directory whose writes run one at a time, and are validated before they are stored.
 pub(crate) struct GuardedDirectory {
     pub(crate) dir: Key,
-    /// `None` if writes to the directory are only to run one after the other.
+    /// The function that validates writes. If it is `None`, writes are not validated, but still run one at a
+    /// time.
     pub(crate) check: Option<Box<GuardCheck>>,
 }
 
 /// Guards of a store, and the thread for queued writes.
 #[derive(Default)]
 pub(super) struct Guards {
-    /// Whether there has been a guard. Most stores never have one, and need no lock to find that out.
+    /// True once any guard has been added. Most stores never add one, and this flag lets their writes skip
+    /// the lock on `directories`.
     is_used: AtomicBool,
     directories: RwLock<Vec<Arc<GuardedDirectory>>>,
-    worker: Mutex<Option<Worker>>,
+    worker: Mutex<Option<GuardThread>>,
     callbacks: Arc<Callbacks>,
 }
 
-/// Thread for queued writes. It starts with the first guard, and ends when the store is closed.
-struct Worker {
-    jobs: Sender<Job>,
+/// The thread that runs queued writes to guarded directories. It starts with the first guard, and ends when
+/// the store is closed.
+struct GuardThread {
+    jobs: Sender<GuardedJob>,
     thread: JoinHandle<()>,
-    /// Gets a message for each write that the store has decided, and is disconnected when the thread has ended.
+    /// Lets `close` see whether the thread is making progress. It receives a message when a write succeeds or
+    /// is definitely refused, and disconnects when the thread exits.
     progress: Receiver<()>,
     writer: Arc<GuardedWriter>,
 }
 
 /// Runs guarded writes, one at a time.
 struct GuardedWriter {
-    /// The store without its guards.
+    /// A handle to the engine that bypasses the guards, for storing the writes that they have approved.
     engine: Engine,
-    /// Held during a write. A check that writes finds that its thread has the lock.
+    /// Held during each guarded write. The mutex knows its owner, so a check that itself tries to write can
+    /// be refused instead of deadlocking.
     turn: ReentrantMutex<()>,
     /// Number of queued writes that are not done yet.
     queued: AtomicUsize,
 }
 
-/// Guarded write.
-struct Job {
+/// A write that is queued for the guard thread, and the sender of its result.
+struct GuardedJob {
     write: Box<dyn FnOnce(&Engine) -> Answer + Send>,
     responder: Responder<Answer>,
 }
 
 impl Guards {
-    /// Adds a guard. `engine` must have no guards itself.
+    /// Adds a guard, and starts the guard thread if necessary. Approved writes are stored through `engine`,
+    /// which must therefore be a handle without guards.
     pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
         let mut worker = self.worker.lock();
         if worker.is_none() {
-            let ((jobs, received), (done, progress)) = (unbounded(), bounded(1));
-            let (turn, queued) = (ReentrantMutex::new(()), AtomicUsize::new(0));
-            let writer = Arc::new(GuardedWriter { engine, turn, queued });
+            let (jobs, received) = unbounded();
+            let (done, progress) = bounded(1);
+            let writer = Arc::new(GuardedWriter {
+                engine,
+                turn: ReentrantMutex::new(()),
+                queued: AtomicUsize::new(0),
+            });
             let running = Arc::clone(&writer);
             let thread = spawn("spinney-guard", move || running.run(&received, &done));
             let thread = thread.map_err(|source| Error::NoThread { source })?;
-            *worker = Some(Worker { jobs, thread, progress, writer });
+            *worker = Some(GuardThread { jobs, thread, progress, writer });
         }
         drop(worker);
+
         self.directories.write().push(directory);
         self.is_used.store(true, Ordering::Release);
         Ok(())
@@ -133,21 +150,25 @@ impl Guards {
         self.directories.write().retain(|other| !Arc::ptr_eq(other, directory));
     }
 
-    /// Returns the guards that `command` concerns. Usually there are none.
+    /// Returns the guarded directories that `command` could change. Usually there are none.
     pub(super) fn concerned(&self, command: &Command, state: &StateMachine) -> Vec<Arc<GuardedDirectory>> {
         if !self.is_used.load(Ordering::Acquire) {
             return Vec::new();
         }
-        // Only renewals need a look at the tree.
-        let root = command.operations().any(OperationRef::is_renewal).then(|| state.tree().root().clone());
+
+        // The tree is needed only for renewals, to see whether their keys already have a TTL.
+        let has_renewal = command.operations().any(OperationRef::is_renewal);
+        let root = if has_renewal { Some(state.tree().root().clone()) } else { None };
+
         let is_concerned = |directory: &&Arc<GuardedDirectory>| match command.v3_action() {
             Some(Action::Txn(txn)) => txn.may_change(&directory.dir),
-            _ => command.operations().any(|operation| edits(operation, &directory.dir, root.as_ref())),
+            _ => command.operations().any(|operation| may_change(operation, &directory.dir, root.as_ref())),
         };
         self.directories.read().iter().filter(is_concerned).cloned().collect()
     }
 
-    /// Whether a guard checks something at, above or below `key`.
+    /// Returns true if a guard validates writes to `key`, to one of its ancestors, or to a directory below
+    /// it.
     #[cfg(feature = "connect")]
     pub(super) fn are_near(&self, key: &Key) -> bool {
         self.directories
@@ -156,7 +177,7 @@ impl Guards {
             .any(|directory| directory.check.is_some() && is_near(key, &directory.dir))
     }
 
-    /// Writes and waits for the result.
+    /// Writes `command` if the guards of `directories` approve it, and waits for the result.
     pub(super) fn write(
         &self,
         command: Command,
@@ -165,13 +186,16 @@ impl Guards {
     ) -> Answer {
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
-        // Behind the writes that this thread has submitted.
+
+        // Write on this thread only if the queue is empty. Otherwise the write could overtake one that the
+        // same thread has submitted earlier.
         if writer.queued.load(Ordering::Acquire) == 0
             && !writer.turn.is_owned_by_current_thread()
             && let Some(_turn) = writer.turn.try_lock()
         {
             return write(&writer.engine, command, &directories, deadline);
         }
+
         let write = move |engine: &Engine| write(engine, command, &directories, deadline);
         pending::wait(&*self.queue(write, Ticket::default())?)
     }
@@ -188,9 +212,11 @@ impl Guards {
         Pending::new(self.queue(write, ticket), &self.callbacks)
     }
 
-    /// Queues a write whose command depends on the current content. No other write to a guarded directory runs at
-    /// this member meanwhile. If another member is faster, `prepare` runs again. It returns `None` if there is
-    /// nothing to write. If it panics, the write fails.
+    /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
+    /// if there is nothing to write. If it panics, the write fails.
+    ///
+    /// No other guarded write runs at this member in the meantime. If another member changes the content
+    /// first, so that a condition of the command fails, `prepare` is called again.
     pub(super) fn submit_prepared<T: Outcome>(
         self: &Arc<Self>,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -216,34 +242,40 @@ impl Guards {
 
     fn queue(&self, write: impl FnOnce(&Engine) -> Answer + Send + 'static, ticket: Ticket) -> Queued {
         let worker = self.worker.lock();
-        let Worker { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
+        let GuardThread { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
         if writer.turn.is_owned_by_current_thread() {
-            // The check would wait for itself.
+            // This call comes from inside a guard's check. The new write could only run after that check, so
+            // waiting for it would deadlock.
             return Err(Error::InvalidRequest {
                 reason: "the check of a guard cannot write to its directory",
             });
         }
+
         let (responder, result) = Responder::new();
         writer.queued.fetch_add(1, Ordering::Release);
-        let job = Job { write: Box::new(write), responder: responder.holding(ticket) };
+        let job = GuardedJob { write: Box::new(write), responder: responder.holding(ticket) };
         jobs.send(job).map_err(|_| Error::Closed)?;
         Ok(result)
     }
 
-    /// Completes the queued writes, calls `close_engine`, and ends the thread. If the store decides none within
-    /// `patience`, closes the engine at once, so that the remaining writes fail.
+    /// Waits for the queued writes, calls `close_engine`, and stops the guard thread. If no write gets a
+    /// definite result for the duration `patience`, stops waiting and closes the engine, which fails the
+    /// remaining writes.
     pub(super) fn close(&self, patience: Duration, close_engine: impl FnOnce()) {
-        // The lock must be free: a check that still runs may try to write.
+        // Release the lock before waiting, because a check that is still running may need it when it tries to
+        // write.
         let worker = self.worker.lock().take();
         let mut running = None;
-        if let Some(Worker { jobs, thread, progress, writer }) = worker {
+        if let Some(GuardThread { jobs, thread, progress, writer }) = worker {
             drop(jobs);
-            // A check may have closed the store. The thread cannot go on before that check returns.
+            // If the store is being closed from inside a check, do not wait for the guard thread, which
+            // cannot continue until that check returns.
             if thread.thread().id() != thread::current().id() && !writer.turn.is_owned_by_current_thread() {
                 while progress.recv_timeout(patience).is_ok() {}
                 running = Some(thread);
             }
         }
+
         close_engine();
         if let Some(thread) = running {
             let _ = thread.join();
@@ -254,14 +286,18 @@ impl Guards {
 
 impl GuardedWriter {
     /// Runs the guard thread.
-    fn run(&self, jobs: &Receiver<Job>, done: &Sender<()>) {
-        for Job { write, responder } in jobs {
+    fn run(&self, jobs: &Receiver<GuardedJob>, done: &Sender<()>) {
+        for GuardedJob { write, responder } in jobs {
             let turn = self.turn.lock();
-            // Dropping an edit and waking a task run code of the program, too. A panic there ends only this write.
+            // Dropping the write's closure and waking the caller's task both run application code. Catch
+            // panics there, so that they affect only this write.
             let answer = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
             drop(turn);
             self.queued.fetch_sub(1, Ordering::Release);
-            let answer = answer.unwrap_or_else(|_| unknown());
+
+            // A result other than `Unavailable` tells `close` that the remaining writes are worth waiting
+            // for.
+            let answer = answer.unwrap_or_else(|_| interrupted_by_panic());
             if !matches!(answer, Err(Error::Unavailable { .. })) {
                 let _ = done.try_send(());
             }
@@ -271,12 +307,13 @@ impl GuardedWriter {
 }
 
 /// Result of a write that a panic has interrupted.
-fn unknown() -> Answer {
+fn interrupted_by_panic() -> Answer {
     let cause = Arc::new(Error::InvalidRequest { reason: "code of the program panicked during the write" });
     Err(Error::Unavailable { may_have_applied: true, cause })
 }
 
-/// Writes `command` if the guards of `directories` agree.
+/// Writes `command` if the guards of `directories` approve it. Retries if one of the directories changes
+/// between the check and the write.
 fn write(
     engine: &Engine,
     command: Command,
@@ -286,6 +323,7 @@ fn write(
     if engine.has_passed(deadline) {
         return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
     }
+
     let directories: Vec<_> =
         directories.iter().filter(|directory| directory.check.is_some()).cloned().collect();
     if directories.is_empty() {
@@ -296,12 +334,14 @@ fn write(
     {
         return v3::write(engine, command, txn, &directories, deadline);
     }
+
     let Signed { transaction, advance_to, signature } = command.into();
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
         let view = match check(engine, transaction.clone(), &directories) {
             Ok(view) => view,
-            // This member may lack writes that the caller has seen.
+            // The check may have failed because this member lags behind writes that the caller has seen.
+            // Catch up once, and check again.
             Err(_) if !is_latest => {
                 engine.wait_for_linearizable_read_until(deadline)?;
                 is_latest = true;
@@ -309,54 +349,81 @@ fn write(
             }
             Err(error) => return Err(error),
         };
-        // A mirror does not see renewals. They fail the added condition until its index has passed them.
-        let may_miss_renewal = |key: &Key| {
-            let is_callers = transaction.checks.iter().any(|check| check.key == *key);
-            engine.is_mirror() && !is_callers && engine.tree().index() > view.index
-        };
-        let mut transaction = transaction.clone();
+
+        // Make the write conditional on the directories still being as the guards saw them.
+        let mut conditional = transaction.clone();
         if engine.knows_version(VERSION_WITH_UNCHANGED) {
-            transaction.checks.extend(view.conditions(&directories));
+            conditional.checks.extend(view.conditions(&directories));
         }
-        let command = Signed { transaction, advance_to, signature: signature.clone() }.into();
+        let command = Signed { transaction: conditional, advance_to, signature: signature.clone() }.into();
+
         match engine.write_until(command, deadline) {
-            // A condition of the caller can have the same key. The next try returns its error.
+            // Retry if the check was outdated. If the caller's own condition on the same key has failed as
+            // well, the next try returns that error.
             Err(Error::CompareFailed { key, .. })
-                if directories.iter().zip(&view.contents).any(|(directory, before)| {
-                    let has_changed = || Content::of(engine.tree().root(), &key) != *before;
-                    directory.dir == key && (has_changed() || may_miss_renewal(&key))
-                }) => {}
+                if view.is_outdated(engine, &key, &transaction, &directories) => {}
             result => return result,
         }
     }
     Err(Error::Busy)
 }
 
-/// State that a write was checked against. It holds no nodes: the write would have to copy them.
+/// A summary of the state in which the guards saw their directories when they approved a write. It keeps no
+/// references to nodes, because the write would have to copy any node that is still shared.
 pub(super) struct CheckedView {
     index: Index,
-    /// By guarded directory.
-    contents: Vec<Content>,
+    /// One fingerprint for each guarded directory, in the order in which the directories were checked.
+    contents: Vec<DirectoryFingerprint>,
 }
 
 impl CheckedView {
-    /// Iterates over the conditions that `directories` are still in this state.
+    /// Returns one transaction condition for each of `directories`, which requires that it has not changed
+    /// since the check.
     fn conditions(&self, directories: &[Arc<GuardedDirectory>]) -> impl Iterator<Item = Check> {
         directories.iter().zip(&self.contents).map(|(directory, content)| {
             let expect = Expect::Unchanged { since: self.index, nodes: content.nodes };
             Check { key: directory.dir.clone(), expect }
         })
     }
+
+    /// Called after a condition on `key` has failed. Returns true if `key` is one of `directories` and may
+    /// have changed since the check. `transaction` is the caller's original one, without the added
+    /// conditions.
+    fn is_outdated(
+        &self,
+        engine: &Engine,
+        key: &Key,
+        transaction: &Transaction,
+        directories: &[Arc<GuardedDirectory>],
+    ) -> bool {
+        for (directory, before) in directories.iter().zip(&self.contents) {
+            if directory.dir != *key {
+                continue;
+            }
+            if DirectoryFingerprint::of(engine.tree().root(), key) != *before {
+                return true;
+            }
+
+            // A TTL renewal also fails the added condition, but a mirror does not receive renewals. A retry
+            // can succeed once the mirror's index has moved past the renewal.
+            let is_callers_condition = transaction.checks.iter().any(|check| check.key == *key);
+            if engine.is_mirror() && !is_callers_condition && engine.tree().index() > self.index {
+                return true;
+            }
+        }
+        false
+    }
 }
 
-/// Content of a directory, as a condition compares it.
+/// The newest index in a directory, and the number of its nodes. [`Expect::Unchanged`] uses these two values
+/// to detect changes.
 #[derive(PartialEq, Eq)]
-struct Content {
+struct DirectoryFingerprint {
     newest: Index,
     nodes: u64,
 }
 
-impl Content {
+impl DirectoryFingerprint {
     fn of(root: &Node, dir: &Key) -> Self {
         let (newest, nodes) = root.descendant(dir).map_or_else(Default::default, newest_and_count);
         Self { newest, nodes }
@@ -370,9 +437,11 @@ pub(super) fn check(
     directories: &[Arc<GuardedDirectory>],
 ) -> Result<CheckedView, Error> {
     let root = engine.tree().root().clone();
-    let expiring = expiring(&transaction, directories, &root).cloned();
+    let expiring = first_expiring_key(&transaction, directories, &root).cloned();
     drop(root);
-    // The error of the tree comes first: the renewal of a missing key gives no key a TTL.
+
+    // Run the preview before refusing a TTL, so that the tree's own errors take precedence. For example,
+    // renewing a missing key sets no TTL, and should fail because the key is missing.
     let Preview { before, after, index, .. } = &engine.preview(engine.mirrored_part(transaction))?;
     if let Some(key) = expiring {
         let reason = "a key in a guarded directory cannot have a TTL, because no guard can refuse its expiry";
@@ -393,29 +462,36 @@ fn run_checks(
         check(before.descendant(dir), after.descendant(dir))
             .map_err(|Refusal { key, reason }| Error::Refused { key, reason })?;
     }
-    let contents = directories.iter().map(|directory| Content::of(before, &directory.dir)).collect();
+    let contents =
+        directories.iter().map(|directory| DirectoryFingerprint::of(before, &directory.dir)).collect();
     Ok(CheckedView { index, contents })
 }
 
-/// Returns the first key that `transaction` lets expire, if that would change a guarded directory below `root`.
-fn expiring<'a>(
+/// Returns the first key to which `transaction` gives a TTL whose expiry would change a guarded directory.
+/// `root` is the current tree.
+fn first_expiring_key<'a>(
     transaction: &'a Transaction,
     directories: &[Arc<GuardedDirectory>],
     root: &Node,
 ) -> Option<&'a Key> {
-    transaction.iter().find_map(|operation| {
+    for operation in transaction.iter() {
         let key = match operation {
-            OperationRef::Put(put) => put.ttl_ms.and(Some(&put.key))?,
-            OperationRef::CreateInOrder(create) => create.ttl_ms.and(Some(&create.directory))?,
-            OperationRef::Delete(_) => return None,
+            OperationRef::Put(put) if put.ttl_ms.is_some() => &put.key,
+            OperationRef::CreateInOrder(create) if create.ttl_ms.is_some() => &create.directory,
+            _ => continue,
         };
-        let mut checked = directories.iter().filter(|guarded| guarded.check.is_some());
-        checked.any(|guarded| edits(operation, &guarded.dir, Some(root))).then_some(key)
-    })
+        for guarded in directories {
+            if guarded.check.is_some() && may_change(operation, &guarded.dir, Some(root)) {
+                return Some(key);
+            }
+        }
+    }
+    None
 }
 
-/// Whether `operation` can change the directory `dir`. A renewal cannot, if its node below `root` has a TTL already.
-fn edits(operation: OperationRef<'_>, dir: &Key, root: Option<&Node>) -> bool {
+/// Returns true if `operation` can change the directory `dir`. Renewing a key that already has a TTL in the
+/// tree `root` does not count as a change.
+fn may_change(operation: OperationRef<'_>, dir: &Key, root: Option<&Node>) -> bool {
     let has_ttl = |key: &Key| root.and_then(|root| root.descendant(key)?.deadline()).is_some();
     match operation {
         OperationRef::Put(put) => is_near(&put.key, dir) && !(operation.is_renewal() && has_ttl(&put.key)),
@@ -424,12 +500,14 @@ fn edits(operation: OperationRef<'_>, dir: &Key, root: Option<&Node>) -> bool {
     }
 }
 
-/// Whether a change of `key` can change `dir`: it is there, below or above.
+/// Returns true if a write to `key` can change `dir`, because `key` is `dir` itself, a descendant or an
+/// ancestor.
 fn is_near(key: &Key, dir: &Key) -> bool {
     is_within(key, dir) || dir.is_below(key)
 }
 
-/// Whether `key` is `dir` or below it. The root does not include the store's own data.
+/// Returns true if `key` is `dir` or below it. The store's internal keys in `/_spinney` do not count as being
+/// below the root.
 fn is_within(key: &Key, dir: &Key) -> bool {
     let own = |key: &Key| key.parts().next() == Some(&OWN_DIRECTORY[1..]);
     (key == dir || key.is_below(dir)) && (!own(key) || own(dir))

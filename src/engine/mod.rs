@@ -1,20 +1,28 @@
-//! Engines: the threads and the clock around a store's state.
+//! Engines run a store. They supply the threads, the clock and the I/O that the deterministic layers below
+//! leave out.
 //!
 //! ```text
 //!   Store ──► Engine: checks a write, then dispatches it ──┬─► standalone/ ─┬─► Replica
-//!               │         (admission, guards)              └─► cluster/ ────┘
-//!               └─► Shared: config, tree, watchers
+//!               │         (admission, guards)              ├─► cluster/ ────┘
+//!               └─► Shared: config, tree, watchers         └─► mirror/ ───────► a remote member
 //! ```
-//! The [`Replica`](crate::state::replica::Replica) decides what a write does, and when a snapshot is taken. An engine steps
-//! it, executes its outputs, and sends each caller a [`result`]. There are two such engines, because a store without a
-//! cluster needs no tick and no socket, and writes on the caller's thread. Each folder describes its threads and locks.
-//! [`offline`] works on directories and backups that no engine has open.
+//! Start with [`dispatch`], whose [`Engine`] passes each call to one of three kinds of engine. Each of their
+//! folders describes its own threads and locks.
+//! - [`standalone`] runs a store without a cluster. It needs no periodic tick and no socket, and can write on
+//!   the caller's thread.
+//! - `cluster` runs a member of a cluster.
+//! - `mirror` keeps a copy of part of a cluster's tree, and forwards writes to a member.
 //!
-//! A full queue or tree is refused before a write is queued ([`admission`]), a full disk or log by the replica
-//! (`replica/admission.rs`).
+//! The first two drive a [`Replica`](crate::state::replica::Replica), the state machine that decides what a
+//! write does and when a snapshot is taken. The engine feeds it inputs, executes its outputs, and sends each
+//! caller a [`result`]. [`offline`] works on directories and backups that no engine has open.
 //!
-//! Two threads belong to no kind of engine, and start when they are first needed: `spinney-callback` runs the callbacks
-//! of [`Pending::on_done`], and `spinney-guard` the queued writes to guarded directories ([`guards`]).
+//! If the queue or the tree is full, [`admission`] refuses a write before it is queued. If the disk or the
+//! log is full, the replica refuses it (`src/state/replica/admission.rs`).
+//!
+//! All kinds of engine can have two more threads, which start when they are first needed. `spinney-callback`
+//! runs the callbacks of [`Pending::on_done`], and `spinney-guard` runs the queued writes that [`guards`]
+//! have to validate.
 
 mod admission;
 mod clock;
@@ -63,6 +71,6 @@ pub(crate) use shared::Deadline;
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
 
-/// Approximate memory of a queued write besides its payload. More than the size of its entry in the log, so a
-/// batch that is chosen by this weight fits into a record.
+/// The approximate memory that a queued write uses in addition to its payload. This is more than the overhead
+/// of a log entry, so a batch whose size is estimated with it is sure to fit into a log record.
 const QUEUED_WRITE_BYTES: usize = 300;

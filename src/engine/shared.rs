@@ -1,6 +1,7 @@
-//! State that every kind of engine has. The [`Engine`](super::Engine) reads it without asking for the kind.
+//! The state that all kinds of engine have in common, which [`Engine`](super::Engine) can read without
+//! dispatching.
 //!
-//! None of it needs a replica or a log: a tree that is kept current in any way can be read, watched and guarded.
+//! None of it depends on a replica or a log, so reads, watches and guards work the same way on a mirror.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,30 +16,34 @@ use crate::base::problem::{Problem, ProblemKind};
 use crate::consensus::wal::Identity;
 use crate::state::replica::StateMachine;
 
-/// Instant of [`Clock::monotonic`] by which a request has its result. `None` without a cluster, where a write waits
-/// for nothing but the disk.
+/// The instant of [`Clock::monotonic`] at which a request times out. It is `None` in a standalone store,
+/// where a write waits only for the disk.
 pub(crate) type Deadline = Option<Instant>;
 
-/// Work that the thread of a caller may do when it submits a write. It saves a hand-over to another thread.
+/// How much of the engine's work the calling thread may do itself when it submits a write. Doing the work
+/// there saves a hand-over to another thread.
 #[derive(Clone, Copy)]
 pub(super) enum Help {
+    /// The calling thread only queues the write.
     None,
-    /// It may run the driver of a member.
+    /// In a cluster, the calling thread may run the member's event loop (the driver).
     Driver,
-    /// It may also write and sync by itself, in a store without a cluster.
+    /// Like `Driver`. In addition, in a standalone store the calling thread may write and sync the log
+    /// itself.
     #[cfg(feature = "http")]
     QuickWrite,
 }
 
 /// Identity, config and state of a store.
 pub(super) struct Shared {
-    /// A member that was removed gets a new one when it joins anew.
+    /// The ids of the cluster and of this member. They are behind a lock, because a removed member gets a new
+    /// identity when it rejoins.
     identity: Mutex<Identity>,
     pub(super) config: StoreConfig,
     pub(super) clock: Clock,
     pub(super) state: Arc<StateMachine>,
     pub(super) admission: Arc<Admission>,
-    /// The engine closes them after its last result.
+    /// Runs the completion callbacks of writes. The engine closes it after it has sent its last result.
     pub(super) callbacks: Arc<Callbacks>,
 }
 
@@ -76,12 +81,10 @@ impl Shared {
 
     /// Returns a problem if the tree has reached `tree_bytes`.
     pub(super) fn tree_problem(&self) -> Option<Problem> {
-        let is_full = self.state.tree_bytes() >= self.config.tree_bytes;
-        is_full.then(|| {
-            Problem::new(
-                ProblemKind::TreeFull,
-                "the tree is full (setting `tree_bytes`): only deletes are accepted",
-            )
-        })
+        if self.state.tree_bytes() < self.config.tree_bytes {
+            return None;
+        }
+        let text = "the tree is full (setting `tree_bytes`): only deletes are accepted";
+        Some(Problem::new(ProblemKind::TreeFull, text))
     }
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use crate::base::model::entry::EntryId;
 
-/// Number of buckets. As in etcd's metrics, the first is for syncs of up to a millisecond, and each further
-/// one reaches twice as far. Longer syncs count in `sum` and `count` only.
+/// The number of buckets in a [`SyncTimes`] histogram. As in etcd's metrics, the first bucket's upper bound
+/// is one millisecond, and each further bound is twice the previous one. Syncs beyond the last bound count
+/// only in `sum` and `count`.
 pub(crate) const BUCKETS: usize = 14;
 
 /// State of a store's log.

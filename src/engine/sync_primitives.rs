@@ -1,5 +1,5 @@
-//! Locks and thread functions of `write_queue`, `oneshot` and `latch`. `tests/thread_orders` replaces them by
-//! those of shuttle, which tries many orders in which the threads can run.
+//! The locks and thread functions that `write_queue`, `oneshot` and `latch` use. `tests/thread_orders`
+//! replaces them with the versions from the shuttle crate, which explores many interleavings of the threads.
 
 pub(super) use std::sync::OnceLock;
 pub(super) use std::thread::{Thread, current, park, park_timeout};

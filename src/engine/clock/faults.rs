@@ -1,7 +1,8 @@
-//! Clocks of members in tests. They can be ahead, stop, and freeze their member.
+//! Injects clock faults in tests. A test can set a member's wall clock ahead, or freeze the member with or
+//! without stopping its clocks.
 //!
-//! Each thread of a member reads the member's clock before it writes, renews a lease or handles a tick. So the
-//! member is frozen while these reads wait.
+//! Every thread of a member reads the clock before it writes, renews a lease or handles a tick. Blocking
+//! those reads is therefore enough to freeze the member.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,43 +13,45 @@ use parking_lot::{Condvar, Mutex};
 use super::Clock;
 use crate::base::model::ids::{Timestamp, millis};
 
-/// Faults of all members in tests, by the number in [`ClockFaults`]. A member has many copies of its clock.
+/// The injected clock faults of all members, keyed by the number in [`ClockFaults`]. They are stored
+/// globally, so that all copies of a member's clock see the same faults.
 static FAULTS: Mutex<BTreeMap<u64, Faults>> = Mutex::new(BTreeMap::new());
 
-/// Notified when a pause ends early.
+/// Wakes the threads of a frozen member when a test resumes it early.
 static RESUMED: Condvar = Condvar::new();
 
 #[derive(Debug, Default)]
 struct Faults {
     /// Time by which the wall clock is ahead.
     ahead: Duration,
-    /// Time for which both clocks have stopped so far.
+    /// The total time for which the wall clock and the monotonic clock have been stopped. It is subtracted
+    /// from their readings.
     stopped: Duration,
     pause: Option<Pause>,
 }
 
-/// Time in which the member is frozen.
+/// A period during which a test keeps a member frozen.
 #[derive(Clone, Copy, Debug)]
 struct Pause {
     end: Instant,
     clocks_stop: bool,
 }
 
-/// Faults of a member's clocks.
+/// A copyable handle through which a member's clock looks up the faults that a test has injected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClockFaults(Option<u64>);
 
 impl ClockFaults {
-    /// Clocks of a store that no test controls.
+    /// No faults, for a store whose clocks are not controlled by a test.
     pub(crate) const NONE: Self = Self(None);
 
-    /// Reads the monotonic clock with `clock`, as the member sees it.
+    /// Calls `clock` to read the monotonic clock, and applies the injected faults to the result.
     pub(crate) fn instant(self, clock: fn() -> Instant) -> Instant {
         let (_, stopped) = self.offsets();
         clock() - stopped
     }
 
-    /// Reads the wall clock with `clock`, as the member sees it.
+    /// Calls `clock` to read the wall clock, and applies the injected faults to the result.
     pub(crate) fn wall(self, clock: fn() -> Timestamp) -> Timestamp {
         let (ahead, stopped) = self.offsets();
         let time = clock().after(ahead).get();
@@ -102,12 +105,14 @@ impl ClockControl {
     pub(crate) fn freeze(&self, end: Instant, clocks_stop: bool) {
         self.change(|faults| {
             faults.resume();
-            faults.stopped += if clocks_stop { Clock::until(end) } else { Duration::ZERO };
+            if clocks_stop {
+                faults.stopped += Clock::until(end);
+            }
             faults.pause = Some(Pause { end, clocks_stop });
         });
     }
 
-    /// Ends the pause, if there is one.
+    /// Unfreezes the member, if it is frozen.
     pub(crate) fn resume(&self) {
         self.change(Faults::resume);
     }
@@ -116,7 +121,7 @@ impl ClockControl {
 impl Faults {
     fn resume(&mut self) {
         if let Some(Pause { end, clocks_stop: true }) = self.pause.take() {
-            // The clocks have stopped for a shorter time than planned.
+            // `freeze` added the whole planned pause in advance, so subtract the part that has not elapsed.
             self.stopped -= Clock::until(end);
         }
     }

@@ -1,7 +1,8 @@
 //! Guarded transactions of etcd's v3 API.
 //!
-//! Comparisons choose a branch, and may read keys outside of the guarded directories. So besides "the directories are
-//! unchanged", the command requires the branches that the check has seen.
+//! A v3 transaction chooses its branch by comparisons, which may read keys outside the guarded directories.
+//! It is therefore not enough to require that those directories are unchanged. The command also requires that
+//! the transaction takes the same branches as it did during the check.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ pub(super) fn write(
     for _ in 0..TRIES_MAX {
         let checked = match check(engine, txn, directories) {
             Ok(Ok(checked)) => v3::Command { author: command.author.clone(), ..checked },
-            // This member may lack writes that the caller has seen.
+            // The check may have failed because this member lags behind writes that the caller has seen.
+            // Catch up once, and check again.
             _ if !is_latest => {
                 engine.wait_for_linearizable_read_until(deadline)?;
                 is_latest = true;
@@ -34,6 +36,8 @@ pub(super) fn write(
             Ok(Err(refused)) => return Ok(WriteResult::V3(Box::new(Err(refused)))),
             Err(error) => return Err(error),
         };
+
+        // `Stale` means that the tree has changed since the check, so try again.
         match engine.write_until(Command::V3(Box::new(checked)), deadline)? {
             WriteResult::V3(result) if matches!(*result, Err(v3::Error::Stale)) => {}
             result => return Ok(result),
@@ -42,18 +46,26 @@ pub(super) fn write(
     Err(Error::Busy)
 }
 
-/// Previews `txn` on the current tree, and runs the checks of `directories` on the result. Returns the command that has
-/// the same effect on them or none, or the error of the tree.
+/// Makes a dry run of `txn` on the current tree, and lets the guards of `directories` check the result.
+///
+/// Returns a conditional command, which either changes the directories exactly as in the dry run or fails.
+/// The inner error means that the tree has rejected the transaction. The outer error means that a guard has
+/// refused it, or that there is no memory for the dry run.
 fn check(
     engine: &Engine,
     txn: &Txn,
     directories: &[Arc<GuardedDirectory>],
 ) -> Result<Result<v3::Command, v3::Error>, Error> {
     let tree = engine.tree();
-    let (before, index, time) = (tree.root().clone(), tree.index(), tree.time());
+    let before = tree.root().clone();
+    let index = tree.index();
+    let time = tree.time();
     drop(tree);
+
     let action = Action::Txn(txn.clone());
     let _memory = engine.admission().reserve_v3_preview(&before, &action)?;
+
+    // During the dry run, look for guarded keys that the transaction attaches to a lease.
     let mut leased = None;
     let note_lease = |Effect { change, revision, .. }| {
         let is_put = revision != 0 && !change.action.is_removal();
@@ -70,6 +82,7 @@ fn check(
         let reason = "a key in a guarded directory cannot have a lease, because no guard can refuse its end";
         return Err(Error::Refused { key, reason: reason.to_owned() });
     }
+
     let checks = run_checks(&before, &after, index, directories)?.conditions(directories).collect();
     Ok(Ok(v3::Command { action, author: None, checks, branches: Some(v3::branches(&before, txn)) }))
 }

@@ -32,8 +32,8 @@ pub(crate) struct BackupFacts {
     pub(crate) files: usize,
 }
 
-/// Writes captured content as a backup of the time `now`. After a restore, TTLs go on from that time, even if
-/// the newest entry is much older.
+/// Writes `content` as a backup that is dated `now`. A restore computes the remaining time of each TTL from
+/// that date, even if the newest log entry is much older.
 pub(in crate::engine) fn write(
     mut header: SnapshotHeader,
     mut content: SnapshotContent,
@@ -59,15 +59,15 @@ pub(crate) fn verify_backup(reader: impl Read) -> Result<BackupFacts, Error> {
     Ok(BackupFacts { identity: header.identity, meta, files })
 }
 
-/// Reads a backup. Each TTL has as much time left as when the backup was written. Also
-/// returns that time.
+/// Loads a backup into memory, and returns it together with the time at which it was written. Deadlines are
+/// shifted, so that each TTL has as much time left as it had then.
 pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestamp), Error> {
     let now = Clock::start(Timestamp::default()).now();
     Ok(snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, now)?)
 }
 
 /// Creates a data directory at `path` from a backup. The path must be missing or an empty directory. The
-/// tree's index jumps ahead, and the cluster gets a new id.
+/// cluster gets a new id, and the tree's index jumps ahead so that clients never see an index twice.
 ///
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
@@ -84,18 +84,22 @@ pub(super) fn restore_as(
 ) -> Result<BackupFacts, Error> {
     let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
         snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, new.now)?;
-    // The new cluster may get members of earlier versions.
+    // Forget that the old cluster has used signed writes, because members of earlier versions may join the
+    // new one.
     edits.was_signed = false;
+
     // The snapshot covers one entry that was never written, and the log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
     let disk = open_disk()?;
-    // An interrupted restore may have left this snapshot. It is written again.
+    // Refuse to overwrite a store. A snapshot at `last.index` does not count, because an interrupted restore
+    // may have left it.
     let is_empty = wal::snapshots(&disk)?.iter().all(|&index| index == last.index);
     if !is_empty || Recovery::scan(Arc::clone(&disk))?.identity().is_some() {
         let what = format!("{} holds a store already", disk.path("").display());
         return Err(Error::Backup { what, source: None });
     }
     stop_file::clear(&*disk)?;
+
     let identity = Identity { cluster: new.cluster, member: FIRST_MEMBER };
     let time = tree.time();
     let meta = SnapshotMeta { index: restored_index(tree.index(), backed_up, time), time };
@@ -112,6 +116,7 @@ pub(super) fn restore_as(
         terms: TermHistory::default(),
         applied_proposals: AppliedProposals::default(),
     };
+
     let header = content.header(SnapshotKind::Snapshot, identity, last, Membership::alone(FIRST_MEMBER));
     wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
     Wal::create(disk, new.wal, identity, Some(last))?.close()?;

@@ -12,9 +12,9 @@ use crate::engine::ids::{FIRST_MEMBER, random};
 use crate::error::Error;
 use crate::state::replica::{self, Recovered};
 
-/// Loads the snapshot that the log marks, and applies the entries after it.
+/// Loads the snapshot that the log refers to, and applies all log entries after it.
 ///
-/// Each entry is applied, because in a cluster of one each entry in the log is committed.
+/// Applying all entries is correct for a cluster of one member, where every entry in the log is committed.
 pub(in crate::engine) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
@@ -23,14 +23,17 @@ pub(in crate::engine) fn recover(
     recover_to(disk, recovery, config, LogIndex::new(u64::MAX))
 }
 
-/// Like [`recover`], but without entries that may not be committed. These are the last entries of a cluster's
-/// member, after the commit index that it knows. Returns their number, too.
+/// Like [`recover`], but skips entries that may not be committed. If the directory belongs to a member of a
+/// larger cluster, those are the entries after its last known commit index.
+///
+/// Returns the recovered state and the number of skipped entries.
 pub(in crate::engine) fn recover_committed(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
     config: &StoreConfig,
 ) -> Result<(Recovered, u64), Error> {
-    // The newest membership may be in the last entry.
+    // Read the whole log first to learn whether the member is alone, because even the last entry can change
+    // the membership.
     let recovered = recover(disk, recovery, config)?;
     let is_alone =
         recovery.identity().is_some_and(|identity| recovered.known.membership().is_alone(identity.member));
@@ -42,7 +45,8 @@ pub(in crate::engine) fn recover_committed(
     Ok((recover_to(disk, recovery, config, committed)?, last.get() - committed.get()))
 }
 
-/// Applies the log up to `end`. Entries after it only count for the membership.
+/// Loads the snapshot and applies the log up to `end`. Later entries are read only for their membership
+/// changes.
 fn recover_to(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
@@ -55,14 +59,17 @@ fn recover_to(
             check_unmarked_snapshot(disk, index, recovery)?;
         }
     }
+
     let member = recovery.identity().map_or(FIRST_MEMBER, |identity| identity.member);
     let start = InitialState::found(Membership::alone(member));
     Ok(replica::recover(disk, recovery, &replica_config(config), start, end)?)
 }
 
-/// Checks a snapshot that the log does not mark. Such a snapshot is ignored: it may belong to another log, or
-/// an interrupted transfer may have left it. But the log was synced before a snapshot of this member was
-/// written, so a shorter log has lost entries.
+/// Uses a snapshot that the log does not refer to in order to detect a truncated log.
+///
+/// Such a snapshot is never loaded, because it may belong to another log or be left over from an interrupted
+/// transfer. But a member syncs its log before it writes a snapshot. So if this member wrote the snapshot and
+/// the log ends before it, the log has lost entries.
 fn check_unmarked_snapshot(disk: &Arc<dyn Disk>, index: LogIndex, recovery: &Recovery) -> Result<(), Error> {
     let snapshot = wal::open_snapshot(disk, index)?;
     let SnapshotHeader { identity, last, .. } = snapshot.header();

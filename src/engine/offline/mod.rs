@@ -1,4 +1,11 @@
-//! Work on data that no engine has open: loading a directory, backups, and the recovery of a cluster.
+//! Operations on data directories and backups that no running store has open.
+//!
+//! Start with [`load`], which reads a directory into a tree. [`backup`] writes and verifies backups, and
+//! *restores* a new directory from one. [`recover`] performs a *recovery*: it turns one surviving member's
+//! directory into a new cluster, after the majority was lost for good.
+//!
+//! Both a restore and a recovery start a new history. [`new_history`] supplies its cluster id, and
+//! [`restored_index`] chooses its first index.
 
 pub(super) mod backup;
 pub(super) mod load;

@@ -1,4 +1,5 @@
-//! [`NewHistory`]: the time and the random numbers with which a restore or a recovery begins a history.
+//! [`NewHistory`]: the clock reading and the random numbers that a restore or a recovery needs to create a
+//! new cluster.
 
 use std::sync::Arc;
 
@@ -12,14 +13,15 @@ use crate::engine::ids::{random, random_cluster};
 use crate::error::Error;
 use crate::state::replica::Replica;
 
-/// The inputs of a restore or a recovery that do not come from the data. Seeded tests choose them.
+/// The non-deterministic inputs of a restore or a recovery. They are passed in so that reproducible tests can
+/// choose them.
 #[derive(Clone, Copy, Debug)]
 pub struct NewHistory {
     /// Id of the new cluster.
     pub cluster: ClusterId,
     /// Reading of the wall clock.
     pub now: Timestamp,
-    /// Config of the new log. A recovery uses only its seed.
+    /// The config of the new log. A restore uses all of it, and a cluster recovery uses only `salt_seed`.
     pub wal: WalConfig,
 }
 
@@ -47,7 +49,8 @@ impl NewHistory {
     }
 }
 
-/// Returns a backup of a replica that no engine drives, for [`NewHistory::restore`].
+/// Returns a backup of a replica that a test drives directly, without an engine. [`NewHistory::restore`] can
+/// restore it.
 pub fn backup_of(replica: &Replica, now: Timestamp) -> Result<Vec<u8>, Error> {
     let (header, content) = replica.capture();
     let mut bytes = Vec::new();

@@ -29,7 +29,8 @@ use crate::state::replica::Recovered;
 use crate::state::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
 use crate::state::tree::{EditLimits, EditLog, Tree};
 
-/// A member's directory, locked and read, but not changed.
+/// A member's data directory that has been locked and read in preparation for a cluster recovery. Nothing is
+/// changed until [`recover`](Self::recover) is called.
 pub(crate) struct RecoverableDirectory {
     disk: Arc<dyn Disk>,
     recovery: Recovery,
@@ -54,17 +55,22 @@ impl RecoverableDirectory {
         let Some(identity) = recovery.identity() else {
             return Err(WalError::NoLog { path: disk.path("") }.into());
         };
-        // The member may have greater limits than the default. It applies them when it opens.
+        // Keep all edits, because the member may be configured with higher limits than the default. It
+        // applies its own limits when it next opens the directory.
         let config = StoreConfig { edits: EditLimits::NONE, ..StoreConfig::default() };
         let Recovered { tree, edits, known, .. } = recover(&disk, &recovery, &config)?;
-        let (membership, last) = (known.membership(), known.last());
-        // A member that is alone has no majority to lose. But if it has stopped for good, only a recovery lets it run again.
+        let membership = known.membership();
+        let last = known.last();
+
+        // A cluster of one cannot lose its majority, so it needs no recovery. The exception is a member that
+        // a stop file has stopped permanently, which can only run again after a recovery.
         let is_alone = membership.is_alone(identity.member) && stop_file::read(&*disk)?.is_none();
-        // Without the first entry, the membership is unknown.
+        // An empty log cannot be recovered either, because the membership is stored in its first entry.
         if last == EntryId::default() || is_alone {
             let is_alone = is_alone && last != EntryId::default();
             return Err(Error::NothingToRecover { path: disk.path(""), is_alone });
         }
+
         let meta = SnapshotMeta { index: tree.index(), time: known.time() };
         let hard_state = known.hard_state;
         Ok(Self { disk, recovery, identity, membership, hard_state, last, tree, edits, meta })
@@ -85,8 +91,8 @@ impl RecoverableDirectory {
         self.last.index.get().saturating_sub(agreed.get())
     }
 
-    /// Whether the lost members may have had entries that this member lacks: its own disk was lost before,
-    /// and not all entries were sent again.
+    /// Returns true if this member is known to lack entries that the lost members may have had. That happens
+    /// if it lost its own disk earlier, and had not yet received all entries again.
     pub(crate) fn may_lack_more(&self) -> bool {
         self.hard_state.min_log_position.last > self.last
     }
@@ -105,6 +111,7 @@ impl RecoverableDirectory {
             meta,
         } = self;
         recovery.remove_unfinished()?;
+
         let identity = Identity { cluster: new.cluster, member };
         let term = last.term.max(hard_state.term);
         // The snapshot covers one entry that was never written, so its file name differs from all existing
@@ -113,6 +120,7 @@ impl RecoverableDirectory {
         let membership = alone(member, &membership);
         let mut applied_proposals = AppliedProposals::default();
         applied_proposals.follow(&membership);
+
         let now = new.now;
         let meta = SnapshotMeta { index: restored_index(meta.index, meta.time, now), ..meta };
         tree.raise_revision(restored_revision(tree.revision(), meta.time, now));
@@ -128,12 +136,15 @@ impl RecoverableDirectory {
             terms: TermHistory::default(),
             applied_proposals,
         };
+
         let header = content.header(SnapshotKind::Snapshot, identity, last, membership);
         wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
         let hard_state =
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };
         recovery.replace_log(new.wal.salt_seed, identity, hard_state, last)?.close()?;
-        // Only now, so that an interrupted recovery does not let the former member back in.
+
+        // Remove the stop file only after the log is replaced. Otherwise an interrupted recovery would let a
+        // stopped member start again with its old identity.
         stop_file::clear(&*disk)?;
         for old in wal::snapshots(&disk)?.into_iter().filter(|index| *index != last.index) {
             wal::remove_snapshot(&disk, old)?;
@@ -142,7 +153,7 @@ impl RecoverableDirectory {
     }
 }
 
-/// Membership with `member` alone, which keeps its name and addresses.
+/// Returns a membership that contains only `member`, with the name and addresses that it has in `membership`.
 fn alone(member: MemberId, membership: &Membership) -> Membership {
     let addresses = membership.contacts.get(&member).cloned().unwrap_or_default();
     Membership::initial([(member, addresses)])

@@ -1,7 +1,8 @@
-//! Index from which a store continues after a restore or a recovery.
+//! Chooses the index from which a store continues after a restore or a recovery.
 //!
-//! Clients may have seen any index of the lost store, and of earlier attempts to restore it. No file tells which
-//! ones, so the index comes from the wall clock:
+//! The new index must be higher than any that clients have seen, either from the lost store or from an
+//! earlier attempt to restore it. No file records those indexes, so the new one is derived from the wall
+//! clock:
 //!
 //! ```text
 //!   index     ╱ clock: a million per second
@@ -10,34 +11,41 @@
 //!       ╱
 //!     ╱──── lost store                 time
 //! ```
-//! Stores make fewer changes than that, so their indexes stay below the line.
+//! Stores make fewer than a million changes per second, so their indexes always stay below the clock's line.
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::stamp::Revision;
 
-/// Least index of a restored or recovered store, and its least jump if the clock cannot give the index. It is
-/// greater than any number of changes that can have been made since a backup.
+/// The minimum index of a restored or recovered store. If the new index cannot be derived from the clock, the
+/// old index is raised by at least this amount, which exceeds the number of changes that can have been made
+/// since a backup.
 ///
 /// With a correct clock, the new index is this number plus the microseconds since 1970. So it is beyond the
 /// indexes of earlier restores, too. Watchers of the lost store never see an index twice, and a watch that resumes
 /// gets a [`Resync`](crate::Resync).
 pub const RESTORE_INDEX_JUMP: u64 = 1_000_000_000;
 
-/// No store sustains a million changes per second, and the indexes last until the year 2112.
+/// How fast the index that is derived from the clock grows. No store sustains a million changes per second,
+/// and at this rate the index reaches [`CLOCK_INDEX_MAX`] only in the year 2112.
 const INDEXES_PER_MS: u64 = 1_000;
 
-/// Maximum index that a clock gives, however wrong it is. It leaves half of the indexes that JSON parsers read
-/// exactly.
+/// The highest index that is derived from the clock, even if the clock is far in the future. JSON parsers
+/// read integers exactly up to 2^53, so half of that range remains for later changes.
 const CLOCK_INDEX_MAX: u64 = 1 << 52;
 
-/// Returns the index for data that had `index` at the time `backed_up`, and is restored at `now`.
+/// Returns the index at which a store continues if it is restored at `now`, from data that had reached
+/// `index` at the time `backed_up`.
 pub(in crate::engine) fn restored_index(index: Index, backed_up: Timestamp, now: Timestamp) -> Index {
-    let (then, now) = (clock_index(backed_up), clock_index(now));
+    let then = clock_index(backed_up);
+    let now = clock_index(now);
     if index.get() < then.min(now) {
-        // Nothing of the backup is added: a later restore of an older backup has to get a greater index.
+        // Use the clock alone, without adding the backup's index. That way a later restore gets a higher
+        // index even if it uses an older backup.
         return Index::new(now);
     }
-    // The index was imported, or a clock is wrong. The store keeps its lead over the clock.
+
+    // The index is ahead of the clock, because it was imported or a clock is wrong. Add the jump and the
+    // elapsed time, so that a later restore still gets a higher index.
     Index::new(index.get().saturating_add(RESTORE_INDEX_JUMP + now.saturating_sub(then)))
 }
 
@@ -82,11 +90,16 @@ mod tests {
         fn no_order_of_restores_repeats_an_index(
             stores in prop::collection::vec((1_u64..10_000_000, 0_u64..400, any::<prop::sample::Index>()), 1..12),
         ) {
-            let (mut now_ms, mut index, mut backups) = (TODAY_MS, 3, Vec::new());
+            let mut now_ms = TODAY_MS;
+            let mut index = 3;
+            let mut backups = Vec::new();
             for (running_ms, changes_per_ms, choice) in stores {
-                (now_ms, index) = (now_ms + running_ms, index + running_ms * changes_per_ms);
+                now_ms += running_ms;
+                index += running_ms * changes_per_ms;
                 backups.push((index, now_ms));
-                (now_ms, index) = (now_ms + running_ms, index + running_ms * changes_per_ms);
+                now_ms += running_ms;
+                index += running_ms * changes_per_ms;
+
                 let &(backed_up_index, backed_up_ms) = choice.get(&backups);
                 let next = restored(backed_up_index, backed_up_ms, now_ms);
                 prop_assert!(next > index, "{next} after {index}");

@@ -7,18 +7,20 @@
 //!   caller   join ─► queue the write with the `Opener` ─► wait at the latch ─► wait for the result
 //!   engine   take a batch ─► renew ─► write it ─► send all results ─► drop the openers
 //! ```
-//! The first [`Opener`] that is dropped opens the latch, so no caller waits for the write of another one.
-//! A caller whose write has missed the batch wakes too early, and parks until it has its result.
+//! The latch opens as soon as any of its [`Opener`]s is dropped, so a caller never has to wait for someone
+//! else's later write. If a caller's write did not make it into the batch, the caller wakes too early, and
+//! then parks until its own result arrives.
 
 use std::sync::Arc;
 
 use super::sync_primitives::{Mutex, OnceLock};
 
-/// Latch of the writes that gather for the next batch.
+/// Holds the latch that is shared by all callers whose writes are queued for the next batch.
 #[derive(Default)]
 pub(crate) struct NextLatch(Mutex<Latch>);
 
-/// Gate that opens once, for all threads that wait.
+/// A gate at which any number of threads can wait. Opening it releases all of them, and it never closes
+/// again.
 #[derive(Clone, Default)]
 pub(crate) struct Latch(Arc<OnceLock<()>>);
 
@@ -26,13 +28,15 @@ pub(crate) struct Latch(Arc<OnceLock<()>>);
 pub(crate) struct Opener(Latch);
 
 impl NextLatch {
-    /// Returns the latch for a caller, and the opener for its write.
+    /// Returns the latch at which the caller should wait, and an opener to queue together with the caller's
+    /// write.
     pub(crate) fn join(&self) -> (Latch, Opener) {
         let latch = self.0.lock().clone();
         (latch.clone(), Opener(latch))
     }
 
-    /// Gives later callers a new latch, because a batch was taken.
+    /// Installs a fresh latch for later callers. The engine calls this whenever it takes a batch from the
+    /// queue.
     pub(crate) fn renew(&self) {
         *self.0.lock() = Latch::default();
     }

@@ -1,4 +1,9 @@
-//! Results of requests: how one reaches a thread, a task or a callback.
+//! Delivers the result of a request to its caller, which may be a blocked thread, an async task or a
+//! callback.
+//!
+//! Each request has a [`oneshot`] channel. The engine holds the sending end, a [`responder`], and the caller
+//! holds the receiving end, a [`Pending`](pending::Pending). Start reading there. [`callbacks`] runs
+//! completion callbacks, and [`latch`] wakes all blocked callers of a batch at once.
 
 pub(super) mod callbacks;
 pub(super) mod latch;
@@ -7,5 +12,6 @@ pub(super) mod pending;
 pub(super) mod responder;
 pub(super) mod sleep;
 
-// `tests/thread_orders` includes files of this folder, and gives them its own module of this name.
+// The files of this folder import their locks from `super::sync_primitives`, so that `tests/thread_orders`
+// can include the files and substitute its own locks.
 use super::sync_primitives;

@@ -1,8 +1,10 @@
 //! One-shot channel for the result of a request.
 //!
 //! The result may be sent before or after the receiver begins to wait. The receiver is a thread, an async
-//! task, or a callback. The common channel crates lack the last, and `tests/thread_orders` could not run their code
-//! under shuttle, as it runs this file and `latch`.
+//! task, or a callback.
+//!
+//! The common channel crates do not support callbacks. Also, `tests/thread_orders` could not explore their
+//! thread interleavings with shuttle, as it does for this file and `latch`.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -15,9 +17,9 @@ use super::sync_primitives::{self, Mutex, Thread};
 pub(crate) type Callback<T> = Box<dyn FnOnce(T) + Send>;
 
 /// One-shot channel: carries one value to one receiver. Sender and receiver share it by an `Arc`.
-pub(crate) struct Oneshot<T>(Mutex<State<T>>);
+pub(crate) struct Oneshot<T>(Mutex<OneshotState<T>>);
 
-enum State<T> {
+enum OneshotState<T> {
     /// No value yet, and no receiver.
     Empty,
     /// The receiver is a parked thread.
@@ -34,41 +36,45 @@ enum State<T> {
 
 impl<T> Oneshot<T> {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self(Mutex::new(State::Empty)))
+        Arc::new(Self(Mutex::new(OneshotState::Empty)))
     }
 
     /// Creates a channel that has its value already.
     pub(crate) fn ready(value: T) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(State::Ready(value))))
+        Arc::new(Self(Mutex::new(OneshotState::Ready(value))))
     }
 
     /// Sends the value, and wakes the receiver if there is one.
     pub(crate) fn send(&self, value: T) {
         let mut state = self.0.lock();
-        match std::mem::replace(&mut *state, State::Taken) {
-            State::Callback(callback) => {
+        match std::mem::replace(&mut *state, OneshotState::Taken) {
+            OneshotState::Callback(callback) => {
                 drop(state);
                 callback(value);
             }
-            State::Parked(thread) => {
-                *state = State::Ready(value);
+            OneshotState::Parked(thread) => {
+                *state = OneshotState::Ready(value);
                 drop(state);
                 thread.unpark();
             }
-            State::Polled(waker) => {
-                *state = State::Ready(value);
+            OneshotState::Polled(waker) => {
+                *state = OneshotState::Ready(value);
                 drop(state);
                 waker.wake();
             }
-            State::Empty | State::Ready(_) | State::Taken => *state = State::Ready(value),
+            OneshotState::Empty | OneshotState::Ready(_) | OneshotState::Taken => {
+                *state = OneshotState::Ready(value)
+            }
         }
     }
 
-    /// Parks this thread until it has received the value. Returns `None` once `time_left` returns zero; if
-    /// that returns `None`, the thread waits without a timeout.
+    /// Blocks this thread until the value arrives, or returns `None` on a timeout.
+    ///
+    /// `time_left` is called before each sleep. It returns the remaining time, or `None` to wait without a
+    /// timeout.
     pub(crate) fn wait(&self, time_left: impl Fn() -> Option<Duration>) -> Option<T> {
         loop {
-            if let Some(value) = self.take_or_register(State::Parked(sync_primitives::current())) {
+            if let Some(value) = self.take_or_register(OneshotState::Parked(sync_primitives::current())) {
                 return Some(value);
             }
             match time_left() {
@@ -81,18 +87,19 @@ impl<T> Oneshot<T> {
 
     /// Receives the value for an async task, or stores the task's waker until there is one.
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<T> {
-        match self.take_or_register(State::Polled(context.waker().clone())) {
+        match self.take_or_register(OneshotState::Polled(context.waker().clone())) {
             Some(value) => Poll::Ready(value),
             None => Poll::Pending,
         }
     }
 
-    /// Takes the value, or makes `receiver` the receiver.
-    fn take_or_register(&self, receiver: State<T>) -> Option<T> {
+    /// Returns the value if it has been sent. Otherwise registers `receiver` to be woken later, and returns
+    /// `None`.
+    fn take_or_register(&self, receiver: OneshotState<T>) -> Option<T> {
         let mut state = self.0.lock();
         match std::mem::replace(&mut *state, receiver) {
-            State::Ready(value) => {
-                *state = State::Taken;
+            OneshotState::Ready(value) => {
+                *state = OneshotState::Taken;
                 Some(value)
             }
             _ => None,
@@ -100,18 +107,18 @@ impl<T> Oneshot<T> {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        matches!(*self.0.lock(), State::Ready(_))
+        matches!(*self.0.lock(), OneshotState::Ready(_))
     }
 
     /// Calls `callback` with the value: now if it was sent already, else when it is sent.
     pub(crate) fn on_ready(&self, callback: Callback<T>) {
         let mut state = self.0.lock();
-        match std::mem::replace(&mut *state, State::Taken) {
-            State::Ready(value) => {
+        match std::mem::replace(&mut *state, OneshotState::Taken) {
+            OneshotState::Ready(value) => {
                 drop(state);
                 callback(value);
             }
-            _ => *state = State::Callback(callback),
+            _ => *state = OneshotState::Callback(callback),
         }
     }
 }

@@ -44,8 +44,8 @@ pub(in crate::engine) type Queued = Result<Arc<Oneshot<Answer>>, Error>;
 #[cfg(feature = "cluster")]
 const YIELDS: usize = 4;
 
-/// Result of a submitted write, once there is one. The store applies writes in the order in which they were
-/// submitted.
+/// A handle to the future result of a submitted write. The store applies writes in the order in which they
+/// were submitted.
 ///
 /// A thread can [`wait`](Pending::wait) for it, an async task can await it on any runtime, and
 /// [`on_done`](Pending::on_done) sets a callback. Dropping it does not cancel the write.
@@ -61,7 +61,8 @@ const YIELDS: usize = 4;
 #[must_use = "only the result tells whether the write failed"]
 pub struct Pending<T> {
     result: Arc<Oneshot<Answer>>,
-    /// Thread for the callback; `None` if the store refused the write.
+    /// The thread on which an `on_done` callback will run. `None` if the result was known from the start, for
+    /// example because the store refused the write.
     callbacks: Option<Arc<Callbacks>>,
     outcome: PhantomData<fn() -> T>,
 }
@@ -90,7 +91,8 @@ pub(crate) mod sealed {
         fn from_write_result(result: WriteResult) -> Self {
             match result {
                 WriteResult::One(change) => change,
-                // Further changes follow from the first: deleting the file of a v3 lease deletes its keys.
+                // One operation can cause further changes: deleting the file of a v3 lease also deletes the
+                // lease's keys. The operation's own change comes first.
                 result => {
                     Vec::from_write_result(result).into_iter().next().expect("the operation made a change")
                 }
@@ -134,13 +136,14 @@ impl<T: Outcome> Pending<T> {
     ///
     /// # Errors
     ///
-    /// Those of the write.
+    /// Returns the error with which the write has failed.
     pub fn wait(self) -> Result<T, Error> {
         wait(&self.result).map(T::from_write_result)
     }
 
-    /// Waits for a result that does not depend on a sync. With many callers, a few yields take as long as the
-    /// result does, and cost less than parking and waking the thread.
+    /// Like [`Pending::wait`], but yields the processor a few times before it parks the thread. Use it for
+    /// results that need no disk sync. With many callers, such a result arrives during the yields, which cost
+    /// less than parking and waking the thread.
     #[cfg(feature = "cluster")]
     pub(in crate::engine) fn wait_soon(self) -> Result<T, Error> {
         for _ in 0..YIELDS {
@@ -152,12 +155,12 @@ impl<T: Outcome> Pending<T> {
         self.wait()
     }
 
-    /// Waits as [`Pending::wait`], but no longer than `timeout`.
+    /// Like [`Pending::wait`], but waits no longer than `timeout`.
     ///
     /// # Errors
     ///
-    /// The outer error is this `Pending`, if the timeout is over before the write is done. The inner errors
-    /// are those of the write.
+    /// If the timeout expires first, returns `Err(self)`, so that you can wait again. If the write has
+    /// failed, returns `Ok(Err(error))`.
     pub fn wait_timeout(self, timeout: Duration) -> Result<Result<T, Error>, Self> {
         let deadline = Clock::deadline(timeout);
         match self.result.wait(|| Some(Clock::until(deadline))) {

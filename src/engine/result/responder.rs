@@ -8,17 +8,19 @@ use super::pending::Answer;
 use crate::engine::admission::Ticket;
 use crate::error::Error;
 
-/// Sender of a request's result. If it is dropped before, it sends [`ResultIfDropped::result_if_dropped`], so
-/// that no caller waits for ever.
+/// Sends the result of a request to its caller. If the responder is dropped without sending, it sends
+/// [`ResultIfDropped::result_if_dropped`], so that the caller does not wait forever.
 pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     oneshot: Option<Arc<Oneshot<R>>>,
-    /// Opener of the latch at which the caller waits, if it does. Dropped after the result is sent.
+    /// If the caller is blocked at a latch, dropping this wakes it. It is dropped after the result is sent.
     opener: Option<Opener>,
-    /// Dropped before the result is sent, so that the caller's next write finds the space.
+    /// The memory that is reserved for the write. It is released before the result is sent, so that it is
+    /// available for the caller's next write.
     ticket: Ticket,
 }
 
-/// Result of a request whose responder is dropped, as when the store is closed.
+/// Provides the result that a caller receives if its request is dropped unanswered, for example when the
+/// store closes.
 pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
 }
@@ -35,19 +37,20 @@ impl<R: ResultIfDropped> Responder<R> {
         Self::with_opener(None)
     }
 
-    /// Does the same as [`Responder::new`], for a caller that may wait at a latch.
+    /// Like [`Responder::new`]. If the caller will block at a latch, pass that latch's `opener`.
     pub(in crate::engine) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
         (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: Ticket::default() }, oneshot)
     }
 
-    /// Keeps the reservations of a write until it has its result.
+    /// Attaches the memory reservations of a write, so that they are held until its result is sent.
     pub(in crate::engine) fn holding(mut self, ticket: Ticket) -> Self {
         self.ticket = ticket;
         self
     }
 
-    /// Sends one of the results of a batch. A caller at a latch wakes when the returned opener is dropped.
+    /// Sends the result, but does not yet wake a caller that is blocked at a latch. Returns the latch's
+    /// opener, which the engine drops after it has sent all results of the batch.
     pub(in crate::engine) fn send_in_batch(mut self, result: R) -> Option<Opener> {
         let opener = self.opener.take();
         self.send(result);

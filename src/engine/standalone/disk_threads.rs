@@ -1,4 +1,5 @@
-//! Threads that wait for the disk in a store without a cluster, so that writers do not.
+//! The background threads of a standalone store. They do slow disk work, so that writers do not have to wait
+//! for it.
 //!
 //! ```text
 //!   spinney-log    two threads for new segments and snapshots
@@ -23,12 +24,14 @@ const SYNC_DELAY: Duration = Duration::from_millis(100);
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;
 
-/// Channels to the threads. The threads end when these are dropped.
+/// The channels to the background disk threads. Dropping this struct stops the threads.
 pub(super) struct DiskThreads {
     jobs: Sender<BackgroundJob>,
-    /// Signals that something is written and not synced. Its capacity is one.
+    /// Tells the sync thread that the log contains unsynced writes. The capacity is one, so repeated signals
+    /// are merged.
     unsynced: Sender<()>,
-    /// Never sent to: disconnecting it ends the delay before a sync.
+    /// Nothing is ever sent on this channel. Dropping it when the store closes makes the sync thread skip the
+    /// rest of its delay.
     _is_open: Sender<Infallible>,
 }
 
@@ -44,15 +47,17 @@ impl DiskThreads {
 }
 
 impl StandaloneEngine {
-    /// Starts the threads, if there is a log.
+    /// Starts the background disk threads. Does nothing for a store in memory, which has no log.
     pub(super) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
         if !writer.replica.has_log() {
             return Ok(());
         }
+
         let (jobs, receiver) = unbounded();
         let (unsynced, written) = bounded(1);
         let (is_open, closing) = bounded(0);
         writer.threads = Some(DiskThreads { jobs, unsynced, _is_open: is_open });
+
         for _ in 0..JOB_THREADS {
             let receiver = receiver.clone();
             self.start_thread("spinney-log", move |engine| engine.run_jobs(&receiver))?;
@@ -71,22 +76,26 @@ impl StandaloneEngine {
         }
     }
 
-    /// Takes a snapshot of the current content. Returns when it is on disk and the log begins after it.
+    /// Takes a snapshot of the current content. Returns once the snapshot is on disk and has replaced the log
+    /// entries that it covers.
     pub(in crate::engine) fn take_snapshot(&self) -> Result<(), Error> {
         let mut writer = self.queue.lock_writer();
-        // A snapshot that began before this call may lack the newest writes.
+        // Let a snapshot that is already running finish first. It is not enough by itself, because it may
+        // lack the newest writes.
         while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
             self.job_ended.wait(&mut writer);
         }
         if !writer.replica.has_log() {
             return Ok(());
         }
+
         writer.snapshot_result = None;
         if writer.failure.is_none() {
             writer.read_clock(self);
             writer.call(self, |replica, _, outputs| replica.snapshot_now(outputs));
             self.finish(&mut writer);
         }
+
         loop {
             let result = match (&writer.snapshot_result, &writer.failure) {
                 (Some(result), _) => result.clone(),
@@ -100,7 +109,7 @@ impl StandaloneEngine {
         }
     }
 
-    /// Ends the threads, and cancels a snapshot in progress.
+    /// Tells the background disk threads to stop, and cancels a snapshot in progress.
     pub(super) fn stop_disk_threads(&self) {
         let mut writer = self.queue.lock_writer();
         writer.threads = None;
@@ -111,15 +120,17 @@ impl StandaloneEngine {
     pub(super) fn close_log(&self) {
         let mut writer = self.queue.lock_writer();
         writer.failure.get_or_insert_with(|| Arc::new(Error::Closed));
-        // An error here leaves what a crash would leave, and the next start recovers it.
+        // An error can be ignored. It leaves the log in the same state as a crash would, and the next start
+        // recovers from that.
         let _ = writer.replica.close_log();
     }
 
-    /// Runs `spinney-sync`: syncs with a delay after each write, so that one sync covers those that follow.
+    /// Runs the thread `spinney-sync`. After a write, it waits for [`SYNC_DELAY`] before it syncs the log, so
+    /// that one sync covers all writes made in the meantime.
     fn sync_with_delay(&self, written: &Receiver<()>, closing: &Receiver<Infallible>) {
         while written.recv().is_ok() {
             let delay = closing.recv_timeout(SYNC_DELAY);
-            // The sync covers all writes up to now, and with them the signal that they sent.
+            // Discard the signal from writes made during the delay, because this sync covers them too.
             let _ = written.try_recv();
             let job = self.queue.lock_writer().replica.begin_sync();
             if let Some(job) = job {

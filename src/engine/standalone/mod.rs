@@ -1,4 +1,7 @@
-//! The engine of a store without a cluster: its state, its threads, and the calls of the store.
+//! The engine of a standalone store, which is a store without a cluster.
+//!
+//! Whichever thread holds the *writer lock* drives the replica. Start with [`StandaloneEngine::write`]. Then
+//! read [`write_queue`], which decides which thread writes, and [`write_batch`], which does the writing.
 //!
 //! ```text
 //!   Store::put    ──► no concurrent write: this thread takes the writer lock ─┐
@@ -14,8 +17,8 @@
 //! | `spinney-sync` | delayed syncs, with `Durability::Process` |
 //! | `spinney-watch` | slow watchers, while there are any |
 //!
-//! Lock order: the writer lock, the queue lock, the tree lock. The hub's lock is taken under the writer lock,
-//! but never together with the tree lock. No callback runs under any of them.
+//! Lock order: the writer lock, then the queue lock, then the tree lock. The lock of the watch hub is taken
+//! under the writer lock, but never together with the tree lock. No callback runs under any of these locks.
 //!
 //! Callers that wait for the same batch are woken together: see [`latch`](super::result::latch).
 //!
@@ -58,28 +61,32 @@ use crate::error::Error;
 use crate::state::tree::{Command, Tree};
 use crate::state::watch::{CatchUp, Watch, WatchRequest};
 use status::PublishedStatus;
-use write_batch::{QueuedWrite, Writer};
+use write_batch::{DirectWrite, QueuedWrite, Writer};
 use write_queue::{Closed, WriteQueue};
 
 /// Maximum size of a batch of queued writes. A larger one would delay the result of its first write.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_WRITES_MAX: usize = 1024;
 
-/// Engine of a store without a cluster, from opening until [`StandaloneEngine::close`].
+/// Runs a store without a cluster. It owns the store's replica and threads until [`StandaloneEngine::close`]
+/// is called.
 pub(crate) struct StandaloneEngine {
     pub(super) shared: Arc<Shared>,
     queue: WriteQueue<Writer, QueuedWrite>,
-    /// Latch for callers that wait for a queued write.
+    /// Blocking callers whose writes are queued wait here, so that all callers of a batch can be woken at
+    /// once.
     next_latch: NextLatch,
     published: PublishedStatus,
-    /// Notified when a thread for the disk has ended a job. Belongs to the writer lock.
+    /// Notified when a background disk thread has finished a job. Wait on it with the writer lock.
     job_ended: Condvar,
-    /// Log time before which no key expires, because the log had no space for it.
+    /// If expiring keys has failed, for example because the log was full, the worker does not retry before
+    /// this log time.
     expire_after: AtomicU64,
-    /// Position and term of the last applied entry.
+    /// The log index of the last applied entry. `term` is the term of that entry.
     applied: AtomicU64,
     term: AtomicU64,
-    /// Whether the last batch took so little time that an async runtime's thread may write by itself.
+    /// True if the last batch was written so quickly that a thread of an async runtime can afford to perform
+    /// the next write itself.
     is_quick: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Thread that writes what is in the queue.
@@ -95,18 +102,23 @@ impl From<Closed> for Error {
 }
 
 impl StandaloneEngine {
-    /// Writes and waits for the result. Without concurrent writes, this thread writes by itself.
+    /// Writes `command` and waits for the result. If no other write is pending, the calling thread performs
+    /// the write itself.
     pub(crate) fn write(&self, command: Command) -> Answer {
         if let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer)?
         {
-            let written = self.write_here(writer, command, Ticket::default());
-            return written.unwrap_or_else(|result| pending::wait(&result));
+            return match self.write_here(writer, command, Ticket::default()) {
+                DirectWrite::Done(answer) => answer,
+                DirectWrite::Waiting(result) => pending::wait(&result),
+            };
         }
+
+        // The writer is busy, so queue the write for the worker's next batch.
         let mut write = QueuedWrite::new(command);
         let (latch, opener) = self.next_latch.join();
-        let result = write.respond(Some(opener), Ticket::default());
+        let result = write.attach_responder(Some(opener), Ticket::default());
         self.push(write)?;
         latch.wait();
         pending::wait(&result)
@@ -114,7 +126,7 @@ impl StandaloneEngine {
 
     pub(super) fn submit(&self, command: Command, ticket: Ticket) -> Queued {
         let mut write = QueuedWrite::new(command);
-        let result = write.respond(None, ticket);
+        let result = write.attach_responder(None, ticket);
         self.push(write)?;
         Ok(result)
     }
@@ -129,8 +141,8 @@ impl StandaloneEngine {
             && self.queue.is_empty(&mut writer) == Ok(true)
         {
             return match self.write_here(writer, command, ticket) {
-                Ok(answer) => Pending::ready(answer),
-                Err(result) => Pending::new(Ok(result), &self.shared.callbacks),
+                DirectWrite::Done(answer) => Pending::ready(answer),
+                DirectWrite::Waiting(result) => Pending::new(Ok(result), &self.shared.callbacks),
             };
         }
         Pending::new(self.submit(command, ticket), &self.shared.callbacks)
@@ -170,10 +182,12 @@ impl StandaloneEngine {
     fn run_worker(&self) {
         while self.queue.wait_for_work(|| self.next_expiry()) {
             self.write_queued();
-            // The callers with a result send their next write at once. Let them do so before the next sync.
+            // Callers that have just received a result often write again right away. Yield, so that those
+            // writes can join the next batch.
             thread::yield_now();
         }
-        // The last writes may still wait for a snapshot.
+        // If the log is full, the last writes are still waiting for a snapshot to free space. Let them finish
+        // before exiting.
         self.wait_for_log_space(&mut self.queue.lock_writer());
     }
 
@@ -187,11 +201,13 @@ impl StandaloneEngine {
     fn write_queued(&self) {
         let mut writer = self.queue.lock_writer();
         self.wait_for_log_space(&mut writer);
+
         let mut batch = std::mem::take(&mut writer.batch);
         let bytes_max = BATCH_BYTES_MAX.min(self.shared.config.segment_bytes as usize / 4);
         self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, &mut batch);
         self.next_latch.renew();
         writer.batch = batch;
+
         if !writer.batch.is_empty() {
             self.write_batch(&mut writer);
         } else if self.shared.state.is_anything_due(self.now()) {
@@ -199,10 +215,11 @@ impl StandaloneEngine {
         }
     }
 
-    /// Position and term of the last applied entry.
+    /// Returns the log index and the term of the last applied entry.
     #[cfg(feature = "http")]
     pub(super) fn position(&self) -> (LogIndex, Term) {
-        let (index, term) = (self.applied.load(Ordering::Relaxed), self.term.load(Ordering::Relaxed));
+        let index = self.applied.load(Ordering::Relaxed);
+        let term = self.term.load(Ordering::Relaxed);
         (LogIndex::new(index), Term::new(term))
     }
 
@@ -239,8 +256,9 @@ impl StandaloneEngine {
             let _ = worker.join();
         }
         self.shared.callbacks.close();
-        // After the last write: watchers have received all events.
+        // End the watches only after the last write, so that watchers receive all events.
         self.shared.state.close();
+
         self.stop_disk_threads();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             let _ = thread.join();

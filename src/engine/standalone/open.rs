@@ -36,8 +36,8 @@ impl StandaloneEngine {
 
     /// Reads the directory at `path` into memory, for reading only. Changes nothing on disk.
     ///
-    /// If the directory belongs to a member of a cluster, the data may be incomplete. Then a message says up
-    /// to which index it goes.
+    /// If the directory belongs to a member of a cluster, its data may be incomplete. In that case the second
+    /// return value is a warning that says up to which index the data goes.
     pub(crate) fn open_read_only(path: &Path) -> Result<(Arc<Self>, Option<String>), Error> {
         let config = StoreConfig::default();
         let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(path)?);
@@ -49,12 +49,14 @@ impl StandaloneEngine {
         if recovered.known.last() == EntryId::default() {
             return Err(Error::NothingToRecover { path: path.to_owned(), is_alone: false });
         }
+
         let membership = recovered.known.membership();
         let mut extent = None;
         if !membership.is_alone(identity.member) {
             extent = Some(describe_extent(identity.member, &membership, recovered.tree.index(), left_out));
         }
-        // Reading needs no quorum, so this member is the only one here.
+
+        // Reading needs no quorum, so run the in-memory copy as a cluster of one.
         let engine = Self::start_with(identity, config, recovered.alone(identity.member), None)?;
         // Expires the keys that are due, as opening for writing does.
         engine.write(Command::Expire)?;
@@ -68,11 +70,12 @@ impl StandaloneEngine {
         let mut recovery = Recovery::scan(Arc::clone(&disk))?;
         if recovery.identity().is_some_and(|identity| identity.member == FIRST_MEMBER) && recovery.is_empty()
         {
-            // Without entries, it is unknown whether this directory was meant for a cluster of one. Creating
-            // a new cluster is right in both cases.
+            // An empty log does not tell whether the directory was created for a standalone store or for a
+            // larger cluster. It contains no data, so it is safe to start over in both cases.
             recovery.discard_empty()?;
             recovery = Recovery::scan(Arc::clone(&disk))?;
         }
+
         let (identity, recovered, wal) = match recovery.identity() {
             None => {
                 if !wal::snapshots(&disk)?.is_empty() {
@@ -95,6 +98,8 @@ impl StandaloneEngine {
                 (identity, recovered, recovery.into_wal(wal_config(&config))?)
             }
         };
+
+        // Starting the engine writes to the log, so check whether that has failed.
         let engine = Self::start_with(identity, config, recovered, Some(wal))?;
         let failure = engine.queue.lock_writer().failure.clone();
         match failure {
@@ -128,8 +133,10 @@ impl StandaloneEngine {
             worker: Mutex::default(),
             weak_self: weak_self.clone(),
         });
+
         match engine.start_threads() {
             Ok(()) => {
+                // Publish a first status, for callers that later find the writer lock taken.
                 engine.log_status();
                 Ok(engine)
             }
@@ -143,7 +150,7 @@ impl StandaloneEngine {
     fn start_threads(&self) -> io::Result<()> {
         let mut writer = self.queue.lock_writer();
         self.start_disk_threads(&mut writer)?;
-        // With a full disk this fails, and the store is read-only until there is space.
+        // This fails if the disk is full. The store opens anyway, and stays read-only until there is space.
         let _ = self.begin_term(&mut writer);
         *self.worker.lock() = Some(self.spawn("spinney", |engine| engine.run_worker())?);
         Ok(())
@@ -162,6 +169,7 @@ fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
     if has_entries && membership.is_alone(member) {
         return Ok(());
     }
+
     let cluster = match (has_entries, membership.contacts.len()) {
         (true, members) => format!("a cluster of {members} members"),
         (false, _) => "a cluster that has not started yet".to_owned(),
@@ -170,7 +178,8 @@ fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
     Err(Error::InvalidSetting { setting: "listen", reason })
 }
 
-/// Message about the data in the directory of a cluster's member.
+/// Builds the warning for reading a cluster member's directory offline. It names the member, the index that
+/// the data reaches, and the number of possibly uncommitted entries that were `left_out`.
 fn describe_extent(member: MemberId, membership: &Membership, index: Index, left_out: u64) -> String {
     let name = membership.contacts.get(&member).map(|addresses| addresses.name.as_str());
     let name = name.filter(|name| !name.is_empty());

@@ -1,7 +1,8 @@
-//! Status of a store without a cluster, which does not wait for the disk.
+//! Reports the status of a standalone store, without blocking on a slow disk.
 //!
-//! The state of the log is behind the writer lock, and the writer holds that lock during a sync. So it publishes the
-//! status before each sync. If the lock stays taken for another reason, callers get the status that was read last.
+//! The state of the log is protected by the writer lock, which is held during a sync. The writer therefore
+//! publishes a copy of the status before each sync. If the lock is held for long for any other reason,
+//! callers get the most recent copy.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,11 +16,11 @@ use crate::consensus::raft::Role;
 use crate::engine::LogStats;
 use crate::error::explain;
 
-/// Maximum time from the start of the writer's step for which callers wait for its end. Without a sync, a step takes
-/// microseconds, unless the write is very large or the disk stalls.
+/// A status request waits for the writer lock until the writer's current step has run for this long. Apart
+/// from syncs, a step takes microseconds, unless the write is very large or the disk stalls.
 const STEP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Duration of a step from which on it is a problem.
+/// If one step of the writer takes longer than this, the status reports that the store has stalled.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
@@ -27,26 +28,28 @@ const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the 
 /// State of the log, if there is one, and the problems that keep writes from working.
 type LogStatus = (Option<LogStats>, Vec<Problem>);
 
-/// State of the writer that other threads read without its lock.
+/// A copy of the writer's status, which other threads can read without taking the writer lock.
 #[derive(Default)]
 pub(super) struct PublishedStatus {
     status: Mutex<LogStatus>,
-    /// Whether the writer waits for a sync. `status` is current then.
+    /// True while the writer waits for a disk sync. During that time, `status` is up to date.
     is_syncing: AtomicBool,
-    /// Start of the writer's step, in milliseconds since the start of the clock, plus one. 0 between steps.
+    /// When the writer began its current step, in milliseconds since the clock started. One is added, so that
+    /// 0 can mean that the writer is idle.
     busy_since: AtomicU64,
 }
 
 impl PublishedStatus {
-    pub(super) fn note_busy(&self, running: Duration) {
+    pub(super) fn mark_busy(&self, running: Duration) {
         self.busy_since.store(u64::try_from(running.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    pub(super) fn note_idle(&self) {
+    pub(super) fn mark_idle(&self) {
         self.busy_since.store(0, Ordering::Relaxed);
     }
 
-    /// Duration of the writer's step so far.
+    /// Returns how long the writer's current step has taken, or zero if it is idle. `running` is the time
+    /// since the clock started.
     fn busy_for(&self, running: Duration) -> Duration {
         let since = self.busy_since.load(Ordering::Relaxed).checked_sub(1);
         since.map_or(Duration::ZERO, |since| running.saturating_sub(Duration::from_millis(since)))
@@ -65,21 +68,28 @@ impl StandaloneEngine {
             published.status.lock().clone_from(&status);
             return status;
         }
+
+        // The writer is busy, so use the copy that was published last.
         let (stats, mut problems) = published.status.lock().clone();
-        problems.extend((busy_for > STALL_MIN).then(|| Problem::new(ProblemKind::Stalled, STALLED)));
+        if busy_for > STALL_MIN {
+            problems.push(Problem::new(ProblemKind::Stalled, STALLED));
+        }
         (stats, problems)
     }
 
-    /// Reason why a write that needs space would fail now.
+    /// Returns the reason why the store currently refuses writes that need space, or `None` if it has no
+    /// problems.
     #[cfg(feature = "http")]
     pub(in crate::engine) fn why_read_only(&self) -> Option<String> {
         let (_, problems) = self.log_status();
         problems.into_iter().map(|problem| problem.text).reduce(|all, text| format!("{all}; {text}"))
     }
 
-    /// Runs `sync`, while other threads get the status from before it.
+    /// Publishes the current status and then runs `sync`, so that other threads can read the status without
+    /// waiting for the disk.
     pub(super) fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
-        // Looking for the directory takes a system call. The sync does that, and fails if it was removed.
+        // Do not check here whether the data directory was removed, because that costs a system call. The
+        // sync checks it anyway, and fails if so.
         *self.published.status.lock() = self.describe(writer, false);
         self.published.is_syncing.store(true, Ordering::Release);
         let result = sync();
@@ -93,15 +103,20 @@ impl StandaloneEngine {
 
     fn describe(&self, writer: &Writer, is_log_removed: bool) -> LogStatus {
         let Writer { replica, failure, syncs, .. } = writer;
-        let stats = replica.has_log().then(|| LogStats {
-            bytes: replica.log_bytes(),
-            applied: replica.applied(),
-            snapshot: replica.last_snapshot(),
-            is_taking_snapshot: replica.is_taking_snapshot(),
-            syncs: *syncs,
-            // Without other members, the sync commits the write.
-            commits: *syncs,
-        });
+        let stats = if replica.has_log() {
+            Some(LogStats {
+                bytes: replica.log_bytes(),
+                applied: replica.applied(),
+                snapshot: replica.last_snapshot(),
+                is_taking_snapshot: replica.is_taking_snapshot(),
+                syncs: *syncs,
+                // Without other members, the sync commits the write.
+                commits: *syncs,
+            })
+        } else {
+            None
+        };
+
         let mut problems = Vec::new();
         let mut add = |kind, text| problems.push(Problem::new(kind, text));
         if let Some(why) = replica.snapshot_error() {

@@ -1,4 +1,5 @@
-//! Writes one batch in a store without a cluster: steps its [`Replica`], and executes the outputs.
+//! Writes one batch in a standalone store: passes the commands to the [`Replica`], and executes the actions
+//! that it asks for.
 //!
 //! ```text
 //!   Replica::step ─► append ─► Output::Sync, run on this thread ─► committed ─► tree, watchers ─► result
@@ -35,30 +36,40 @@ use crate::state::watch::CatchUp;
 const EXPIRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Maximum duration of a batch that counts as quick.
+/// If the last batch took no longer than this, a server thread may perform the next write itself instead of
+/// queuing it.
 const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
 
-/// State behind the writer lock.
+/// The replica and everything else that is needed to write. The writer lock protects it.
 pub(super) struct Writer {
     pub(super) replica: Replica,
-    /// Time that the replica gets. Read again after each sync.
+    /// The clock reading that is passed to the replica. It is refreshed before each step and after each sync.
     now: ClockReading,
-    /// Pause after the next attempt to expire keys, if that fails.
+    /// How long to wait before retrying, if the next attempt to expire keys fails.
     expiry_pause: Duration,
     /// Writes of the next batch.
     pub(super) batch: Vec<QueuedWrite>,
     callers: WaitingCallers,
     outputs: VecDeque<Output>,
-    /// Error of all further writes: the log has failed or was closed, or the directory is read-only.
+    /// Once this is set, all writes fail with it. That happens when the log fails or is closed, or if the
+    /// directory was opened read-only.
     pub(super) failure: Option<Arc<Error>>,
-    /// `None` in memory, before the threads are started, and after they are stopped.
+    /// The background disk threads. `None` for a store in memory, and while the threads are not running.
     pub(super) threads: Option<DiskThreads>,
     pub(super) syncs: SyncTimes,
-    /// Result of the last snapshot, until a caller takes it.
+    /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
     pub(super) snapshot_result: Option<Result<(), String>>,
     /// Problems that were reported to `tracing`.
     #[cfg(feature = "tracing")]
     reported: crate::base::problem::ReportedProblems,
+}
+
+/// The outcome of a write that the caller has run on its own thread.
+pub(super) enum DirectWrite {
+    /// The write has completed with this result.
+    Done(Answer),
+    /// The write is waiting for space in the log. Its result will arrive on this channel.
+    Waiting(Arc<Oneshot<Answer>>),
 }
 
 /// One write on its way to the replica.
@@ -66,7 +77,8 @@ pub(super) struct QueuedWrite {
     command: Command,
     /// The encoded command, as the log stores it.
     pub(super) payload: Arc<[u8]>,
-    /// `None` if the thread that writes the batch is the caller.
+    /// Sends the result to the caller. `None` if the caller performs the write on its own thread, and so
+    /// needs no channel.
     responder: Option<Responder<Answer>>,
 }
 
@@ -76,32 +88,41 @@ impl QueuedWrite {
         Self { command, payload, responder: None }
     }
 
-    /// Adds a responder, and returns the channel of the result. `opener` is for a caller that waits at a latch.
-    pub(super) fn respond(&mut self, opener: Option<Opener>, ticket: Ticket) -> Arc<Oneshot<Answer>> {
+    /// Creates and returns the channel on which the caller will receive the result. If the caller will block
+    /// at a latch, pass that latch's `opener`.
+    pub(super) fn attach_responder(
+        &mut self,
+        opener: Option<Opener>,
+        ticket: Ticket,
+    ) -> Arc<Oneshot<Answer>> {
         let (responder, result) = Responder::with_opener(opener);
         self.responder = Some(responder.holding(ticket));
         result
     }
 }
 
-/// Callers whose writes the replica has, in the order of their tokens.
+/// The callers whose writes have been passed to the replica and have not completed. Each is identified by a
+/// token, a sequence number that the replica returns with the result.
 #[derive(Default)]
 struct WaitingCallers {
-    /// Token of the first caller.
+    /// The token (sequence number) of the caller at the front of `callers`.
     first: u64,
+    /// One slot per token. A slot becomes `None` when its caller has received the result.
     callers: VecDeque<Option<Caller>>,
-    /// Result for the thread that writes the batch.
+    /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
     own_result: Option<Answer>,
 }
 
 struct Caller {
-    /// `None` once the command is applied.
+    /// The original command, kept so that the replica does not have to decode it from the log. `None` once it
+    /// is applied.
     command: Option<Command>,
     responder: Option<Responder<Answer>>,
 }
 
 impl WaitingCallers {
-    /// Adds the caller of a write. Returns its token and the payload.
+    /// Registers the caller of a write. Returns the token that identifies the caller, and the encoded
+    /// command.
     fn add(&mut self, write: QueuedWrite) -> (u64, Arc<[u8]>) {
         let QueuedWrite { command, payload, responder } = write;
         self.callers.push_back(Some(Caller { command: Some(command), responder }));
@@ -109,19 +130,23 @@ impl WaitingCallers {
     }
 
     fn get(&mut self, token: u64) -> Option<&mut Option<Caller>> {
-        self.callers.get_mut(usize::try_from(token.checked_sub(self.first)?).ok()?)
+        let offset = token.checked_sub(self.first)?;
+        self.callers.get_mut(usize::try_from(offset).ok()?)
     }
 
-    /// Sends the result of a write. A caller at a latch wakes when the returned opener is dropped.
+    /// Sends `result` to the caller with this token. If that caller is blocked at a latch, it wakes only when
+    /// the returned opener is dropped.
     fn answer(&mut self, token: u64, result: Answer) -> Option<Opener> {
         let caller = self.get(token)?;
-        // A caller is large, so only its responder is moved.
+        // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
+        // cost more.
         let responder = caller.as_mut()?.responder.take();
         *caller = None;
         while let Some(None) = self.callers.front() {
             self.callers.pop_front();
             self.first += 1;
         }
+
         let Some(responder) = responder else {
             self.own_result = Some(result);
             return None;
@@ -131,26 +156,30 @@ impl WaitingCallers {
 
     /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
     /// channel that will have the result.
-    fn take_own_result(&mut self, ticket: Ticket) -> Result<Answer, Arc<Oneshot<Answer>>> {
-        self.own_result.take().ok_or_else(|| {
-            let (responder, result) = Responder::new();
-            let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
-            own.expect("a write has a result, or it waits for one").responder =
-                Some(responder.holding(ticket));
-            result
-        })
+    fn take_own_result(&mut self, ticket: Ticket) -> DirectWrite {
+        if let Some(answer) = self.own_result.take() {
+            return DirectWrite::Done(answer);
+        }
+
+        // Another thread will complete the write, so the caller needs a channel after all.
+        let (responder, result) = Responder::new();
+        let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
+        let own = own.expect("a write has a result, or it waits for one");
+        own.responder = Some(responder.holding(ticket));
+        DirectWrite::Waiting(result)
     }
 }
 
-/// Receives the outputs of a step. Results are sent at once, and callers at a latch wake when the step ends.
-struct Turn<'a> {
+/// Collects the outputs of one call to the replica. Results are sent immediately, but callers that are
+/// blocked at a latch are woken together when this struct is dropped.
+struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut WaitingCallers,
     outputs: &'a mut VecDeque<Output>,
     openers: Vec<Opener>,
 }
 
-impl Outputs for Turn<'_> {
+impl Outputs for StepOutputs<'_> {
     fn push(&mut self, output: Output) {
         self.outputs.push_back(output);
     }
@@ -160,7 +189,7 @@ impl Outputs for Turn<'_> {
     }
 }
 
-impl ApplyObserver for Turn<'_> {
+impl ApplyObserver for StepOutputs<'_> {
     fn command(&mut self, caller: u64) -> Option<Command> {
         self.callers.get(caller)?.as_mut()?.command.take()
     }
@@ -210,32 +239,33 @@ impl Writer {
         call: impl FnOnce(&mut Replica, ClockReading, &mut dyn Outputs),
     ) {
         let Self { replica, now, callers, outputs, .. } = self;
-        call(replica, *now, &mut Turn { engine, callers, outputs, openers: Vec::new() });
+        call(replica, *now, &mut StepOutputs { engine, callers, outputs, openers: Vec::new() });
     }
 
-    /// Reads the clock, before a call that a batch does not begin. [`StandaloneEngine::finish`] must follow.
+    /// Refreshes the time that is passed to the replica, and marks the writer as busy. The caller must call
+    /// [`StandaloneEngine::finish`] afterwards, which marks it as idle again.
     pub(super) fn read_clock(&mut self, engine: &StandaloneEngine) {
         self.now = engine.shared.clock.log_reading();
-        engine.published.note_busy(self.now.running);
+        engine.published.mark_busy(self.now.running);
     }
 
-    /// Error of the log after which nothing can be written.
-    fn cause(&mut self) -> Arc<Error> {
+    /// Records that the log can no longer be written, and returns the error that explains why.
+    fn record_failure(&mut self) -> Arc<Error> {
         let failure = || self.replica.failure().map_or(Error::Closed, |error| error.copy().into());
         Arc::clone(self.failure.get_or_insert_with(|| Arc::new(failure())))
     }
 }
 
 impl StandaloneEngine {
-    /// Writes on this thread, which holds the writer lock. Returns the result, or the channel that will have
-    /// it when the log has space.
+    /// Performs a write on the calling thread, which holds the writer lock.
     pub(super) fn write_here(
         &self,
         mut writer: MutexGuard<'_, Writer>,
         command: Command,
         ticket: Ticket,
-    ) -> Result<Answer, Arc<Oneshot<Answer>>> {
-        // Only the log reads the encoding: the tree gets the command from its caller.
+    ) -> DirectWrite {
+        // A store in memory can skip the encoding. Only the log needs it, because the tree receives the
+        // original command.
         let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };
         writer.batch.push(QueuedWrite { command, payload, responder: None });
         self.write_batch(&mut writer);
@@ -245,8 +275,9 @@ impl StandaloneEngine {
     /// Writes the batch with one sync.
     pub(super) fn write_batch(&self, writer: &mut Writer) {
         let is_synced = self.shared.config.durability == Durability::Disk && writer.replica.has_log();
-        let began = is_synced.then(Clock::instant);
+        let began = if is_synced { Some(Clock::instant()) } else { None };
         let begun = self.begin_term(writer);
+
         let Writer { batch, callers, .. } = writer;
         let mut proposals = batch.drain(..).map(|write| {
             let (token, command) = callers.add(write);
@@ -261,12 +292,14 @@ impl StandaloneEngine {
         } else if proposals.len() == 1
             && let Some(Proposal { token, command, .. }) = proposals.next()
         {
+            // A single write has an input of its own, which avoids allocating a `Vec`.
             drop(proposals);
             self.step(writer, Input::Propose { token, command });
         } else {
             let all = proposals.collect();
             self.step(writer, Input::ProposeAll(all));
         }
+
         #[cfg(feature = "tracing")]
         {
             let (_, problems) = self.log_status_of(writer);
@@ -303,9 +336,12 @@ impl StandaloneEngine {
         self.expire_after.store(until.get(), Ordering::Relaxed);
     }
 
-    /// Makes this member the leader, if it is not yet. As the only voter, it wins the election at once. The new
-    /// term needs space in the log: with a full disk the store stays readable, and the next batch tries again.
-    /// If nothing can be written, the error creates the refusal for each write.
+    /// Makes this member the Raft leader, unless it already is. As the only voter, it wins the election at
+    /// once.
+    ///
+    /// The new term needs space in the log. If the disk is full, the store stays readable, and the next batch
+    /// tries again. If nothing can be written, the `Err` contains a function that creates the error for each
+    /// refused write.
     pub(super) fn begin_term(&self, writer: &mut Writer) -> Result<(), impl Fn() -> Error + use<>> {
         let mut full = None;
         if writer.failure.is_none() && writer.replica.raft().role() != Role::Leader {
@@ -314,6 +350,7 @@ impl StandaloneEngine {
                 Err(why) => full = Some(why),
             }
         }
+
         let failure = writer.failure.clone();
         if failure.is_none() && full.is_none() {
             return Ok(());
@@ -324,14 +361,14 @@ impl StandaloneEngine {
         })
     }
 
-    /// Gives the replica an input, and executes all that follows.
+    /// Passes `input` to the replica, and executes all outputs that result from it.
     pub(super) fn step(&self, writer: &mut Writer, input: Input) {
         writer.read_clock(self);
         writer.call(self, |replica, now, outputs| replica.step(now, input, outputs));
         self.finish(writer);
     }
 
-    /// Executes outputs until there are none.
+    /// Executes the replica's outputs until it produces no more, and then marks the writer as idle.
     pub(super) fn finish(&self, writer: &mut Writer) {
         loop {
             while let Some(output) = writer.outputs.pop_front() {
@@ -342,6 +379,8 @@ impl StandaloneEngine {
                 break;
             }
         }
+
+        // Publish the position for threads that do not hold the writer lock.
         let EntryId { term, index } = writer.replica.applied();
         self.applied.store(index.get(), Ordering::Relaxed);
         self.term.store(term.get(), Ordering::Relaxed);
@@ -350,7 +389,7 @@ impl StandaloneEngine {
         {
             threads.request_sync();
         }
-        self.published.note_idle();
+        self.published.mark_idle();
     }
 
     fn execute(&self, writer: &mut Writer, output: Output) {
@@ -372,16 +411,17 @@ impl StandaloneEngine {
                 let error = match answer {
                     replica::Answer::NoSpace(what) => Error::NoSpace { what },
                     replica::Answer::Refused(ProposalError::Busy) => Error::Busy,
-                    replica::Answer::Refused(_) => unavailable(false, writer.cause()),
-                    _ => unavailable(true, writer.cause()),
+                    replica::Answer::Refused(_) => unavailable(false, writer.record_failure()),
+                    _ => unavailable(true, writer.record_failure()),
                 };
                 writer.callers.answer(token, Err(error));
             }
             Output::SnapshotWritten(result) => writer.snapshot_result = Some(result),
             Output::Failed(_) => {
-                writer.cause();
+                writer.record_failure();
             }
-            // Without peers there are no messages, and the observer gets the results.
+            // These outputs cannot occur. There are no peers to exchange messages with, and the results of
+            // writes are delivered through `ApplyObserver`.
             Output::Send(_)
             | Output::Applied(_)
             | Output::Installed(_)
@@ -390,7 +430,8 @@ impl StandaloneEngine {
         }
     }
 
-    /// Backpressure: waits while writes wait for a snapshot that makes the log shorter.
+    /// If the log is full, blocks until a snapshot has freed space in it. This applies backpressure to new
+    /// writes.
     pub(super) fn wait_for_log_space(&self, writer: &mut MutexGuard<'_, Writer>) {
         while writer.replica.is_blocked() {
             self.job_ended.wait(writer);

@@ -22,20 +22,30 @@ use std::time::{Duration, Instant};
 
 use super::sync_primitives::{Condvar, Mutex, MutexGuard};
 
-/// A lock around `W`, which writes, and a queue of items `T` to be written.
+/// Combines a lock around the writer `W` with a queue of the items `T` that are waiting to be written.
 pub(super) struct WriteQueue<W, T> {
     writer: Mutex<W>,
     queue: Mutex<Queue<T>>,
-    /// Wakes the worker thread. Belongs to `queue`.
+    /// Wakes the worker thread, which waits on it with the `queue` lock.
     worker_wake: Condvar,
 }
 
 struct Queue<T> {
-    /// Each item with its weight.
+    /// The queued items, each with its weight: the approximate size in bytes, which is used to limit a batch.
     items: VecDeque<(T, usize)>,
     is_closed: bool,
-    /// `Some` while the worker sleeps: until this instant, or until it is woken.
-    sleeps_until: Option<Option<Instant>>,
+    worker: WorkerActivity,
+}
+
+/// Whether the worker thread is asleep, and for how long.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WorkerActivity {
+    /// The worker is running, or has already been notified.
+    Awake,
+    /// The worker sleeps until it is notified.
+    Sleeping,
+    /// The worker sleeps until it is notified, or until this instant at the latest.
+    SleepingUntil(Instant),
 }
 
 /// The queue was closed.
@@ -44,7 +54,7 @@ pub(super) struct Closed;
 
 impl<W, T> WriteQueue<W, T> {
     pub(super) fn new(writer: W) -> Self {
-        let queue = Queue { items: VecDeque::new(), is_closed: false, sleeps_until: None };
+        let queue = Queue { items: VecDeque::new(), is_closed: false, worker: WorkerActivity::Awake };
         Self { writer: Mutex::new(writer), queue: Mutex::new(queue), worker_wake: Condvar::new() }
     }
 
@@ -63,7 +73,8 @@ impl<W, T> WriteQueue<W, T> {
         self.writer.try_lock()
     }
 
-    /// Whether a caller that holds the writer lock may write now without overtaking a queued write.
+    /// Returns true if the queue is empty, so that the caller can write without overtaking a queued write.
+    /// `_writer` proves that the caller holds the writer lock.
     pub(super) fn is_empty(&self, _writer: &mut W) -> Result<bool, Closed> {
         let queue = self.queue.lock();
         if queue.is_closed { Err(Closed) } else { Ok(queue.items.is_empty()) }
@@ -110,18 +121,21 @@ impl<W, T> WriteQueue<W, T> {
             if queue.is_closed {
                 return false;
             }
-            // Read under the queue lock: a thread that sets an earlier timer checks `sleeps_until`
-            // afterwards.
-            let until = next_timer();
-            queue.sleeps_until = Some(until);
-            let is_timer_due = match until {
+
+            // Read the timer while holding the queue lock. A thread that sets an earlier timer takes this
+            // lock afterwards, so it is sure to see that the worker sleeps, and wakes it.
+            let is_timer_due = match next_timer() {
                 None => {
+                    queue.worker = WorkerActivity::Sleeping;
                     self.worker_wake.wait(&mut queue);
                     false
                 }
-                Some(until) => self.worker_wake.wait_until(&mut queue, until).timed_out(),
+                Some(until) => {
+                    queue.worker = WorkerActivity::SleepingUntil(until);
+                    self.worker_wake.wait_until(&mut queue, until).timed_out()
+                }
             };
-            queue.sleeps_until = None;
+            queue.worker = WorkerActivity::Awake;
             if is_timer_due {
                 return true;
             }
@@ -131,7 +145,12 @@ impl<W, T> WriteQueue<W, T> {
     /// Wakes the worker thread if it would sleep past `timer`.
     pub(super) fn set_timer(&self, timer: Instant) {
         let queue = self.queue.lock();
-        if queue.sleeps_until.is_some_and(|until| until.is_none_or(|until| timer < until)) {
+        let would_oversleep = match queue.worker {
+            WorkerActivity::Awake => false,
+            WorkerActivity::Sleeping => true,
+            WorkerActivity::SleepingUntil(until) => timer < until,
+        };
+        if would_oversleep {
             self.wake_worker(queue);
         }
     }
@@ -144,8 +163,9 @@ impl<W, T> WriteQueue<W, T> {
     }
 
     fn wake_worker(&self, mut queue: MutexGuard<'_, Queue<T>>) {
-        // Taking `sleeps_until` spares a second notification before the worker has run.
-        if queue.sleeps_until.take().is_some() {
+        if queue.worker != WorkerActivity::Awake {
+            // Mark the worker as awake now, so that it is not notified again before it gets to run.
+            queue.worker = WorkerActivity::Awake;
             drop(queue);
             self.worker_wake.notify_one();
         }
