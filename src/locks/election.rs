@@ -41,9 +41,9 @@ pub struct Election {
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Leader {
-    /// Value with which it has campaigned, such as its address.
+    /// The value that the leader passed to [`Election::campaign`], such as its address.
     pub value: String,
-    /// Its fencing token: see [`Lock::token`].
+    /// The leader's fencing token: see [`Lock::token`].
     pub token: Index,
 }
 
@@ -64,17 +64,18 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// Those of [`LockBuilder::acquire`].
+    /// The same as for [`LockBuilder::acquire`].
     pub fn campaign(&self, value: impl IntoValue) -> Waiter<Lock> {
         LockBuilder::new(&self.store, &self.key, None).ttl(self.ttl).value(value).acquire()
     }
 
-    /// The current leader, as this member has it. `None` if there is none.
+    /// Returns the current leader according to the local copy of the data, or `None` if there is no leader.
     ///
     /// # Panics
     ///
-    /// If the store is a mirror without the key of the election: `None` would claim that there is no leader. Code that
-    /// may run on a mirror calls [`Election::try_leader`].
+    /// If the store is a mirror that does not follow the election's key, because returning `None` would
+    /// wrongly claim that there is no leader. Code that may run on a mirror should call
+    /// [`Election::try_leader`].
     #[must_use]
     #[track_caller]
     pub fn leader(&self) -> Option<Leader> {
@@ -85,52 +86,57 @@ impl Election {
         }
     }
 
-    /// The current leader, as this member or mirror has it. `None` if there is none.
+    /// Returns the current leader according to the local copy of the data, or `None` if there is no leader.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`], and [`Error::NotMirrored`] if the store is a mirror without the key.
+    /// [`Error::InvalidKey`], or [`Error::NotMirrored`] if the store is a mirror that does not follow the
+    /// key.
     pub fn try_leader(&self) -> Result<Option<Leader>, Error> {
         self.store.engine().check_mirrored(&super::parse(&self.key)?)?;
         Ok(leader(&self.store, &self.key))
     }
 
-    /// Returns the current leader, and then the newest one after each change.
+    /// Returns a receiver that first yields the current leader, and then the latest leader after each change.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidKey`], and [`Error::NotMirrored`] if the store is a mirror without the key.
+    /// [`Error::InvalidKey`], or [`Error::NotMirrored`] if the store is a mirror that does not follow the
+    /// key.
     pub fn leaders(&self) -> Result<Leaders, Error> {
         let watch = self.store.watch(&self.key).recursive().start()?;
         Ok(Leaders { store: self.store.downgrade(), key: self.key.clone(), watch, last: None })
     }
 }
 
-/// The first contender for the lock at `key`.
+/// Returns the leader of the election at `key`, which is the first entry in the queue of that lock.
 fn leader(store: &Store, key: &str) -> Option<Leader> {
     let queue = queue::read(&store.view(), &super::parse(key).ok()?);
     let first = queue.into_iter().next()?;
     Some(Leader { value: String::from_utf8_lossy(&first.value).into_owned(), token: first.token })
 }
 
-/// Leaders of an election, one after the other, from [`Election::leaders`]. It does not keep the store open.
+/// Receives the leader changes of an election, from [`Election::leaders`]. It does not keep the store open.
 #[derive(Debug)]
 pub struct Leaders {
     store: WeakStore,
     key: String,
     watch: Watch,
-    /// Leader that was returned last.
+    /// The result that was returned last. It is `None` before the first call, and `Some(None)` after
+    /// reporting that there is no leader.
     last: Option<Option<Leader>>,
 }
 
 impl Leaders {
-    /// Waits until the leader is another one than the last that this returned. The inner value is `None`
-    /// while there is no leader. Returns `None` when the store is closed.
+    /// Waits until the leader differs from the one that was returned last. The first call returns
+    /// immediately.
+    ///
+    /// Returns `Some(None)` if there is currently no leader, and `None` once the store is closed.
     pub fn recv(&mut self) -> Option<Option<Leader>> {
         block_on(|context| self.poll_recv(context))
     }
 
-    /// Waits as [`Leaders::recv`], but no longer than `timeout`.
+    /// Like [`Leaders::recv`], but waits no longer than `timeout`.
     ///
     /// # Errors
     ///
@@ -142,12 +148,13 @@ impl Leaders {
 
     /// Polls for the next leader, in a task of any async runtime: see [`Leaders::recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Option<Leader>>> {
-        // All events up to now are covered by the read that follows.
+        // Discard the pending events, because the leader is read from the current data below.
         while let Poll::Ready(event) = self.watch.poll_recv(context) {
             if event.is_none() {
                 return Poll::Ready(None);
             }
         }
+
         let Some(store) = self.store.upgrade() else { return Poll::Ready(None) };
         let leader = leader(&store, &self.key);
         if self.last.as_ref() == Some(&leader) {

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::Loss;
-use super::leases::{self, Member};
-use super::ledger::{Kind, Status, Target};
+use super::leases::{self, StoreBackend};
+use super::ledger::{LeaseKind, LeaseStatus, Target};
 use super::renewer::{Listener, Ticket};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
@@ -38,43 +38,54 @@ use crate::store::{IntoValue, Store, Waiter};
 /// ```
 #[derive(Clone)]
 #[must_use = "dropping it deletes the keys"]
-pub struct Lease(Arc<Owner>);
+pub struct Lease(Arc<LeaseOwner>);
 
-/// Handle of a lease. Its keys are deleted when it is dropped.
-struct Owner {
-    ticket: Arc<Ticket<Member>>,
+/// The state that all clones of a [`Lease`] share. Dropping it deletes the lease's keys.
+struct LeaseOwner {
+    ticket: Arc<Ticket<StoreBackend>>,
     store: Store,
 }
 
 impl Lease {
-    /// Starts a lease without keys. `key` is the one that errors name.
-    pub(super) fn start(store: &Store, ttl: Duration, kind: Kind, key: Option<&Key>) -> Result<Self, Error> {
+    /// Starts a lease without keys. `key` is used only in the error for a TTL that is too short.
+    pub(super) fn start(
+        store: &Store,
+        ttl: Duration,
+        kind: LeaseKind,
+        key: Option<&Key>,
+    ) -> Result<Self, Error> {
         leases::check_ttl(store, ttl, key)?;
         let ticket = leases::renewer(store)?.open(kind, ttl);
-        Ok(Self(Arc::new(Owner { ticket, store: store.clone() })))
+        Ok(Self(Arc::new(LeaseOwner { ticket, store: store.clone() })))
     }
 
     /// Writes the file at `key`, which belongs to this lease from then on, and expires with its other keys.
     ///
-    /// The puts of a lease are written one after the other, in the order in which they start. If one times
-    /// out, so do those that have waited as long. If the waiter is dropped before the write is done, the key may
-    /// still be written.
+    /// The puts of a lease are written one at a time, in the order in which they start. If a put times out,
+    /// the puts that were already queued when it was sent fail too. If the waiter is dropped before the write
+    /// is done, the key may still be written.
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseLost`] if the lease has ended. [`Error::TooLarge`] if the value and the names of all keys
-    /// exceed [`Builder::transaction_bytes`](crate::Builder::transaction_bytes); the lease keeps its other keys.
-    /// [`Error::NotMirrored`] if the store is a mirror without `key`. Otherwise those of [`Store::set`].
+    /// - [`Error::LeaseLost`] if the lease has ended.
+    /// - [`Error::TooLarge`] if the value and the names of all the lease's keys together exceed
+    ///   [`Builder::transaction_bytes`](crate::Builder::transaction_bytes). The lease keeps its other keys.
+    /// - [`Error::NotMirrored`] if the store is a mirror that does not follow `key`.
+    /// - Any error of [`Store::set`].
     pub fn put(&self, key: impl AsRef<str>, value: impl IntoValue) -> Waiter<Arc<Change>> {
-        let (lease, text, value) = (self.clone(), key.as_ref().to_owned(), value.into_value());
+        let lease = self.clone();
+        let text = key.as_ref().to_owned();
+        let value = value.into_value();
         Waiter::new(async move { lease.write(Target::Key(super::parse(&text)?), value).await })
     }
 
     /// Writes a key of the lease.
     pub(super) async fn write(&self, target: Target, value: Vec<u8>) -> Result<Arc<Change>, Error> {
-        // The ledger would take a key that a mirror lacks for a deleted one.
+        // A mirror never sees a key outside the prefixes that it follows, so the lease would consider it
+        // deleted.
         self.0.store.engine().check_mirrored(target.key())?;
-        // Keys and values have the limits of any write.
+
+        // Build an ordinary write and discard it, only to check the key and value against the store's limits.
         let transaction = match &target {
             Target::Key(key) => self.0.store.txn().set(key, &value),
             Target::InOrder(directory) => {
@@ -82,18 +93,20 @@ impl Lease {
             }
         };
         transaction.into_command()?;
+
         Ok(self.0.ticket()?.put(target, value).await?.expect("a put makes a change"))
     }
 
-    /// Duration for which the lease is certain to last, by this machine's clocks: nine tenths of the TTL,
-    /// from the last renewal. Zero if the lease has ended.
+    /// Returns how much longer the lease is certain to last, according to this machine's clocks. A lease
+    /// counts as valid for nine tenths of its TTL after the last renewal. Returns zero if the lease has
+    /// ended.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.status().remaining
     }
 
-    /// Waits until the lease or one of its keys is lost, and returns the reason. Keys that another client has
-    /// not deleted are renewed further.
+    /// Waits until the lease or one of its keys is lost, and returns the reason. If another client deletes
+    /// one key, the lease keeps renewing the remaining keys.
     pub fn lost(&self) -> Waiter<Loss> {
         let listener = self.listen();
         Waiter::new(async move {
@@ -106,39 +119,47 @@ impl Lease {
         Ok(LossListener { listener: self.0.ticket()?.listen(), watches: BTreeMap::new() })
     }
 
-    /// Returns the state of the lease, after a check of the clocks and of this member's data.
-    pub(super) fn status(&self) -> Status {
-        let closed = |_| Status { loss: Some(Loss::Closed), remaining: Duration::ZERO };
-        self.0.ticket().map_or_else(closed, |ticket| ticket.status())
+    /// Checks whether the lease has expired or lost a key, and returns its status.
+    pub(super) fn status(&self) -> LeaseStatus {
+        match self.0.ticket() {
+            Ok(ticket) => ticket.status(),
+            Err(_) => LeaseStatus { loss: Some(Loss::Closed), remaining: Duration::ZERO },
+        }
     }
 
-    /// Returns the key of a contender, if this member's data has it.
+    /// Returns the single key of a lease that belongs to a lock. Returns `None` if the key has not appeared
+    /// in the local data, or if the lease is lost.
     pub(super) fn only_key(&self) -> Option<Key> {
-        self.status().loss.is_none().then(|| self.0.ticket.keys().pop())?
+        if self.status().loss.is_some() {
+            return None;
+        }
+        self.0.ticket.keys().pop()
     }
 
     /// Ends the lease and deletes its keys. Other handles of the lease report [`Loss::Released`].
     ///
     /// # Errors
     ///
-    /// Those of [`Store::delete`]. If the store was busy or unavailable, the deletion is repeated in the
-    /// background. Otherwise the keys expire by their TTL.
+    /// Any error of [`Store::delete`]. If the store was busy or unavailable, the deletion is retried in the
+    /// background. After other errors, the keys remain until their TTL expires.
     pub fn revoke(self) -> Waiter<()> {
         Waiter::new(async move { self.0.ticket()?.revoke().await.map(drop) })
     }
 }
 
-impl Owner {
-    /// Returns the ticket, except in a fork, which does not hold the lease and must not delete its keys.
-    fn ticket(&self) -> Result<&Arc<Ticket<Member>>, Error> {
-        self.ticket.renewer.backend.process.is_current().then_some(&self.ticket).ok_or(Error::Forked)
+impl LeaseOwner {
+    /// Returns the handle through which the lease is used. Fails in a forked child process, because the child
+    /// does not hold the lease and must not delete its keys.
+    fn ticket(&self) -> Result<&Arc<Ticket<StoreBackend>>, Error> {
+        if self.ticket.renewer.backend.process.is_current() { Ok(&self.ticket) } else { Err(Error::Forked) }
     }
 }
 
-impl Drop for Owner {
+impl Drop for LeaseOwner {
     fn drop(&mut self) {
         match self.ticket() {
             Ok(ticket) => ticket.release(),
+            // In a forked child, leak the ticket, because dropping it would release the parent's lease.
             Err(_) => std::mem::forget(Arc::clone(&self.ticket)),
         }
     }
@@ -150,17 +171,20 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// Waits for the loss of a lease, with watches of its keys. It keeps neither the lease nor the store open.
+/// Waits for the loss of a lease by watching its keys. It keeps neither the lease nor the store open.
 pub(super) struct LossListener {
-    listener: Listener<Member>,
+    listener: Listener<StoreBackend>,
     watches: BTreeMap<Key, Watch>,
 }
 
 impl LossListener {
-    /// Returns the loss, or wakes the task when there may be one.
+    /// Returns the reason if the lease or one of its keys is lost. Otherwise, arranges for the task to be
+    /// woken when that may have changed.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Loss> {
         self.listener.register(context.waker());
         let ticket = &self.listener.ticket;
+
+        // Keep exactly one watch for each current key of the lease.
         let keys = ticket.keys();
         self.watches.retain(|key, _| keys.binary_search(key).is_ok());
         for key in keys {
@@ -170,6 +194,8 @@ impl LossListener {
                 self.watches.insert(key, watch);
             }
         }
+
+        // The events only serve to wake this task, so discard them. A watch ends when the store stops.
         for watch in self.watches.values() {
             while let Poll::Ready(event) = watch.poll_recv(context) {
                 if event.is_none() {
@@ -178,6 +204,7 @@ impl LossListener {
                 }
             }
         }
+
         // The watches were started before this check, so no deletion is missed.
         ticket.status().loss.map_or(Poll::Pending, Poll::Ready)
     }

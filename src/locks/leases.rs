@@ -1,4 +1,4 @@
-//! [`Leases`]: the renewer of a store, and its thread.
+//! [`Leases`] starts and stops the background thread that renews the leases of a store.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -16,29 +16,34 @@ use crate::error::Error;
 use crate::state::tree::{Command, Transaction};
 use crate::store::{Service, Store, Unpark};
 
-/// Addition to the minimum TTL on a mirror. A renewal is sent after 1/3 of the TTL, and must be answered by 9/10 of it.
-/// So a change of the member has to fit into the 17/30 in between.
+/// How much longer the minimum TTL is on a mirror, which may have to reconnect to another cluster member.
+///
+/// A renewal is sent after 1/3 of the TTL, and must be answered by 9/10 of it. The reconnect therefore has to
+/// fit into the 17/30 of the TTL in between.
 #[cfg(feature = "connect")]
 const MIRROR_FAILOVER: Duration =
     Duration::from_millis(crate::engine::mirror::protocol::FAILOVER_TIME.as_millis() as u64 * 30 / 17);
 
-/// Renewer of a store, with its thread. It starts with the first lease and ends with the store.
+/// Owns the renewer of a store and its background thread. It is created with the first lease, and dropped
+/// with the store.
 struct Leases {
-    renewer: Arc<Renewer<Member>>,
-    /// `None` while it is dropped.
+    renewer: Arc<Renewer<StoreBackend>>,
+    /// The background thread. It is `None` only during `drop`.
     thread: Option<JoinHandle<()>>,
 }
 
-/// The store in this process, as the backend of its renewer.
-pub(super) struct Member {
+/// Gives the renewer access to this process's store and clocks.
+pub(super) struct StoreBackend {
     /// Handle that does not keep the store open.
     pub(super) store: Store,
-    /// Process that has the renewer's thread. A fork must not use the renewer: its mutex may stay locked there.
+    /// The process that runs the renewer's thread. A forked child must not use the renewer, because a mutex
+    /// that was locked at the time of the fork stays locked in the child.
     pub(super) process: Process,
+    /// The moment from which readings of the monotonic clock are measured.
     origin: Moment,
 }
 
-/// Checks that a lease with this TTL outlasts a change of the leader. `key` is the one that the error names.
+/// Checks that `ttl` is long enough for a lease to survive a leader change. `key` is used only in the error.
 pub(super) fn check_ttl(store: &Store, ttl: Duration, key: Option<&Key>) -> Result<(), Error> {
     let (failover, more) = match store.engine().is_mirror() {
         #[cfg(feature = "connect")]
@@ -55,12 +60,12 @@ pub(super) fn check_ttl(store: &Store, ttl: Duration, key: Option<&Key>) -> Resu
 }
 
 /// Returns the renewer of `store`. The first call starts its thread.
-pub(super) fn renewer(store: &Store) -> Result<Arc<Renewer<Member>>, Error> {
+pub(super) fn renewer(store: &Store) -> Result<Arc<Renewer<StoreBackend>>, Error> {
     store.service(|| Leases::start(store))?.renewer().cloned().ok_or(Error::Forked)
 }
 
-/// Returns the contenders for `lock` whose deletion is in progress. It is applied before any write that this
-/// process submits from now on.
+/// Returns the keys in the queue of `lock` that this process has released, but whose deletion is still in
+/// flight. These deletions are applied before any write that this process submits from now on.
 pub(super) fn released(store: &Store, lock: &Key) -> Vec<Key> {
     let leases = store.running_service::<Leases>();
     leases.and_then(|leases| Some(leases.renewer()?.released_keys(lock))).unwrap_or_default()
@@ -68,11 +73,18 @@ pub(super) fn released(store: &Store, lock: &Key) -> Vec<Key> {
 
 #[cfg(feature = "client")]
 impl Store {
-    /// Closes the store when the writes of dropped leases are done, or after about two seconds. The key of a contender
-    /// can be deleted only after the answer that has its name.
+    /// Waits up to about two seconds for the writes of dropped leases to finish, then closes the store.
+    ///
+    /// Closing immediately could leave a key in a lock's queue. The store chooses that key's name, so the key
+    /// can be deleted only after the response to its creation has arrived.
     pub(crate) fn close_after_releases(&self) {
-        let is_writing = |_: &u32| renewer(self).is_ok_and(|renewer| renewer.is_writing());
-        (0..1000).take_while(is_writing).for_each(|_| thread::sleep(Duration::from_millis(2)));
+        for _ in 0..1000 {
+            let is_writing = renewer(self).is_ok_and(|renewer| renewer.is_writing());
+            if !is_writing {
+                break;
+            }
+            thread::sleep(Duration::from_millis(2));
+        }
         self.close();
     }
 }
@@ -80,18 +92,20 @@ impl Store {
 impl Leases {
     fn start(store: &Store) -> Result<Self, Error> {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
-        let (origin, transaction_bytes) =
-            (store.engine().moment(), store.engine().config().transaction_bytes);
-        let renewer = Renewer::new(Member { store, process: Process::current(), origin }, transaction_bytes);
+        let origin = store.engine().moment();
+        let transaction_bytes = store.engine().config().transaction_bytes;
+        let renewer =
+            Renewer::new(StoreBackend { store, process: Process::current(), origin }, transaction_bytes);
+
         let running = Arc::clone(&renewer);
         let thread =
             spawn("spinney-lease", move || running.run(Waker::from(Arc::new(Unpark(thread::current())))));
         Ok(Self { renewer, thread: Some(thread.map_err(|source| Error::NoThread { source })?) })
     }
 
-    /// The renewer. `None` in a fork, which does not have its thread.
-    fn renewer(&self) -> Option<&Arc<Renewer<Member>>> {
-        self.renewer.backend.process.is_current().then_some(&self.renewer)
+    /// Returns the renewer, or `None` in a forked child process, where the renewer's thread does not exist.
+    fn renewer(&self) -> Option<&Arc<Renewer<StoreBackend>>> {
+        if self.renewer.backend.process.is_current() { Some(&self.renewer) } else { None }
     }
 }
 
@@ -108,22 +122,28 @@ impl Drop for Leases {
     fn drop(&mut self) {
         let thread = self.thread.take();
         let Some(renewer) = self.renewer() else {
+            // In a forked child, the renewer and the thread belong to the parent, so leak both.
             return std::mem::forget((Arc::clone(&self.renewer), thread));
         };
         renewer.stop();
-        // A waker that the thread has dropped may have had the last handle of the store. It cannot join itself.
-        if let Some(thread) = thread.filter(|thread| thread.thread().id() != thread::current().id()) {
+
+        // This code can run on the background thread itself, if that thread drops a waker which owns the last
+        // handle of the store. A thread cannot join itself.
+        if let Some(thread) = thread
+            && thread.thread().id() != thread::current().id()
+        {
             let _ = thread.join();
         }
     }
 }
 
-impl Backend for Member {
+impl Backend for StoreBackend {
     type Write = Pending<Vec<Arc<Change>>>;
 
     fn now(&self) -> Now {
         let view = self.store.view();
-        // The clocks come second: a key that has expired in the view is then known to be overdue.
+        // Read the clocks after taking the view. If a key has expired in the view, the clocks then also show
+        // that its time is up, so it is not mistaken for a deleted key.
         let (running, wall) = self.store.engine().moment().readings(self.origin);
         let cluster = self.store.engine().identity().cluster;
         Now { time: Time { running, wall }, root: view.root().clone(), index: view.index(), cluster }

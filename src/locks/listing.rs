@@ -1,4 +1,4 @@
-//! Holders, waiters and registrations below a node, as an operator sees them.
+//! Lists lock holders, waiters and registrations, for the command line and the web page.
 
 use serde::Serialize;
 
@@ -8,26 +8,27 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 
-/// Contender for a lock, or another key that a process keeps alive.
+/// One row of the listing: a holder or waiter of a lock, or another key that a process keeps alive.
 #[derive(Debug, Serialize)]
 pub(crate) struct Entry {
     /// Directory of the lock, or the registered key.
     pub(crate) key: Key,
     pub(crate) state: State,
-    /// `exclusive`, `shared` or `permit-of-N`.
+    /// The lock mode: `exclusive`, `shared` or `permit-of-N`. It is `None` for a registration.
     pub(crate) mode: Option<String>,
     pub(crate) token: Option<Index>,
     pub(crate) value: String,
-    /// Time since the contender has joined the queue. Registrations and older clients do not record it.
+    /// The time since the holder or waiter joined the lock's queue. It is `None` for registrations and for
+    /// older clients, which do not record that time.
     pub(crate) age_ms: Option<u64>,
     pub(crate) ttl_ms: Option<u64>,
-    /// The leased key itself.
+    /// The file that the process keeps alive. For a lock, this is the entry inside the lock's directory.
     #[serde(skip)]
     #[cfg_attr(not(feature = "ui"), allow(dead_code, reason = "only the server needs it"))]
     pub(crate) file: Node,
 }
 
-/// Role of an [`Entry`].
+/// Whether an [`Entry`] holds a lock, waits for one, or is a registered key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
@@ -36,14 +37,15 @@ pub(crate) enum State {
     Registered,
 }
 
-/// Returns the entries at and below `node`, except in hidden directories. The contenders of a lock are in the order of
-/// its queue.
+/// Returns all lock holders, waiters and registrations at and below `node`, skipping hidden directories. The
+/// entries of each lock are in queue order.
 #[cfg(feature = "client")]
 pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<Entry> {
     std::iter::once(node).chain(node.descendants()).flat_map(|node| at(node, now)).collect()
 }
 
-/// Returns the entry of a file, or those of the contenders in a directory.
+/// Returns the entries for `node` alone, without recursing: one entry if it is a registered file, or its
+/// holders and waiters if it is the directory of a lock.
 pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
     let entry = |node: &Node| Entry {
         key: node.key().clone(),
@@ -55,15 +57,17 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
         ttl_ms: node.ttl_at(now).map(millis),
         file: node.clone(),
     };
+
     let mut entries = Vec::new();
     if is_leased(node) && node.deadline().is_some() && Contender::read(node).is_none() {
         entries.push(entry(node));
     }
+
     let (files, queue): (Vec<_>, Vec<_>) =
         node.children().filter_map(|file| Some((file, Contender::read(file)?))).unzip();
     let mut holds = true;
     for (position, (file, contender)) in files.into_iter().zip(&queue).enumerate() {
-        // No contender overtakes one that waits.
+        // The queue is first come, first served, so everyone behind a waiter is waiting too.
         holds = holds
             && queue::blockers(node.key(), &queue[..position], contender.mode).is_ok_and(<[_]>::is_empty);
         entries.push(Entry {
@@ -79,9 +83,13 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
     entries
 }
 
-/// Returns the time in the id of a contender with this stored value, if it has one.
+/// Extracts the time at which a contender joined a lock's queue from the `value` of its key. Returns `None`
+/// if the id in that value contains no timestamp.
 fn joined_at(value: &[u8]) -> Option<Timestamp> {
     let id = value.split(|byte| b" \n".contains(byte)).nth(1)?;
     let id = u128::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?;
-    (id >> 108 == queue::ID_MARK).then(|| Timestamp::new((id >> 64) as u64 & queue::ID_TIME_MASK))
+    if id >> 108 != queue::ID_MARK {
+        return None;
+    }
+    Some(Timestamp::new((id >> 64) as u64 & queue::ID_TIME_MASK))
 }

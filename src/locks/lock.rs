@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::lease::Lease;
-use super::ledger::{Kind, Target};
+use super::ledger::{LeaseKind, Target};
 use super::{Loss, TTL_DEFAULT, leases, queue};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
@@ -27,14 +27,20 @@ pub struct LockBuilder {
     ttl: Duration,
     value: Vec<u8>,
     is_shared: bool,
-    /// Number of permits of a semaphore.
+    /// The number of permits for a semaphore, or `None` for a lock.
     permits: Option<u32>,
 }
 
 impl LockBuilder {
     pub(super) fn new(store: &Store, key: &str, permits: Option<u32>) -> Self {
-        let (store, key) = (store.clone(), key.to_owned());
-        Self { store, key, ttl: TTL_DEFAULT, value: Vec::new(), is_shared: false, permits }
+        Self {
+            store: store.clone(),
+            key: key.to_owned(),
+            ttl: TTL_DEFAULT,
+            value: Vec::new(),
+            is_shared: false,
+            permits,
+        }
     }
 
     /// Time after which a holder that has crashed no longer blocks the others. Default: 10 s. The minimum is
@@ -44,31 +50,32 @@ impl LockBuilder {
         self
     }
 
-    /// Value that names the holder, for operators. Default: none.
+    /// Sets a label, such as a host name, that shows operators who holds the lock. It is empty by default.
     pub fn value(mut self, holder: impl IntoValue) -> Self {
         self.value = holder.into_value();
         self
     }
 
-    /// Acquires a read lock, which is held together with other shared ones. It waits behind an exclusive
-    /// contender that came first.
+    /// Requests a shared (read) lock, which several callers can hold at once. A shared request still waits
+    /// for any exclusive request that was made before it.
     pub fn shared(mut self) -> Self {
         self.is_shared = true;
         self
     }
 
-    /// Waits until this contender holds the lock. The order is first come, first served.
+    /// Joins the lock's queue, and waits until it holds the lock. The order is first come, first served.
     ///
-    /// Dropping the waiter removes the contender. A holder that acquires the same lock again waits for
-    /// itself.
+    /// Dropping the waiter leaves the queue. The lock is not reentrant: a holder that acquires it again
+    /// blocks until its first lock is released.
     ///
     /// # Errors
     ///
-    /// - [`Error::InvalidLock`] if the TTL is too short, or the key is used in another way.
+    /// - [`Error::InvalidLock`] if the TTL is too short, or the key is in use for data or another kind of
+    ///   lock.
     /// - [`Error::LeaseLost`] if the contender has lost its place, because it could not renew its key, or
     ///   because another client has deleted it.
-    /// - [`Error::NotMirrored`] if the store is a mirror without the key.
-    /// - Otherwise those of [`Store::set`].
+    /// - [`Error::NotMirrored`] if the store is a mirror that does not follow the key.
+    /// - Any error of [`Store::set`].
     pub fn acquire(self) -> Waiter<Lock> {
         Waiter::new(async move {
             let (lock, mode) = self.check()?;
@@ -77,30 +84,33 @@ impl LockBuilder {
                 queue::blockers(&lock, &queue::read(view, &lock), mode).map(drop)
             };
             if check(&self.store.view()).is_err() {
-                // This member may be behind.
+                // The local data may be stale, so check again with the latest data before failing.
                 check(&self.store.latest().await?)?;
             }
+
             let contender = self.enter(&lock, mode).await?;
             loop {
                 let view = self.store.view();
-                match contender.blockers(&view, &lock, mode)? {
-                    blockers if blockers.is_empty() => return contender.into_holder(),
-                    blockers => contender.wait_for(&self.store, &view, &blockers).await?,
+                let blockers = contender.blockers(&view, &lock, mode)?;
+                if blockers.is_empty() {
+                    return contender.into_holder();
                 }
+                contender.wait_for(&self.store, &view, &blockers).await?;
             }
         })
     }
 
-    /// Acquires the lock if it is free, without waiting for other contenders. Returns `None` if it is not,
-    /// and has written nothing then, unless another contender came first at the same moment.
+    /// Acquires the lock if it is free, and otherwise returns `None` without waiting. A failed attempt writes
+    /// nothing to the store, unless it loses a race for a lock that looked free.
     ///
     /// # Errors
     ///
-    /// Those of [`LockBuilder::acquire`].
+    /// The same as for [`LockBuilder::acquire`].
     pub fn try_acquire(self) -> Waiter<Option<Lock>> {
         Waiter::new(async move {
             let (lock, mode) = self.check()?;
-            // A lock that this process has dropped is free, also if the view still has its key.
+
+            // Ignore keys that this process has already released, even if their deletion is still in flight.
             let released = leases::released(&self.store, &lock);
             let view = self.store.latest().await?;
             queue::check(&view, &lock)?;
@@ -110,14 +120,16 @@ impl LockBuilder {
             if !queue::blockers(&lock, &queue, mode)?.is_empty() {
                 return Ok(None);
             }
+
+            // The lock looks free. Join the queue and check again, because someone else may have joined
+            // first.
             let contender = self.enter(&lock, mode).await?;
-            match contender.blockers(&self.store.view(), &lock, mode)?.is_empty() {
-                true => contender.into_holder().map(Some),
-                false => Ok(None),
-            }
+            let is_free = contender.blockers(&self.store.view(), &lock, mode)?.is_empty();
+            if is_free { contender.into_holder().map(Some) } else { Ok(None) }
         })
     }
 
+    /// Validates the options, and returns the lock's directory and the requested mode.
     fn check(&self) -> Result<(Key, Mode), Error> {
         let key = super::parse(&self.key)?;
         self.store.engine().check_mirrored(&key)?;
@@ -134,40 +146,47 @@ impl LockBuilder {
         Ok((key, mode))
     }
 
-    /// Adds a contender to the queue.
-    async fn enter(&self, lock: &Key, mode: Mode) -> Result<Place, Error> {
-        let lease = Lease::start(&self.store, self.ttl, Kind::Contender, Some(lock))?;
+    /// Joins the queue of `lock` by creating a leased, sequentially named key in its directory.
+    async fn enter(&self, lock: &Key, mode: Mode) -> Result<QueuePlace, Error> {
+        let lease = Lease::start(&self.store, self.ttl, LeaseKind::Contender, Some(lock))?;
         let value = leased::encode(mode, new_id(self.store.now()), &self.value);
         let key = match lease.write(Target::InOrder(lock.clone()), value.clone()).await {
             Ok(change) => change.key().clone(),
             Err(error @ Error::Unavailable { may_have_applied: true, .. }) => {
-                // The response was lost, but the key may exist. The lease finds it by its value.
-                self.store.latest().await.ok().and_then(|_| lease.only_key()).ok_or(error)?
+                // The response was lost, but the key may have been created. Catch up with the cluster, so
+                // that the lease can find the key by its unique value.
+                if self.store.latest().await.is_err() {
+                    return Err(error);
+                }
+                lease.only_key().ok_or(error)?
             }
             Err(error) => return Err(error),
         };
+
         let (token, ..) = leased::decode(key.name(), &value).expect("the key is a contender");
-        Ok(Place { lease, key, token, value })
+        Ok(QueuePlace { lease, key, token, value })
     }
 }
 
-/// Returns the id of a contender. The seed of each [`RandomState`] comes from the operating system.
+/// Returns a unique id for an entry in a lock's queue. It consists of a fixed marker, the time `now`, and 64
+/// random bits. These come from [`RandomState`], which the operating system seeds.
 fn new_id(now: Timestamp) -> u128 {
     let random = RandomState::new().hash_one(0);
     queue::ID_MARK << 108 | u128::from(now.get() & queue::ID_TIME_MASK) << 64 | u128::from(random)
 }
 
-/// Place of a contender in the queue. Dropping it removes the contender.
-struct Place {
+/// This caller's entry in the queue of a lock. Dropping it leaves the queue.
+struct QueuePlace {
     lease: Lease,
     key: Key,
     token: Index,
-    /// Value of the key, with the contender's random id.
+    /// The value stored at `key`. It includes the random id that makes this entry unique.
     value: Vec<u8>,
 }
 
-impl Place {
-    /// Returns the keys that this contender waits for.
+impl QueuePlace {
+    /// Returns the keys ahead in the queue that this entry must wait for. An empty list means that it holds
+    /// the lock.
     fn blockers(&self, view: &View, lock: &Key, mode: Mode) -> Result<Vec<Key>, Error> {
         let queue = queue::read(view, lock);
         let Some(position) = queue.iter().position(|contender| contender.key == self.key) else {
@@ -178,29 +197,30 @@ impl Place {
         Ok(blockers.iter().map(|contender| contender.key.clone()).collect())
     }
 
-    /// Waits until one of `blockers` has changed after `view`.
-    /// Fails if this contender loses its own place meanwhile.
+    /// Waits until one of the keys in `blockers` changes from its state in `view`. Fails if our own entry in
+    /// the queue is lost in the meantime.
     async fn wait_for(&self, store: &Store, view: &View, blockers: &[Key]) -> Result<(), Error> {
         let since = view.index().next();
         let start = |key| store.watch(key).since(since).buffer(1).start();
         let watches = blockers.iter().map(start).collect::<Result<Vec<Watch>, Error>>()?;
         let mut listener = self.lease.listen()?;
-        let loss = poll_fn(|context| match listener.poll(context) {
-            Poll::Ready(loss) => Poll::Ready(Some(loss)),
-            // All are polled, so that each can wake this task.
-            Poll::Pending => match watches.iter().filter(|watch| watch.poll_recv(context).is_ready()).count()
-            {
-                0 => Poll::Pending,
-                _ => Poll::Ready(None),
-            },
-        });
-        match loss.await {
-            Some(loss) => Err(Error::LeaseLost { key: self.key.clone(), loss }),
-            None => Ok(()),
-        }
+
+        poll_fn(|context| {
+            if let Poll::Ready(loss) = listener.poll(context) {
+                return Poll::Ready(Err(Error::LeaseLost { key: self.key.clone(), loss }));
+            }
+            // Poll every watch, so that each of them can wake this task.
+            let mut has_changed = false;
+            for watch in &watches {
+                has_changed |= watch.poll_recv(context).is_ready();
+            }
+            if has_changed { Poll::Ready(Ok(())) } else { Poll::Pending }
+        })
+        .await
     }
 
-    /// The lock, unless the place was lost in the meantime.
+    /// Turns this entry into a held [`Lock`] once nothing blocks it. Fails if its lease was lost in the
+    /// meantime.
     fn into_holder(self) -> Result<Lock, Error> {
         match self.lease.status().loss {
             Some(loss) => Err(Error::LeaseLost { key: self.key, loss }),
@@ -211,13 +231,13 @@ impl Place {
 
 /// Lock or permit that this process holds. Dropping it releases it without waiting.
 ///
-/// No lock service can stop a holder that was paused for longer than its TTL. So give the
-/// [`token`](Lock::token) to the resource that the lock protects, and let it refuse tokens that are smaller
-/// than the greatest one it has seen. For writes to this store, [`Transaction::check_held`] does this
-/// exactly.
+/// No lock service can stop a holder that resumes work after being paused for longer than its TTL. So pass
+/// the [`token`](Lock::token) to the resource that the lock protects, and let the resource refuse tokens
+/// smaller than the greatest one it has seen. For writes to this store, use [`Transaction::check_held`]
+/// instead.
 ///
-/// Stop the protected work before you release the lock. A panic releases it, too. As after a crash, the next
-/// holder has to check its data. A lock keeps the store open.
+/// Stop the protected work before you release the lock. A panic also releases it, so the next holder must be
+/// prepared for half-finished work, just as after a crash. A lock keeps the store open.
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
@@ -231,7 +251,7 @@ impl Place {
 /// # Ok::<(), spinney::Error>(())
 /// ```
 #[must_use = "dropping it releases the lock"]
-pub struct Lock(Place);
+pub struct Lock(QueuePlace);
 
 impl Lock {
     /// Fencing token. It is greater than the token of each earlier holder.
@@ -246,14 +266,14 @@ impl Lock {
         &self.0.key
     }
 
-    /// Whether the lock is certain to be held now, by this machine's clocks and this member's data.
-    /// Once this is false, it stays false.
+    /// Returns true if the lock is certain to be held now, according to this machine's clocks and the local
+    /// copy of the data. Once this is false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.0.lease.status().loss.is_none()
     }
 
-    /// Duration for which the lock is certain to be held, if it cannot be renewed any more.
+    /// Returns how much longer the lock is certain to be held, even if all further renewals fail.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.0.lease.remaining()
@@ -269,8 +289,8 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::delete`]. If the store was busy or unavailable, the release is repeated in the
-    /// background. Otherwise the lock is released after its TTL.
+    /// Any error of [`Store::delete`]. If the store was busy or unavailable, the release is retried in the
+    /// background. After other errors, the lock is released when its TTL expires.
     pub fn release(self) -> Waiter<()> {
         self.0.lease.revoke()
     }
@@ -283,8 +303,9 @@ impl fmt::Debug for Lock {
 }
 
 impl Transaction<'_> {
-    /// Requires that `lock` is still held when the transaction is applied. This is exact, even if this
-    /// process was paused: the condition is part of the transaction, and a later holder has another key.
+    /// Requires that `lock` is still held when the transaction is applied. This is reliable even if this
+    /// process was paused, because the store checks the holder's key atomically with the writes, and every
+    /// holder uses a different key.
     ///
     /// Once [`Lock::is_held`] is false, the condition fails whatever is written to the lock's key.
     ///
@@ -298,7 +319,8 @@ impl Transaction<'_> {
     /// ```
     pub fn check_held(self, lock: &Lock) -> Self {
         let transaction = self.check(lock.key()).is(&lock.0.value);
-        // No condition can tell the key from an exact copy, but the holder can. No key exists and is absent.
+        // If the lock was lost and someone wrote an exact copy of its key, the check above would pass. So
+        // when we know of the loss, also require the key to be absent. The two checks can never both pass.
         if lock.is_held() { transaction } else { transaction.check(lock.key()).absent() }
     }
 }

@@ -8,15 +8,20 @@
 //! | publish an address while the process runs | [`Store::register`] | [`Registration`] |
 //! | keep several keys alive together | [`Store::lease`] | [`Lease`] |
 //!
-//! Each of them is a key with a TTL. One background thread renews the keys of a store, and dropping the handle deletes
-//! them. After a crash, they expire.
+//! All of these are built on keys with a TTL. One background thread per store renews the keys, and dropping a
+//! handle deletes its keys. If the process crashes, the keys expire.
+//!
+//! A *contender* is a caller that holds a lock or waits for it.
 //!
 //! # A lock can be lost
 //!
-//! A holder that is paused or cut off for longer than the TTL loses its lock, and the next contender gets it. So check
-//! [`Lock::is_held`] between the steps of a job, or wait for [`Lock::lost`]. A pause can also come right after the
-//! check. Only the protected resource can close that gap: for this store by
-//! [`Transaction::check_held`](crate::Transaction::check_held), and for others by the [fencing token](Lock::token).
+//! A holder that is paused or disconnected for longer than the TTL loses its lock, and the next contender
+//! gets it. So check [`Lock::is_held`] between the steps of a job, or wait for [`Lock::lost`].
+//!
+//! The process can also be paused right after such a check, so only the protected resource can reliably
+//! reject a former holder. For writes to this store, use
+//! [`Transaction::check_held`](crate::Transaction::check_held). For other resources, use the [fencing
+//! token](Lock::token).
 //!
 //! ```
 //! use spinney::locks::Loss;
@@ -35,21 +40,22 @@
 //!
 //! Contenders get a lock in the order in which they asked. They wait on watches, so nothing polls.
 
-// How the files work together:
+// How the files work together (start reading at `lock.rs`, and follow the picture down):
 //
 //   Lock ── Election        Registration
 //     │        contenders: one queue of keys, /jobs/nightly/00000000000000000017, … (`queue`)
 //     └──────────┬───────────────┘
 //              Lease           keys that this process keeps alive
 //                │
-//             Renewer          submits writes and takes their answers, with one thread for each store (`leases`)
+//             Renewer          submits writes and collects their results, on one thread per store (`leases`)
 //                │
-//              Ledger          decides what is written, and when a lease is lost. Pure: see its invariants
+//              Ledger          decides what to write and when a lease is lost, without doing any I/O
 //
 // Invariants:
-// - Each contender creates a key whose name is the index of its creation, and whose value has a random id. A lock
-//   is held as long as that node exists. A later node at the same key is no contender.
-// - No revert, import or restore writes or deletes the keys of leases (`is_leased`).
+// - Each contender creates a key whose name is its creation index, and whose value contains a random id. The
+//   holder keeps the lock as long as that node exists. A node that is later written to the same key does not
+//   count as a contender.
+// - A revert, import or restore never writes or deletes the keys of leases (see `is_leased`).
 
 mod election;
 mod lease;
@@ -82,11 +88,12 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is shorter than three election timeouts, which are 1.8 s with default
-    /// settings: a change of the leader would end the lease. A mirror needs 3 s more, to change its member.
+    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is shorter than three election timeouts
+    /// (1.8 s by default), because such a lease would not survive a leader change. On a mirror, the minimum
+    /// is 3 s longer, to leave time for reconnecting to another member.
     pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
         let store = self.clone();
-        Waiter::new(async move { Lease::start(&store, ttl, ledger::Kind::Keys, None) })
+        Waiter::new(async move { Lease::start(&store, ttl, ledger::LeaseKind::Keys, None) })
     }
 
     /// Returns the lock at `key`, exclusive by default. Contenders queue in the directory `key`. See
@@ -124,14 +131,17 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is too short. Otherwise those of [`Lease::put`].
+    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is too short, and any error of
+    /// [`Lease::put`].
     pub fn register(
         &self,
         key: impl AsRef<str>,
         value: impl IntoValue,
         ttl: Duration,
     ) -> Waiter<Registration> {
-        let (store, key, value) = (self.clone(), key.as_ref().to_owned(), value.into_value());
+        let store = self.clone();
+        let key = key.as_ref().to_owned();
+        let value = value.into_value();
         Waiter::new(async move { Registration::start(&store, &key, value, ttl).await })
     }
 }

@@ -1,14 +1,15 @@
-//! Queue of a lock: which contender holds it, and which key a waiting one has to watch.
+//! The queue of a lock, which determines who holds the lock and which keys each waiter must watch.
 //!
-//! Each contender is a file in the lock's directory, created in order. Its name is its token:
+//! Each *contender*, that is, each holder or waiter, is a sequentially named file in the lock's directory.
+//! The file's name is the contender's fencing token:
 //!
 //! ```text
 //!   /jobs/nightly/00000000000000000017   exclusive 5c9f…⏎web-1     holds the lock
 //!   /jobs/nightly/00000000000000000021   exclusive 07aa…⏎web-2     watches 17
 //!   /jobs/nightly/00000000000000000022   exclusive e411…⏎web-3     watches 21
 //! ```
-//! The first line has the mode and a random id, the rest is the value of the contender. No contender watches
-//! more keys than it needs, so a release wakes only the next one.
+//! The first line of the file contains the mode and a random id. The rest is the label that the contender has
+//! chosen. A waiter watches only the keys that block it, so a release wakes only the next in line.
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -17,37 +18,40 @@ use crate::base::node::leased::{Mode, decode};
 use crate::error::Error;
 use crate::store::View;
 
-/// First 20 bits of an id whose next 44 bits are the time at which the contender has joined the queue, in milliseconds.
-/// The last 64 are random. The ids of older clients are random as a whole.
+/// The top 20 bits of a lock contender's 128-bit id, which show that the id contains a timestamp.
+///
+/// The next 44 bits are the time at which the contender joined the queue, in milliseconds, and the last 64
+/// bits are random. Older clients generate entirely random ids.
 pub(super) const ID_MARK: u128 = 0x5c9f0;
 pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
 
-/// Contender for a lock. The first ones of a queue hold it.
+/// A holder of a lock, or a waiter for it. The holders are at the front of the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Contender {
     pub(super) key: Key,
     pub(super) token: Index,
     pub(super) mode: Mode,
-    /// Value that the holder has set.
+    /// The label that the contender has chosen to identify itself, such as a host name.
     pub(super) value: Vec<u8>,
 }
 
 impl Contender {
-    /// Reads a contender. Returns `None` if `node` is something else, such as the copy of a former contender.
+    /// Parses `node` as an entry of a lock's queue. Returns `None` if it is any other node, including a copy
+    /// of a former entry.
     pub(super) fn read(node: &Node) -> Option<Self> {
         let (token, mode, value) = decode(node.name(), node.value())?;
-        (token == node.created()).then(|| Self {
-            key: node.key().clone(),
-            token,
-            mode,
-            value: value.to_vec(),
-        })
+        // A real entry is named after its own creation index, whereas a copy was created at another index.
+        if token != node.created() {
+            return None;
+        }
+        Some(Self { key: node.key().clone(), token, mode, value: value.to_vec() })
     }
 }
 
-/// Returns the contenders in the directory `lock`, in the order of their tokens. Other keys there do not count.
+/// Returns the holders and waiters in the directory `lock`, in queue order. Other keys there are ignored.
 pub(super) fn read(view: &View, lock: &Key) -> Vec<Contender> {
-    view.root().descendant(lock).into_iter().flat_map(Node::children).filter_map(Contender::read).collect()
+    let Some(directory) = view.root().descendant(lock) else { return Vec::new() };
+    directory.children().filter_map(Contender::read).collect()
 }
 
 /// Checks that the key `lock` is used for nothing but locks. Other locks may be below it.
@@ -68,9 +72,10 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
     Err(Error::InvalidLock { key: Some(lock.clone()), reason })
 }
 
-/// Returns the keys that a contender with `mode` waits for, if `before` are those before it in the queue.
-/// While all of them exist, it cannot hold the lock. Returns none if it holds the lock.
-/// Fails if the contenders before it use the lock in another way.
+/// Returns the queue entries that a contender with `mode` must wait for, given the entries `before` it. It
+/// cannot hold the lock until at least one of them is gone. An empty result means that it holds the lock.
+///
+/// Fails if an earlier entry uses an incompatible mode, such as a different number of permits.
 pub(super) fn blockers<'a>(
     lock: &Key,
     before: &'a [Contender],
@@ -80,9 +85,11 @@ pub(super) fn blockers<'a>(
         let reason = format!("it is {}, not {}", other.mode.describe(), mode.describe());
         return Err(Error::InvalidLock { key: Some(lock.clone()), reason });
     }
+
     let last = |count: usize| &before[before.len() - count..];
     Ok(match mode {
-        // The one before may be a waiting contender that gives up. Then the queue is read again.
+        // Wait only for the direct predecessor. That may be a waiter that gives up, so the caller must read
+        // the queue again when it disappears.
         Mode::Exclusive => last(before.len().min(1)),
         Mode::Shared => match before.iter().rposition(|contender| contender.mode == Mode::Exclusive) {
             Some(position) => &before[position..=position],
@@ -117,12 +124,14 @@ mod tests {
     use crate::base::node::leased::encode;
     use crate::store::Store;
 
-    /// Returns the tokens that a contender waits for, behind others with these modes. Tokens count from 1.
+    /// Returns the tokens that a contender with `mode` waits for, if the entries ahead of it use the modes in
+    /// `before`. Those entries get the tokens 1, 2, 3 and so on.
     fn waits_for(before: &[Mode], mode: Mode) -> Vec<u64> {
         let queue: Vec<Contender> = (1..)
             .zip(before)
             .map(|(token, &mode)| {
-                let (key, token) = (Key::parse(&format!("/lock/{token:020}")).unwrap(), Index::new(token));
+                let key = Key::parse(&format!("/lock/{token:020}")).unwrap();
+                let token = Index::new(token);
                 Contender { key, token, mode, value: Vec::new() }
             })
             .collect();

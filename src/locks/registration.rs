@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Loss;
 use super::lease::Lease;
-use super::ledger::Kind;
+use super::ledger::LeaseKind;
 use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::store::{IntoValue, Store, Waiter};
@@ -42,7 +42,7 @@ impl Registration {
         ttl: Duration,
     ) -> Result<Self, Error> {
         let key = super::parse(key)?;
-        let lease = Lease::start(store, ttl, Kind::Registration, Some(&key))?;
+        let lease = Lease::start(store, ttl, LeaseKind::Registration, Some(&key))?;
         lease.put(&key, value).await?;
         Ok(Self { lease, key })
     }
@@ -53,11 +53,11 @@ impl Registration {
         &self.key
     }
 
-    /// Changes the value. Calls may overlap: the one that starts last sets the value that stays.
+    /// Changes the value. If several calls overlap, the one that started last determines the final value.
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseLost`] if another process has written the key. Otherwise those of [`Store::set`].
+    /// [`Error::LeaseLost`] if another process has written the key, and any error of [`Store::set`].
     pub fn set(&self, value: impl IntoValue) -> Waiter<()> {
         let write = self.lease.put(&self.key, value);
         Waiter::new(async move { write.await.map(drop) })

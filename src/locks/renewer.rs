@@ -1,52 +1,61 @@
-//! [`Renewer`]: the driver of a [`Ledger`], for callers on any thread and for the thread that renews.
+//! [`Renewer`] connects the [`Ledger`] state machine to a store. It is shared between the callers' threads
+//! and the background thread that renews leases.
 //!
-//! One mutex covers each step and the submission of its writes, so they reach the store in the ledger's order. A caller
-//! submits its own write, and the thread takes the answer: no lease depends on a task being polled. Wakers of callers
-//! are woken and dropped outside the mutex, because they may own a lease.
+//! One mutex is held while the ledger takes a step and the resulting writes are submitted, so that the writes
+//! reach the store in the ledger's order. A caller submits its own write, but the background thread collects
+//! the result. A lease therefore stays alive even if no task polls its futures.
+//!
+//! The wakers of callers are woken and dropped outside the mutex, because a waker may own a lease, and
+//! dropping a lease locks the mutex.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::ledger::{
-    Answer, CallId, CallResult, Input, Kind, LeaseId, Ledger, Now, Output, Status, Target, Time, WriteId,
+    CallId, CallResult, Input, LeaseId, LeaseKind, LeaseStatus, Ledger, Now, Output, Target, Time, WriteId,
+    WriteResult,
 };
 use super::sync_primitives::{Mutex, park, park_timeout};
 use crate::base::model::key::Key;
 use crate::state::tree::Transaction;
 
-/// Store in which a renewer writes. Its functions neither wait for a write nor call the renewer.
+/// The store that a renewer writes to. The methods run under the renewer's mutex, so they must neither wait
+/// for a write nor call back into the renewer.
 pub(super) trait Backend {
-    /// Write in progress.
-    type Write: Future<Output = Answer> + Unpin;
+    /// A future that resolves to the result of a submitted write.
+    type Write: Future<Output = WriteResult> + Unpin;
 
-    /// Reads the clocks and the local tree.
+    /// Returns the current time and this process's copy of the keys.
     fn now(&self) -> Now;
 
-    /// Submits a write. Writes are applied in this order.
+    /// Submits a write without waiting for it. Writes are applied in the order in which they are submitted.
     fn submit(&self, transaction: Transaction) -> Self::Write;
 }
 
-/// Leases of one store, with the callers that wait for them.
+/// Keeps the leases of one store alive, and wakes the callers that wait for a result or a loss.
 pub(super) struct Renewer<B: Backend> {
     pub(super) backend: B,
-    state: Mutex<State<B::Write>>,
+    state: Mutex<RenewerState<B::Write>>,
 }
 
-struct State<W> {
+struct RenewerState<W> {
     ledger: Ledger,
+    /// The submitted writes whose results have not arrived yet.
     writes: Vec<(WriteId, W)>,
     calls: BTreeMap<CallId, CallState>,
-    /// Tasks that wait for news of a lease, by the number of their [`Listener`].
+    /// The tasks that wait for a loss or a new key, indexed by the lease and the number of their
+    /// [`Listener`].
     listeners: BTreeMap<(LeaseId, u64), Waker>,
-    /// Last number of a lease, call or listener.
-    count: u64,
-    /// Waker of the thread, once that runs.
+    /// The id that was assigned last. Leases, calls and listeners share this counter.
+    last_id: u64,
+    /// Wakes the background thread. It does nothing until that thread has started.
     thread: Waker,
     /// Wakers to wake when the mutex is released.
-    woken: Vec<Waker>,
+    to_wake: Vec<Waker>,
     is_stopped: bool,
 }
 
@@ -57,30 +66,40 @@ enum CallState {
 
 impl<B: Backend> Renewer<B> {
     pub(super) fn new(backend: B, transaction_bytes: usize) -> Arc<Self> {
-        let state = State {
+        let state = RenewerState {
             ledger: Ledger::new(transaction_bytes),
             writes: Vec::new(),
             calls: BTreeMap::new(),
             listeners: BTreeMap::new(),
-            count: 0,
+            last_id: 0,
             thread: Waker::noop().clone(),
-            woken: Vec::new(),
+            to_wake: Vec::new(),
             is_stopped: false,
         };
         Arc::new(Self { backend, state: Mutex::new(state) })
     }
 
-    /// Takes answers and sends renewals until [`Renewer::stop`]. `waker` unparks the calling thread.
+    /// The main loop of the background thread. It collects the results of writes and sends renewals, until
+    /// [`Renewer::stop`] is called. `waker` must unpark the calling thread.
     pub(super) fn run(&self, waker: Waker) {
         self.with_state(|state| state.thread = waker);
-        while let Some(time_left) =
-            self.with_state(|state| (!state.is_stopped).then(|| state.turn(&self.backend)))
-        {
-            time_left.map_or_else(park, park_timeout);
+        loop {
+            let next = self.with_state(|state| {
+                if state.is_stopped {
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(state.turn(&self.backend))
+            });
+            match next {
+                ControlFlow::Continue(Some(time_left)) => park_timeout(time_left),
+                ControlFlow::Continue(None) => park(),
+                ControlFlow::Break(()) => return,
+            }
         }
     }
 
-    /// Ends [`Renewer::run`]. Call it when no lease has a handle any more: later calls would get no answer.
+    /// Makes [`Renewer::run`] return. Call it only after all lease handles are dropped, because nothing
+    /// collects the results of writes afterwards.
     pub(super) fn stop(&self) {
         self.with_state(|state| {
             state.is_stopped = true;
@@ -89,15 +108,16 @@ impl<B: Backend> Renewer<B> {
     }
 
     /// Starts a lease without keys.
-    pub(super) fn open(self: &Arc<Self>, kind: Kind, ttl: Duration) -> Arc<Ticket<B>> {
+    pub(super) fn open(self: &Arc<Self>, kind: LeaseKind, ttl: Duration) -> Arc<Ticket<B>> {
         self.with_state(|state| {
-            let lease = LeaseId(state.next_number());
+            let lease = LeaseId(state.next_id());
             state.step(&self.backend, Input::Open(lease, kind, ttl));
             Arc::new(Ticket { renewer: Arc::clone(self), lease })
         })
     }
 
-    /// Ends all leases, also later ones, and submits the deletion of their keys.
+    /// Ends all leases and submits the deletion of their keys. Leases that are opened afterwards end
+    /// immediately.
     pub(super) fn close(&self) {
         self.step(Input::Close);
     }
@@ -118,52 +138,70 @@ impl<B: Backend> Renewer<B> {
         self.with_state(|state| state.step(&self.backend, input));
     }
 
-    /// Runs `action` under the mutex, then wakes the tasks that it concerns.
-    fn with_state<T>(&self, action: impl FnOnce(&mut State<B::Write>) -> T) -> T {
+    /// Runs `action` under the mutex. After unlocking, wakes the tasks that `action` has queued for waking.
+    fn with_state<T>(&self, action: impl FnOnce(&mut RenewerState<B::Write>) -> T) -> T {
         let mut state = self.state.lock();
         let result = action(&mut state);
-        let woken = std::mem::take(&mut state.woken);
+        let to_wake = std::mem::take(&mut state.to_wake);
         drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        to_wake.into_iter().for_each(Waker::wake);
         result
     }
 }
 
-impl<W: Future<Output = Answer> + Unpin> State<W> {
-    /// Handles the answers that have come, and a tick if one is due. Returns the time until the next tick.
+impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
+    /// Passes the results of finished writes to the ledger, followed by a tick if one is due. Returns the
+    /// time until the next tick, or `None` if none is scheduled.
     fn turn(&mut self, backend: &impl Backend<Write = W>) -> Option<Duration> {
         let mut answers = Vec::new();
-        self.writes.retain_mut(|(id, write)| {
-            poll(write, &self.thread).map(|answer| answers.push(Input::Answer(*id, answer))).is_pending()
+        self.writes.retain_mut(|(id, write)| match poll(write, &self.thread) {
+            Poll::Ready(answer) => {
+                answers.push(Input::Answer(*id, answer));
+                false
+            }
+            Poll::Pending => true,
         });
         for answer in answers {
             self.step(backend, answer);
         }
+
         if self.ledger.time_left(backend.now().time) == Some(Duration::ZERO) {
             self.step(backend, Input::Tick);
         }
         self.ledger.time_left(backend.now().time)
     }
 
-    /// Steps the ledger, and executes its outputs. Returns the time of the last step.
+    /// Feeds `input` to the ledger and executes the outputs. If a write completes immediately, its result is
+    /// fed back in as a further step. Returns the clock reading that was used for the last step.
     fn step(&mut self, backend: &impl Backend<Write = W>, mut input: Input) -> Time {
-        let (mut answers, mut outputs) = (VecDeque::new(), Vec::new());
+        let mut answers = VecDeque::new();
+        let mut outputs = Vec::new();
         loop {
             let now = backend.now();
-            let (time, time_left) = (now.time, self.ledger.time_left(now.time));
+            let time = now.time;
+            let time_left = self.ledger.time_left(time);
             self.ledger.step(&now, input, &mut outputs);
-            // A write would have to copy the nodes that this view shares.
+            // The tree is copy-on-write. Drop our reference before writing, so that no nodes need to be
+            // copied.
             drop(now);
+
+            // If the step has brought the next tick forward, the background thread must shorten its sleep.
             if self.ledger.time_left(time).is_some_and(|left| time_left.is_none_or(|before| left < before)) {
                 self.thread.wake_by_ref();
             }
-            answers.extend(outputs.drain(..).filter_map(|output| self.execute(backend, output)));
+
+            for output in outputs.drain(..) {
+                if let Some(answer) = self.execute(backend, output) {
+                    answers.push_back(answer);
+                }
+            }
             let Some(answer) = answers.pop_front() else { return time };
             input = answer;
         }
     }
 
-    /// Executes `output`. Returns the answer of a write that has one at once.
+    /// Executes `output`. If it is a write that completes immediately, returns its result as the next input
+    /// for the ledger.
     fn execute(&mut self, backend: &impl Backend<Write = W>, output: Output) -> Option<Input> {
         match output {
             Output::Write(id, transaction) => {
@@ -177,21 +215,21 @@ impl<W: Future<Output = Answer> + Unpin> State<W> {
                 if let Some(call) = self.calls.get_mut(&call)
                     && let CallState::Waiting(waker) = std::mem::replace(call, CallState::Done(result))
                 {
-                    self.woken.extend(waker);
+                    self.to_wake.extend(waker);
                 }
             }
             Output::Changed(lease) => {
                 let listeners = self.listeners.range((lease, 0)..=(lease, u64::MAX));
                 let listeners: Vec<_> = listeners.map(|(listener, _)| *listener).collect();
-                self.woken.extend(listeners.iter().filter_map(|listener| self.listeners.remove(listener)));
+                self.to_wake.extend(listeners.iter().filter_map(|listener| self.listeners.remove(listener)));
             }
         }
         None
     }
 
-    fn next_number(&mut self) -> u64 {
-        self.count += 1;
-        self.count
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }
 
@@ -199,14 +237,14 @@ fn poll<W: Future + Unpin>(write: &mut W, waker: &Waker) -> Poll<W::Output> {
     Pin::new(write).poll(&mut Context::from_waker(waker))
 }
 
-/// Access to one lease. The ledger remembers the lease as long as its ticket exists.
+/// A handle for one lease of a [`Renewer`]. Dropping it releases the lease and lets the renewer forget it.
 pub(super) struct Ticket<B: Backend> {
     pub(super) renewer: Arc<Renewer<B>>,
     lease: LeaseId,
 }
 
 impl<B: Backend> Ticket<B> {
-    /// Writes a key of the lease, after its earlier puts.
+    /// Writes a key of the lease, once the lease's earlier puts are done.
     pub(super) fn put(self: &Arc<Self>, target: Target, value: Vec<u8>) -> Call<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
     }
@@ -216,36 +254,36 @@ impl<B: Backend> Ticket<B> {
         self.renewer.step(Input::Release(self.lease, None));
     }
 
-    /// Does the same as [`Ticket::release`]. The call is done when the keys are deleted.
+    /// Like [`Ticket::release`], but returns a future that completes when the keys are deleted.
     pub(super) fn revoke(self: &Arc<Self>) -> Call<B> {
         self.call(|call| Input::Release(self.lease, Some(call)))
     }
 
-    /// Ends the lease because its member has stopped.
+    /// Ends the lease because the local store has stopped.
     pub(super) fn stop(&self) {
         self.renewer.step(Input::Stop(self.lease));
     }
 
-    /// Returns the state of the lease, after a check of the clocks and the tree.
-    pub(super) fn status(&self) -> Status {
+    /// Checks whether the lease has expired or lost a key, and returns its status.
+    pub(super) fn status(&self) -> LeaseStatus {
         self.renewer.with_state(|state| {
             let time = state.step(&self.renewer.backend, Input::Check(self.lease));
             state.ledger.status(self.lease, time)
         })
     }
 
-    /// Returns the keys of the lease, in order.
+    /// Returns the keys of the lease in sorted order.
     pub(super) fn keys(&self) -> Vec<Key> {
         self.renewer.with_state(|state| state.ledger.keys(self.lease).cloned().collect())
     }
 
     pub(super) fn listen(self: &Arc<Self>) -> Listener<B> {
-        Listener { ticket: Arc::clone(self), number: self.renewer.with_state(State::next_number) }
+        Listener { ticket: Arc::clone(self), number: self.renewer.with_state(RenewerState::next_id) }
     }
 
     fn call(self: &Arc<Self>, input: impl FnOnce(CallId) -> Input) -> Call<B> {
         self.renewer.with_state(|state| {
-            let id = CallId(state.next_number());
+            let id = CallId(state.next_id());
             state.calls.insert(id, CallState::Waiting(None));
             state.step(&self.renewer.backend, input(id));
             Call { ticket: Arc::clone(self), id }
@@ -259,7 +297,7 @@ impl<B: Backend> Drop for Ticket<B> {
     }
 }
 
-/// Put or release in progress. Dropping it cancels a put that was not sent yet.
+/// A future for the result of a put or release. Dropping it cancels a put that was not sent yet.
 pub(super) struct Call<B: Backend> {
     ticket: Arc<Ticket<B>>,
     id: CallId,
@@ -280,6 +318,8 @@ impl<B: Backend> Future for Call<B> {
 impl<B: Backend> Drop for Call<B> {
     fn drop(&mut self) {
         let Ticket { renewer, lease } = &*self.ticket;
+
+        // The removed entry may contain a waker, which must be dropped outside the mutex.
         drop(renewer.with_state(|state| {
             state.step(&renewer.backend, Input::Cancel(*lease, self.id));
             state.calls.remove(&self.id)
@@ -287,16 +327,18 @@ impl<B: Backend> Drop for Call<B> {
     }
 }
 
-/// Task that waits for a loss or a new key of a lease.
+/// A subscription that wakes a task when a lease is lost, or loses or gains a key.
 pub(super) struct Listener<B: Backend> {
     pub(super) ticket: Arc<Ticket<B>>,
     number: u64,
 }
 
 impl<B: Backend> Listener<B> {
-    /// Wakes `waker` at the next news. Read the status afterwards, or earlier news are missed.
+    /// Arranges for `waker` to be woken once, at the next loss or new key. Read the lease's status after
+    /// this call, because earlier changes do not cause a wakeup.
     pub(super) fn register(&self, waker: &Waker) {
-        let (listener, waker) = ((self.ticket.lease, self.number), waker.clone());
+        let listener = (self.ticket.lease, self.number);
+        let waker = waker.clone();
         drop(self.ticket.renewer.with_state(|state| state.listeners.insert(listener, waker)));
     }
 }

@@ -1,4 +1,5 @@
-//! Lock and thread functions of `renewer`. `tests/thread_orders` replaces them by those of shuttle.
+//! The mutex and thread functions that `renewer.rs` uses. They are imported through this file so that
+//! `tests/thread_orders` can substitute the versions from shuttle, which explores thread interleavings.
 
 pub(super) use std::thread::{park, park_timeout};
 

@@ -18,7 +18,7 @@ use shuttle::rand::{Rng as _, thread_rng};
 use shuttle::scheduler::RandomScheduler;
 use shuttle::sync::{Condvar, Mutex};
 use shuttle::thread;
-use spinney::internals::ledger::{self, Answer, Kind, Now, Target, Time};
+use spinney::internals::ledger::{self, LeaseKind, Now, Target, Time, WriteResult};
 use spinney::internals::tree::{Command, Transaction, Tree};
 use spinney::{Error, Key, Loss, Timestamp};
 
@@ -78,7 +78,7 @@ struct State {
 }
 
 #[derive(Clone, Default)]
-struct Write(Arc<Mutex<(Option<Answer>, Option<Waker>)>>);
+struct Write(Arc<Mutex<(Option<WriteResult>, Option<Waker>)>>);
 
 impl Store {
     fn pass(&self, timeout: Duration) -> bool {
@@ -144,9 +144,9 @@ impl Backend for Arc<Store> {
 }
 
 impl Future for Write {
-    type Output = Answer;
+    type Output = WriteResult;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<WriteResult> {
         let mut write = self.0.lock().unwrap();
         write.1 = Some(context.waker().clone());
         write.0.take().map_or(Poll::Pending, Poll::Ready)
@@ -200,7 +200,7 @@ fn lost(lease: &Lease) -> Loss {
 
 fn overlapping_puts_all_end_and_the_last_one_stays(orders: usize) {
     check(orders, Duration::ZERO, |renewer| {
-        let lease = renewer.open(Kind::Registration, TTL);
+        let lease = renewer.open(LeaseKind::Registration, TTL);
         let put = |n: u8| {
             let lease = Arc::clone(&lease);
             thread::spawn(move || {
@@ -217,7 +217,7 @@ quick_and_long!(overlapping_puts_all_end_and_the_last_one_stays, 40, 3_000);
 
 fn a_release_beside_a_put_leaves_no_key(orders: usize) {
     check(orders, Duration::ZERO, |renewer| {
-        let lease = renewer.open(Kind::Contender, TTL);
+        let lease = renewer.open(LeaseKind::Contender, TTL);
         let (putting, listening, closing) = (Arc::clone(&lease), Arc::clone(&lease), Arc::clone(renewer));
         let lock = Target::InOrder(Key::parse("/jobs/nightly").unwrap());
         let put = thread::spawn(move || block_on(putting.put(lock, vec![1])));
@@ -236,7 +236,7 @@ quick_and_long!(a_release_beside_a_put_leaves_no_key, 60, 5_000);
 
 fn the_thread_tells_of_an_expiry_while_the_store_stalls(orders: usize) {
     check(orders, TTL / 10 * 9, |renewer| {
-        let lease = renewer.open(Kind::Keys, TTL);
+        let lease = renewer.open(LeaseKind::Keys, TTL);
         let listening = Arc::clone(&lease);
         let loss = thread::spawn(move || lost(&listening));
         drop(lease.put(key("/a"), Vec::new()));
@@ -255,8 +255,8 @@ impl Wake for Task {
 
 fn a_waker_may_own_a_lease(orders: usize) {
     check(orders, Duration::ZERO, |renewer| {
-        let task = || Waker::from(Arc::new(Task(renewer.open(Kind::Keys, TTL))));
-        let lease = renewer.open(Kind::Keys, TTL);
+        let task = || Waker::from(Arc::new(Task(renewer.open(LeaseKind::Keys, TTL))));
+        let lease = renewer.open(LeaseKind::Keys, TTL);
         let (listener, mut put) = (lease.listen(), lease.put(key("/a"), Vec::new()));
         for _ in 0..2 {
             listener.register(&task());

@@ -1,15 +1,18 @@
-//! [`Account`]: the keys of one lease, its write in progress, and the puts behind that.
+//! [`Account`] tracks a single lease: its keys, its write in flight, and the puts queued behind that write.
+//!
+//! Much of this file deals with writes whose outcome is unknown, for example after a timeout. Such a write
+//! may have created or renewed keys. The lease finds out by looking at the local tree, and from the errors of
+//! later writes.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::iter::successors;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::operations::{self, OVERHEAD_BYTES};
 use super::time::Timer;
-use super::write::{Failure, Put, Write};
-use super::{CallId, Kind, Now, Output, Status, Target, Time, is_same_file};
+use super::write::{LeasePut, SentWrite, WriteFailure};
+use super::{CallId, LeaseKind, LeaseStatus, Now, Output, Target, Time, is_same_file};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -18,52 +21,64 @@ use crate::error::Error;
 use crate::locks::Loss;
 use crate::state::tree::{Check, Expect, Transaction};
 
-/// Maximum number of keys that a put renews, so that all have its deadline. In a larger lease that would cost too
-/// much: the new key gets the rest of the TTL, and the next renewal makes the deadlines equal.
+/// In a lease with up to this many keys, a put also renews all other keys, so that they share one deadline.
+///
+/// That would be too expensive in a larger lease. There, the new key gets the lease's remaining TTL, and the
+/// next renewal aligns the deadlines.
 const KEYS_RENEWED_BY_PUT_MAX: usize = 32;
 
-/// Maximum number of puts that wait in one lease. Each has a caller, so only a runaway program reaches it.
+/// Maximum number of puts that can be queued in one lease. A caller waits for each of them, so only a runaway
+/// program reaches this limit.
 const WAITING_PUTS_MAX: usize = 65_536;
 
-/// Maximum number of remembered puts with an unknown outcome. Each has taken a timeout, so few add up in one TTL.
+/// Maximum number of puts with an unknown outcome that a lease remembers. Puts are sent one at a time, and
+/// each of these ran into a timeout, so only a few accumulate within one TTL.
 const UNKNOWN_PUTS_MAX: usize = 64;
 
-/// Bookkeeping of one lease.
+/// The state of one lease: its keys, its timers and its pending writes.
 #[derive(Debug)]
 pub(super) struct Account {
-    kind: Kind,
+    kind: LeaseKind,
     pub(super) ttl: Duration,
     /// Nodes that the lease keeps alive, as they were last seen.
     keys: BTreeMap<Key, Node>,
-    /// Upper bound of the size of their renewal.
+    /// An upper bound of the encoded size of the operations that renew all `keys`.
     pub(super) renewal_bytes: usize,
-    /// Whether the key of a registration has to be written again.
+    /// True if the lease is a service registration whose key has disappeared and must be written again.
     is_missing: bool,
-    /// Key of a contender, also after its loss. Its directories are still to be deleted.
+    /// If the lease belongs to a lock, its key in the lock's queue. This is kept even after the key is lost,
+    /// because the release still has to delete the directories above it.
     pub(super) contender: Option<Node>,
-    /// Time before the last write that has renewed all keys. None expires earlier than one TTL after it.
+    /// When the last successful renewal of all keys was sent. No key expires earlier than one TTL after this
+    /// time.
     renewed: Time,
     next_renewal: Timer,
-    /// Whether the last renewal was refused. The next one then shares its write with no other lease.
+    /// True if the store refused the last renewal. The next renewal is then sent on its own, so that it
+    /// cannot make the renewals of other leases fail.
     was_refused: bool,
-    /// Whether the last write was a renewal. Puts and renewals take turns while both are waiting.
+    /// True if the last write was a renewal. When both a put and a renewal are ready, they alternate, so that
+    /// neither starves.
     was_renewal: bool,
-    write: Option<Write>,
-    waiting: VecDeque<Put>,
-    /// Whether a write since the last successful one has an unknown outcome. The indexes in `keys` may be old then.
-    is_unsure: bool,
-    /// The puts among those writes, oldest first.
-    unknown: VecDeque<Write>,
+    /// The write in flight. A lease sends only one put or renewal at a time.
+    write: Option<SentWrite>,
+    /// The puts that have not been sent yet, oldest first.
+    waiting: VecDeque<LeasePut>,
+    /// True if a write has ended with an unknown outcome, and none has succeeded since. That write may have
+    /// been applied, so the modification indexes in `keys` may be stale.
+    has_unknown_outcome: bool,
+    /// The puts whose outcome is unknown, oldest first. Their keys may still appear in the store.
+    unknown: VecDeque<SentWrite>,
+    /// Why the lease or one of its keys was first lost.
     loss: Option<Loss>,
-    /// Whether nothing is renewed or put any more. It implies a loss.
+    /// True once the lease has stopped renewing and writing keys for good. `loss` is always set then.
     has_ended: bool,
-    /// Whether there is a loss or a new key that the driver has not heard of.
+    /// True if a loss or a new key still has to be reported with [`Output::Changed`].
     pub(super) has_news: bool,
 }
 
-/// Time and losses.
+/// Tracking when the lease must be renewed, and when it is lost.
 impl Account {
-    pub(super) fn new(kind: Kind, ttl: Duration) -> Self {
+    pub(super) fn new(kind: LeaseKind, ttl: Duration) -> Self {
         Self {
             kind,
             ttl,
@@ -77,7 +92,7 @@ impl Account {
             was_renewal: false,
             write: None,
             waiting: VecDeque::new(),
-            is_unsure: false,
+            has_unknown_outcome: false,
             unknown: VecDeque::new(),
             loss: None,
             has_ended: false,
@@ -85,41 +100,54 @@ impl Account {
         }
     }
 
-    pub(super) fn status(&self, now: Time) -> Status {
+    pub(super) fn status(&self, now: Time) -> LeaseStatus {
         let renewed = if self.keys.is_empty() { now } else { self.renewed };
         let remaining = if self.has_ended { Duration::ZERO } else { validity(renewed, self.ttl).left(now) };
-        Status { loss: self.loss.clone(), remaining }
+        LeaseStatus { loss: self.loss.clone(), remaining }
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.keys.keys()
     }
 
-    /// Time until the lease expires, or has something to renew or look for.
+    /// Returns the time until the lease expires or its renewal timer fires, whichever comes first. Returns
+    /// `None` if neither is scheduled.
     pub(super) fn time_left(&self, now: Time) -> Option<Duration> {
         self.time_to_expiry(now).into_iter().chain(self.time_to_renewal(now)).min()
     }
 
+    /// Returns the time until the lease counts as expired. Returns `None` if it has ended, holds no keys, or
+    /// is a registration, which writes its key again instead of expiring.
     fn time_to_expiry(&self, now: Time) -> Option<Duration> {
-        let can_expire = self.is_alive() && self.kind != Kind::Registration;
-        can_expire.then(|| validity(self.renewed, self.ttl).left(now))
+        if !self.is_alive() || self.kind == LeaseKind::Registration {
+            return None;
+        }
+        Some(validity(self.renewed, self.ttl).left(now))
     }
 
+    /// Returns the time until the next renewal, or `None` if a write is in flight or there is nothing to
+    /// renew.
     fn time_to_renewal(&self, now: Time) -> Option<Duration> {
+        // A put with an unknown outcome may still create the first key, so keep the timer running to look for
+        // it.
         let may_get_key = self.keys.is_empty() && !self.unknown.is_empty();
-        (self.write.is_none() && (self.is_alive() || may_get_key)).then(|| self.next_renewal.left(now))
+        if self.write.is_none() && (self.is_alive() || may_get_key) {
+            Some(self.next_renewal.left(now))
+        } else {
+            None
+        }
     }
 
     pub(super) fn is_due(&self, now: Time) -> bool {
         self.time_to_renewal(now) == Some(Duration::ZERO)
     }
 
-    /// Whether there are keys to keep alive.
+    /// Returns true if the lease has not ended and holds at least one key.
     fn is_alive(&self) -> bool {
         !self.has_ended && !self.keys.is_empty()
     }
 
-    /// Whether a renewal can be sent now, in one write with those of other leases.
+    /// Returns true if the lease can be renewed right now in the same transaction as other leases.
     pub(super) fn can_share_renewal(&self) -> bool {
         self.is_alive() && self.write.is_none() && !self.was_refused && !self.is_missing
     }
@@ -128,7 +156,8 @@ impl Account {
         self.write.is_some()
     }
 
-    /// Whether a key of this lease may still appear.
+    /// Returns true if a key of this lease may still appear in the store, because a write is in flight or the
+    /// outcome of a put is unknown.
     pub(super) fn expects_key(&self) -> bool {
         self.write.is_some() || !self.unknown.is_empty()
     }
@@ -140,10 +169,12 @@ impl Account {
         }
     }
 
-    /// Ends the lease because the store was restored or recovered. Its keys may have gone back to an earlier state. A
-    /// registration promises nothing, and writes its key again.
+    /// Ends the lease because the store was restored or recovered, which may have rolled its keys back.
+    ///
+    /// A service registration continues, because it guarantees no exclusive ownership and can simply write
+    /// its key again.
     pub(super) fn end_with_cluster(&mut self) {
-        if self.kind != Kind::Registration {
+        if self.kind != LeaseKind::Registration {
             self.end(Loss::Expired);
         }
     }
@@ -153,14 +184,18 @@ impl Account {
         self.lose(loss);
     }
 
+    /// Records `loss` unless an earlier loss is already recorded. This alone does not end the lease.
     fn lose(&mut self, loss: Loss) {
-        self.has_news |= self.loss.is_none();
-        self.loss.get_or_insert(loss);
+        if self.loss.is_none() {
+            self.loss = Some(loss);
+            self.has_news = true;
+        }
     }
 }
 
-/// Writes and their answers.
+/// Building writes, and handling their results.
 impl Account {
+    /// Queues a put, or fails it with [`Error::Busy`] if the queue is full.
     pub(super) fn add_put(
         &mut self,
         call: CallId,
@@ -169,20 +204,24 @@ impl Account {
         outputs: &mut Vec<Output>,
     ) {
         if self.waiting.len() < WAITING_PUTS_MAX {
-            self.waiting.push_back(Put { call: Some(call), target, value });
+            self.waiting.push_back(LeasePut { call: Some(call), target, value });
         } else {
             outputs.push(Output::Done(call, Err(Error::Busy)));
         }
     }
 
+    /// Drops the put of `call` if it is still queued. If it was already sent, only its result is discarded.
     pub(super) fn cancel(&mut self, call: CallId) {
         self.waiting.retain(|put| put.call != Some(call));
-        if let Some(Write { put: Some(put), .. }) = &mut self.write {
+        if let Some(SentWrite { put: Some(put), .. }) = &mut self.write {
             put.call.take_if(|other| *other == call);
         }
     }
 
-    /// Returns the write of the next put, if it has its turn. Fails the puts that cannot be written.
+    /// Starts the next queued put, and returns its transaction. Returns `None` if no put is left, a write is
+    /// in flight, or a renewal must go first.
+    ///
+    /// A put fails with an error in `outputs` if the lease has ended or would grow beyond `limit` bytes.
     pub(super) fn next_put(
         &mut self,
         now: &Now,
@@ -193,6 +232,7 @@ impl Account {
         if !self.has_ended && (self.write.is_some() || is_renewal_next) {
             return None;
         }
+
         while let Some(put) = self.waiting.pop_front() {
             let actual = OVERHEAD_BYTES + self.renewal_bytes + operations::put_bytes(&put.target, &put.value);
             let error = match self.lost_error(&put) {
@@ -205,169 +245,227 @@ impl Account {
                     return Some(self.start_write(Some(put), now));
                 }
             };
-            outputs.extend(put.call.map(|call| Output::Done(call, Err(error))));
+            if let Some(call) = put.call {
+                outputs.push(Output::Done(call, Err(error)));
+            }
         }
         None
     }
 
-    /// Returns the write that renews the keys, or writes a missing one again. Call [`Account::observe`] first.
+    /// Starts a renewal, and returns its transaction. If the key of a registration has disappeared, the
+    /// transaction writes it again. Returns `None` if the lease has ended or holds no keys.
+    ///
+    /// Call [`Account::observe`] first, so that the transaction is based on the current state of the keys.
     pub(super) fn renewal(&mut self, now: &Now) -> Option<Transaction> {
+        // Schedule a retry in case this renewal fails. A success replaces it with the regular interval.
         self.next_renewal = Timer::new(now.time, self.ttl / 10);
-        let node = self.keys.values().next().filter(|_| !self.has_ended)?;
-        let again =
-            || Put { call: None, target: Target::Key(node.key().clone()), value: node.value().to_vec() };
-        let put = self.is_missing.then(again);
+        if self.has_ended {
+            return None;
+        }
+
+        let node = self.keys.values().next()?;
+        let put = if self.is_missing {
+            Some(LeasePut {
+                call: None,
+                target: Target::Key(node.key().clone()),
+                value: node.value().to_vec(),
+            })
+        } else {
+            None
+        };
         self.was_renewal = true;
         Some(self.start_write(put, now))
     }
 
-    fn start_write(&mut self, put: Option<Put>, now: &Now) -> Transaction {
+    /// Builds the transaction for `put`, or for a plain renewal if `put` is `None`, and records it as in
+    /// flight.
+    fn start_write(&mut self, put: Option<LeasePut>, now: &Now) -> Transaction {
         let renews_all = put.is_none() || self.keys.len() <= KEYS_RENEWED_BY_PUT_MAX;
         let start = if renews_all { now.time } else { self.renewed };
-        // The monotonic clock may show too little, which lengthens the TTL.
+        // Subtract the part of the TTL that has already passed. If the monotonic clock understates that time,
+        // the key only lives longer, which is safe.
         let ttl = self.ttl.saturating_sub(now.time.running.saturating_sub(start.running));
+
         let mut transaction = Transaction::default();
-        let own = put.as_ref().and_then(|put| self.keys.get(put.key()?));
+        let replaced = put.as_ref().and_then(|put| self.keys.get(put.key()?));
         if let Some(put) = &put {
             transaction.operations = operations::put(&put.target, &put.value, ttl);
-            transaction.checks.extend(own.map(|node| match self.is_missing {
-                true => Check { key: node.key().clone(), expect: Expect::Absent },
-                false => operations::unchanged(node),
-            }));
+        }
+        // When the put rewrites a key of this lease, require that no other client has written it meanwhile.
+        if let Some(node) = replaced {
+            let check = if self.is_missing {
+                Check { key: node.key().clone(), expect: Expect::Absent }
+            } else {
+                operations::unchanged(node)
+            };
+            transaction.checks.push(check);
         }
         if renews_all {
-            let others = self.keys.values().filter(|node| own.is_none_or(|own| own.key() != node.key()));
+            let others = self.keys.values().filter(|node| replaced.map(Node::key) != Some(node.key()));
             transaction.operations.extend(others.map(|node| operations::renew(node, ttl)));
         }
+
         let last_waiting = self.waiting.back().and_then(|put| put.call);
         self.write =
-            Some(Write { put, start, index: now.index, renews_all, is_outdated: false, last_waiting });
+            Some(SentWrite { put, start, index: now.index, renews_all, is_outdated: false, last_waiting });
         transaction
     }
 
-    /// Records that the write was applied. `changes` are those of this lease.
+    /// Records that the write in flight was applied, and reports the result to a waiting caller. `changes`
+    /// contains only the changes to this lease's keys.
     pub(super) fn succeed(&mut self, changes: &[Arc<Change>], now: &Now, outputs: &mut Vec<Output>) {
-        if mem::take(&mut self.is_unsure) {
-            // The tree now has each earlier write that will ever be applied.
+        if mem::take(&mut self.has_unknown_outcome) {
+            // No write is applied after a later one, so this success settles all earlier writes with an
+            // unknown outcome: either the local tree shows them now, or they will never be applied.
             self.observe(now);
             self.unknown.clear();
         }
-        let Write { put, start, renews_all, .. } = self.write.take().expect("an answer follows a write");
+
+        let SentWrite { put, start, renews_all, .. } = self.write.take().expect("an answer follows a write");
         if put.is_some() {
             self.insert(changes[0].node.clone());
         }
         for Change { node, .. } in changes.iter().map(Arc::as_ref) {
-            if let Some(known) =
-                self.keys.get_mut(node.key()).filter(|known| known.modified() < node.modified())
+            if let Some(known) = self.keys.get_mut(node.key())
+                && known.modified() < node.modified()
             {
                 *known = node.clone();
             }
         }
         if renews_all {
-            (self.renewed, self.next_renewal) = (start, Timer::new(start, self.ttl / 3));
+            self.renewed = start;
+            self.next_renewal = Timer::new(start, self.ttl / 3);
             self.was_refused = false;
         }
+
         self.check_time(now.time);
-        if let Some(put @ Put { call: Some(call), .. }) = put {
-            let result = self.lost_error(&put).map_or_else(|| Ok(Some(Arc::clone(&changes[0]))), Err);
+        if let Some(put @ LeasePut { call: Some(call), .. }) = put {
+            let result = match self.lost_error(&put) {
+                Some(error) => Err(error),
+                None => Ok(Some(Arc::clone(&changes[0]))),
+            };
             outputs.push(Output::Done(call, result));
         }
     }
 
-    /// Fails the puts that have waited as long as the write, which has timed out. Otherwise each would add a timeout.
+    /// After the write in flight has timed out, fails the puts that were already queued when it was sent.
+    /// They have waited just as long. If they were sent one by one, each would add another timeout to the
+    /// wait.
     pub(super) fn fail_waiting(&mut self, cause: &Arc<Error>, outputs: &mut Vec<Output>) {
         let last = self.write.as_ref().and_then(|write| write.last_waiting);
         let count = self.waiting.partition_point(|put| put.call <= last);
-        let error = || Error::Unavailable { may_have_applied: false, cause: Arc::clone(cause) };
-        outputs.extend(
-            self.waiting.drain(..count).filter_map(|put| Some(Output::Done(put.call?, Err(error())))),
-        );
+        for put in self.waiting.drain(..count) {
+            if let Some(call) = put.call {
+                let error = Error::Unavailable { may_have_applied: false, cause: Arc::clone(cause) };
+                outputs.push(Output::Done(call, Err(error)));
+            }
+        }
     }
 
-    /// Records that the write has failed. `was_shared` tells whether it also renewed other leases. Returns the call
-    /// that gets the error.
+    /// Records that the write in flight has failed. `was_shared` is true if it also renewed other leases.
+    ///
+    /// Returns the call that should receive the error, or `None` if no caller waits or the put was queued
+    /// again.
     pub(super) fn fail(&mut self, error: &Error, was_shared: bool, now: &Now) -> Option<CallId> {
-        let failure = Failure::of(error);
+        let failure = WriteFailure::of(error);
         let mut write = self.write.take().expect("an answer follows a write");
         let call = write.put.as_ref().and_then(|put| put.call);
+
         match failure {
-            Failure::Conflict | Failure::Refused => {
-                // A missing key may have come and gone, which the tree does not show.
-                write.is_outdated |= failure == Failure::Conflict && self.is_missing;
+            WriteFailure::Conflict | WriteFailure::Refused => {
+                // Find out whether the write was based on stale state. For a missing key, assume so after any
+                // conflict: another client may have created and deleted the key, which leaves no trace in the
+                // tree.
+                write.is_outdated |= failure == WriteFailure::Conflict && self.is_missing;
                 write.is_outdated |= self.observe(now);
                 if let Error::CompareFailed { current: Some(current), .. } = error {
-                    write.is_outdated |= self.learn(current, write.put.is_none(), now.index);
+                    write.is_outdated |= self.correct_indexes(current, write.put.is_none(), now.index);
                 }
+
+                // Retry a renewal immediately if another lease or stale state may have caused the refusal.
                 self.was_refused |= self.was_renewal;
                 if self.was_renewal && (was_shared || write.is_outdated) {
                     self.next_renewal = Timer::default();
                 }
-                // The cause was another key, or the lease's own end.
+
+                // If a key has changed or the lease has ended, the put itself is not at fault. Queue it
+                // again, so that `next_put` either retries it or reports the loss.
                 if (write.is_outdated || self.has_ended) && call.is_some() {
                     self.waiting.push_front(write.put?);
                     return None;
                 }
             }
-            Failure::Unknown => {
-                self.is_unsure = true;
+            WriteFailure::Unknown => {
+                self.has_unknown_outcome = true;
                 if write.put.is_some() && self.unknown.len() < UNKNOWN_PUTS_MAX {
                     self.unknown.push_back(write);
                 }
             }
-            Failure::Final if !self.keys.is_empty() => self.end(Loss::Closed),
-            Failure::Final | Failure::Unavailable => {}
+            WriteFailure::Final if !self.keys.is_empty() => self.end(Loss::Closed),
+            WriteFailure::Final | WriteFailure::Unavailable => {}
         }
         call
     }
 
-    /// Returns the deletions of all keys that the lease may have, and moves those that it knows to `nodes`.
+    /// Returns a delete transaction for every key that the lease may own, including the keys of unconfirmed
+    /// puts. Moves the nodes of the confirmed keys to `nodes`, so that the caller can retry their deletion.
     pub(super) fn deletions(&mut self, now: &Now, nodes: &mut Vec<Node>) -> Vec<(Key, Transaction)> {
         self.observe(now);
-        let is_exact = self.write.is_none() && !self.is_unsure;
-        let delete = |node: &Node| match is_exact {
-            true => operations::delete(node),
-            false => operations::delete_by_value(node.key(), node.value()),
-        };
-        let known =
-            self.keys.iter().filter(|_| !self.is_missing).map(|(key, node)| (key.clone(), delete(node)));
-        let puts = self.unknown.iter().chain(&self.write).filter_map(|write| write.put.as_ref());
-        let possible = puts.filter_map(|put| {
-            put.key().map(|key| (key.clone(), operations::delete_by_value(key, &put.value)))
-        });
-        let deletions = known.chain(possible).collect();
+
+        // An unconfirmed write may have changed the indexes of the keys. In that case, identify them by
+        // value.
+        let knows_indexes = self.write.is_none() && !self.has_unknown_outcome;
+        let mut deletions = Vec::new();
+        if !self.is_missing {
+            for (key, node) in &self.keys {
+                let delete = if knows_indexes {
+                    operations::delete(node)
+                } else {
+                    operations::delete_by_value(node.key(), node.value())
+                };
+                deletions.push((key.clone(), delete));
+            }
+        }
+        for write in self.unknown.iter().chain(&self.write) {
+            if let Some(put) = &write.put
+                && let Some(key) = put.key()
+            {
+                deletions.push((key.clone(), operations::delete_by_value(key, &put.value)));
+            }
+        }
+
         nodes.extend(mem::take(&mut self.keys).into_values());
-        // A key in order has no name yet. It is deleted when it appears.
+        // The store chooses the name of a sequential key, so an unconfirmed one cannot be deleted yet. Keep
+        // its put, so that the key is deleted when it appears.
         self.unknown.retain(|write| write.put.as_ref().is_some_and(|put| put.key().is_none()));
         deletions
     }
 
-    fn lost_error(&self, put: &Put) -> Option<Error> {
-        let loss = self.loss.clone().filter(|_| self.has_ended)?;
+    /// Returns the error with which `put` fails if the lease has ended, or `None` if the lease is still
+    /// running.
+    fn lost_error(&self, put: &LeasePut) -> Option<Error> {
+        if !self.has_ended {
+            return None;
+        }
+        let loss = self.loss.clone()?;
         Some(Error::LeaseLost { key: put.target.key().clone(), loss })
     }
 }
 
-/// Keys.
+/// Keeping the lease's record of its keys in line with the store.
 impl Account {
-    /// Compares the keys with the tree, and records what other clients and unknown writes have done. Returns whether
-    /// anything has changed.
+    /// Compares the lease's keys with the local tree, and records the changes made by other clients and by
+    /// our own writes with an unknown outcome. Returns true if anything has changed.
     pub(super) fn observe(&mut self, now: &Now) -> bool {
-        // A key that is missing after the lease's time is no other client's doing.
+        // Check the clock first, so that an expired key is not reported as deleted by another client.
         self.check_time(now.time);
-        let has_adopted = self.adopt(now);
-        let writing = self.key_in_progress();
-        let differs = |(key, known): (&Key, &Node)| {
-            let found = now.root.descendant(key);
-            // The tree of a mirror lacks the renewals.
-            let is_current =
-                |node: &Node| node.created() == known.created() && node.modified() <= known.modified();
-            let is_known = found.map_or(self.is_missing, is_current);
-            let is_comparable = Some(key) != writing && known.modified() <= now.index;
-            (is_comparable && !is_known).then(|| (key.clone(), found.cloned()))
-        };
-        let changed: Vec<(Key, Option<Node>)> = self.keys.iter().filter_map(differs).collect();
+        let has_adopted = self.adopt_unknown_puts(now);
+        let changed = self.changed_keys(now);
         let has_changed = has_adopted || !changed.is_empty();
-        changed.into_iter().for_each(|(key, found)| self.update(key, found, now.index));
+        for (key, found) in changed {
+            self.update(key, found, now.index);
+        }
+
         if let Some(write) = &mut self.write {
             write.is_outdated |= has_changed;
             write.renews_all &= !has_adopted;
@@ -375,47 +473,85 @@ impl Account {
         has_changed
     }
 
-    /// Takes the index of a key from a failed condition, because the tree of a mirror does not show renewals. Returns
-    /// whether it is news. The keys must agree with the tree at `index`.
+    /// Returns the keys whose state in the local tree differs from what the lease has recorded. Each comes
+    /// with its current node, or with `None` if the key is gone.
+    fn changed_keys(&self, now: &Now) -> Vec<(Key, Option<Node>)> {
+        let writing = self.key_in_progress();
+        let mut changed = Vec::new();
+        for (key, known) in &self.keys {
+            // A key cannot be compared while we are writing it, or while the tree is older than our record.
+            if Some(key) == writing || known.modified() > now.index {
+                continue;
+            }
+
+            let found = now.root.descendant(key);
+            let is_as_recorded = match found {
+                // An older modification index is fine, because a mirror does not see renewals.
+                Some(node) => node.created() == known.created() && node.modified() <= known.modified(),
+                None => self.is_missing,
+            };
+            if !is_as_recorded {
+                changed.push((key.clone(), found.cloned()));
+            }
+        }
+        changed
+    }
+
+    /// Corrects the recorded modification index of a key from `current`, the node that the store returned for
+    /// a failed condition. A mirror has no other way to learn that index, because it does not see
+    /// renewals.
     ///
-    /// A renewal with an unknown outcome has given the following keys the following indexes. Assuming so saves a
-    /// refused renewal for each of them. A wrong guess up to `index` is safe: no later node has such an index.
-    fn learn(&mut self, current: &Node, was_renewal: bool, index: Index) -> bool {
-        let is_news = |known: &Node| is_same_file(known, current) && known.modified() != current.modified();
-        if !self.keys.get(current.key()).is_some_and(is_news) {
+    /// Returns true if the recorded index was wrong. The caller must first have compared the keys with the
+    /// local tree, whose latest change is `index`.
+    fn correct_indexes(&mut self, current: &Node, was_renewal: bool, index: Index) -> bool {
+        let is_stale = |known: &Node| is_same_file(known, current) && known.modified() != current.modified();
+        if !self.keys.get(current.key()).is_some_and(is_stale) {
             return false;
         }
-        let count = if was_renewal && self.is_unsure { usize::MAX } else { 1 };
-        let keys = self.keys.range_mut(current.key().clone()..).take(count);
-        let indexes =
-            successors(Some(current.modified()), |last| Some(last.next()).filter(|next| *next <= index));
-        for ((_, known), modified) in
-            keys.zip(indexes).filter(|((_, known), modified)| known.created() <= *modified)
-        {
-            known.make_mut().modified = modified;
+
+        // If a renewal with an unknown outcome was applied, it gave the keys consecutive indexes. So guess
+        // the indexes of the following keys too, which saves one refused renewal per key. A wrong guess is
+        // safe as long as it does not exceed `index`, because no node written later can match it.
+        let count = if was_renewal && self.has_unknown_outcome { usize::MAX } else { 1 };
+        let mut modified = current.modified();
+        for (_, known) in self.keys.range_mut(current.key().clone()..).take(count) {
+            if known.created() <= modified {
+                known.make_mut().modified = modified;
+            }
+            modified = modified.next();
+            if modified > index {
+                break;
+            }
         }
         true
     }
 
-    /// Key of the put in progress. Only its answer tells which write has made a new node there.
+    /// Returns the key that the put in flight is writing. Until the store answers, the lease cannot tell
+    /// whether a new node at this key comes from that put or from another write.
     fn key_in_progress(&self) -> Option<&Key> {
         self.write.as_ref()?.put.as_ref()?.key()
     }
 
-    /// Adds the nodes that puts with an unknown outcome have written. Returns whether there are any.
-    fn adopt(&mut self, now: &Now) -> bool {
+    /// Searches the local tree for keys that were created by puts with an unknown outcome, and adds them to
+    /// the lease. Returns true if it found any.
+    fn adopt_unknown_puts(&mut self, now: &Now) -> bool {
         let mut unknown = mem::take(&mut self.unknown);
-        // An overdue put is forgotten only with all later ones: one of them could take its node for its own.
-        let is_overdue = |write: &Write| validity(write.start, self.ttl).left(now.time).is_zero();
+        // Give up on these puts only when all of them are too old to yield a valid key. If an older put were
+        // dropped alone, a newer one could mistake the older put's node for its own.
+        let is_overdue = |write: &SentWrite| validity(write.start, self.ttl).left(now.time).is_zero();
         if self.keys.is_empty() && self.write.is_none() && unknown.iter().all(is_overdue) {
             unknown.clear();
         }
+
         let count = unknown.len();
         unknown.retain(|write| {
-            let is_new =
-                |node: &&Node| self.keys.get(node.key()).is_none_or(|old| old.created() < node.created());
-            let is_comparable = |node: &&Node| Some(node.key()) != self.key_in_progress();
-            let Some(node) = write.find(&now.root).filter(is_new).filter(is_comparable) else { return true };
+            let Some(node) = write.find(&now.root) else { return true };
+            let is_new = self.keys.get(node.key()).is_none_or(|old| old.created() < node.created());
+            if !is_new || Some(node.key()) == self.key_in_progress() {
+                return true;
+            }
+
+            // The put was applied. Take over its key, and renew it immediately.
             if self.keys.is_empty() {
                 self.renewed = write.start;
             }
@@ -427,18 +563,21 @@ impl Account {
         self.unknown.len() < count
     }
 
-    /// Records that `key` has the node `found` at `index`, which is not the known one.
+    /// Handles a `key` whose state in the store differs from the lease's record. `found` is its node as of
+    /// `index`, or `None` if it is gone.
+    ///
+    /// The key is lost, unless it was merely renewed or is a missing registration that can be written again.
     fn update(&mut self, key: Key, found: Option<Node>, index: Index) {
         let known = &self.keys[&key];
         match found {
             Some(node) if is_same_file(&node, known) => {
                 self.keys.insert(key, node);
             }
-            None if self.kind == Kind::Registration => self.is_missing = true,
+            None if self.kind == LeaseKind::Registration => self.is_missing = true,
             _ => {
                 self.keys.remove(&key);
                 self.renewal_bytes -= operations::bytes(&key);
-                self.has_ended |= self.kind != Kind::Keys;
+                self.has_ended |= self.kind != LeaseKind::Keys;
                 self.lose(Loss::Deleted { key, index });
             }
         }
@@ -446,7 +585,7 @@ impl Account {
 
     fn insert(&mut self, node: Node) {
         let key = node.key().clone();
-        if self.kind == Kind::Contender {
+        if self.kind == LeaseKind::Contender {
             self.contender = Some(node.clone());
         }
         if !self.keys.contains_key(&key) {
@@ -458,8 +597,8 @@ impl Account {
     }
 }
 
-/// Period in which keys with this TTL are certain to last. The last tenth is for clocks that differ in speed, and for
-/// the holder to stop its work.
+/// Returns a timer for the period in which keys written at `start` are certain to exist: nine tenths of
+/// `ttl`. The last tenth is a margin for clock drift, and gives the holder time to stop its work.
 fn validity(start: Time, ttl: Duration) -> Timer {
     Timer::new(start, ttl / 10 * 9)
 }

@@ -1,4 +1,7 @@
-//! Directories that were created for locks. Locks for single users or files would leave many empty ones.
+//! Cleans up the directories that were created for locks.
+//!
+//! Without this, a program that takes one lock per user or per file would leave many empty directories
+//! behind.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -7,28 +10,41 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// Maximum number of remembered directories. One that is dropped may stay in the tree when it is empty.
+/// Maximum number of lock directories that are remembered for later deletion. Directories beyond this
+/// limit are forgotten, and may be left behind empty.
 const DIRECTORIES_MAX: usize = 1_024;
 
-/// Directories of locks that could not be deleted yet, with their `created` index. Another lock may be below them,
-/// and its release deletes them.
+/// The lock directories that have not been deleted yet, each with its creation index.
+///
+/// A directory cannot be deleted while it contains another lock. It is remembered here so that releasing that
+/// other lock deletes it.
 #[derive(Debug, Default)]
-pub(super) struct Directories(BTreeMap<Key, Index>);
+pub(super) struct LockDirectories(BTreeMap<Key, Index>);
 
-impl Directories {
-    /// Returns the directories to delete after `contender`, innermost first: that of its lock, and those above
-    /// that were created together with a lock's. Each contender tries, because the last ones may leave at once.
+impl LockDirectories {
+    /// Returns the directories to delete when the key `contender` leaves a lock's queue, innermost first, and
+    /// remembers them. These are the lock's own directory, and its ancestors that were created only for a
+    /// lock.
+    ///
+    /// Every contender attempts the deletion, because the last few may leave at the same time, with none of
+    /// them knowing that it is the last.
     pub(super) fn above<'a>(&mut self, contender: &Node, root: &'a Node) -> Vec<&'a Node> {
         let mut found: Vec<&Node> = Vec::new();
         for key in successors(contender.key().parent(), Key::parent).filter(|key| !key.is_root()) {
-            let is_for_locks = |node: &&Node| match found.last() {
+            let Some(node) = root.descendant(&key) else { break };
+            let is_for_locks = match found.last() {
+                // This is the lock's own directory, unless it was replaced after the contender joined.
                 None => node.is_dir() && node.created() <= contender.created(),
+                // An ancestor counts if the same write created it, or if it is remembered from another lock.
                 Some(below) => node.created() == below.created() || self.0.get(&key) == Some(&node.created()),
             };
-            let Some(node) = root.descendant(&key).filter(is_for_locks) else { break };
+            if !is_for_locks {
+                break;
+            }
             found.push(node);
             self.0.insert(key, node.created());
         }
+
         while self.0.len() > DIRECTORIES_MAX {
             self.0.pop_last();
         }

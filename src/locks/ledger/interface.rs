@@ -12,105 +12,112 @@ use crate::error::Error;
 use crate::locks::Loss;
 use crate::state::tree::Transaction;
 
-/// Number of a lease. The driver counts them up.
+/// Identifies a lease. The ledger's caller assigns these ids in increasing order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseId(pub u64);
 
-/// Number of a call that waits for [`Output::Done`]. The driver counts them up.
+/// Identifies a put or release whose result will be reported by [`Output::Done`]. The ledger's caller assigns
+/// these ids in increasing order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 
-/// Number of a write that waits for [`Input::Answer`].
+/// Identifies a write that was sent to the store, so that [`Input::Answer`] can refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub(super) u64);
 
-/// Use of a lease.
+/// What a lease is used for. This determines what happens when one of its keys disappears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Keys of the caller. If another client takes one, the others stay.
+pub enum LeaseKind {
+    /// Any number of keys chosen by the user. If another client deletes or overwrites one of them, the lease
+    /// keeps renewing the rest.
     Keys,
-    /// One contender for a lock. The directories that were created for it are deleted with it, if they are empty.
+    /// The single key of a process that holds or waits for a lock. On release, the directories that were
+    /// created for the lock are deleted too, if they are empty.
     Contender,
-    /// One key that is written again if it is missing. It ends when another client writes the key.
+    /// A single key that is written again if it expires or is deleted. The lease ends when another client
+    /// overwrites the key.
     Registration,
 }
 
-/// Place of a new key.
+/// Where a put writes its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// This key.
+    /// Write to exactly this key.
     Key(Key),
-    /// The next key in this directory. Its value must be unique there.
+    /// Create a sequentially named key in this directory. The value must be unique within the directory,
+    /// because the key is found by its value if the store's response is lost.
     InOrder(Key),
 }
 
-/// Clocks and content at the time of an input.
+/// The current time and the store's current content, passed to the ledger with each input.
 #[derive(Clone, Debug)]
 pub struct Now {
-    /// Reading of the clocks, from before the writes of this step are submitted.
+    /// The current time. It must be read before the writes of this step are submitted.
     pub time: Time,
-    /// Root of the local tree. It may be behind the store, but has all changes up to the last answer. That of a
-    /// mirror lacks the renewals.
+    /// The root of this process's copy of the keys. It may be stale, but includes all changes up to the last
+    /// answered write. On a mirror, it does not reflect TTL renewals.
     pub root: Node,
-    /// Index of `root`.
+    /// The index of the latest change that `root` includes.
     pub index: Index,
-    /// Cluster that `root` comes from. That of a mirror changes after a restore.
+    /// The id of the cluster that `root` comes from. A mirror sees it change when the cluster is restored.
     pub cluster: ClusterId,
 }
 
-/// Result of a write: its changes, in the order of its operations.
-pub type Answer = Result<Vec<Arc<Change>>, Error>;
+/// The store's result for a write. On success, it lists one change per operation, in the same order.
+pub type WriteResult = Result<Vec<Arc<Change>>, Error>;
 
-/// Result of a call. A put has a change, a release has none.
+/// The result of a put or a release. A successful put returns its change, and a release returns `None`.
 pub type CallResult = Result<Option<Arc<Change>>, Error>;
 
-/// Event that the driver reports.
+/// A request or event that is fed into the ledger.
 #[derive(Debug)]
 pub enum Input {
     /// Starts a lease without keys, with this TTL.
-    Open(LeaseId, Kind, Duration),
-    /// Writes a key with this value, after the earlier puts of the lease.
+    Open(LeaseId, LeaseKind, Duration),
+    /// Writes a key with this value, once the earlier puts of the lease are done.
     Put(LeaseId, CallId, Target, Vec<u8>),
     /// The caller of a put has stopped waiting. A put that was not sent yet is dropped.
     Cancel(LeaseId, CallId),
-    /// Compares the lease with the clocks and the tree, before its [`Status`] is read.
+    /// Checks whether the lease has expired or lost a key. Send this before reading its [`LeaseStatus`].
     Check(LeaseId),
-    /// Ends the lease because its member has stopped.
+    /// Ends the lease because the local store has stopped.
     Stop(LeaseId),
-    /// Ends the lease and deletes its keys. The call is done when the deletions are.
+    /// Ends the lease and deletes its keys. If a call is given, it completes when the deletions are answered.
     Release(LeaseId, Option<CallId>),
-    /// Releases the lease. The driver does not name it again.
+    /// Releases the lease, and lets the ledger discard its state afterwards. The id must not be used again.
     Forget(LeaseId),
-    /// Releases all leases, also later ones, because the store is closing.
+    /// Releases all leases because the store is closing. Leases that are opened afterwards end immediately.
     Close,
-    /// Result of a write. Each write needs one, in any order.
-    Answer(WriteId, Answer),
-    /// The time from [`Ledger::time_left`](super::Ledger::time_left) is over.
+    /// Reports the store's result for a write. Each write must be answered exactly once, in any order.
+    Answer(WriteId, WriteResult),
+    /// The delay returned by [`Ledger::time_left`](super::Ledger::time_left) has elapsed.
     Tick,
 }
 
-/// Request to the driver.
+/// An action that the ledger asks its caller to carry out.
 #[derive(Debug)]
 pub enum Output {
-    /// Submit this write, after those before it.
+    /// Submit this transaction to the store. Writes must be submitted in the order in which they are output.
     Write(WriteId, Transaction),
-    /// The call has this result.
+    /// A put or release has finished. Pass this result to the caller that waits for it.
     Done(CallId, CallResult),
-    /// The lease has a loss or a new key: wake the tasks that wait for its loss.
+    /// The lease was lost, or has lost or gained a key. Wake the tasks that wait for its loss, so that they
+    /// can report the loss or start watching the new key.
     Changed(LeaseId),
 }
 
 /// State of a lease, as its holder sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
-    /// First loss. It never changes.
+pub struct LeaseStatus {
+    /// Why the lease or one of its keys was first lost, or `None` if nothing was lost. Once set, it never
+    /// changes.
     pub loss: Option<Loss>,
     /// Duration for which the keys are certain to last. Zero if the lease has ended.
     pub remaining: Duration,
 }
 
 impl Target {
-    /// Key that errors name.
+    /// Returns the key to write or, for a sequentially named key, its directory. Errors refer to this key.
     pub(in crate::locks) fn key(&self) -> &Key {
         let (Self::Key(key) | Self::InOrder(key)) = self;
         key

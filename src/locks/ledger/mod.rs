@@ -1,23 +1,39 @@
-//! Bookkeeping of all leases of one process: a state machine without threads, clock or store.
+//! The ledger decides when the leases of this process are renewed, and when they are lost.
+//!
+//! It is a state machine without threads, a clock or a store, so tests can feed it events in any order. Its
+//! caller, the *driver*, does the I/O. In production, the driver is the `Renewer`.
 //!
 //! ```text
 //!   Open, Put, Release, …   ┌────────────────────┐   Write ──► store ──► Answer
 //!   Answer, Tick ─────────► │ step(now, input)   │ ► Done:     the result of a call
 //!   now: clocks, local tree └────────────────────┘   Changed:  a loss, or a new key
 //! ```
-//! The driver submits the writes in order, and reports their answers in any order. It can be a mirror: the ledger relies
-//! on transactions, on a copy of the leased keys, and on the rule that a failed write is not applied after a later one.
-//! The copy may lack renewals, so the indexes that these give to the keys come from the answers.
 //!
-//! Invariants:
-//! - A lease has one put or renewal in progress. So the order of answers cannot confuse it, and it knows the index of
-//!   each key. Each write is conditional on these indexes: a lease never renews or replaces a key that it has lost.
-//! - A lease counts as held for nine tenths of its TTL, from the moment before the last write that has renewed all its
-//!   keys. So the process learns of a loss before a key expires.
-//! - A loss is final, even if the key turns out to exist.
-//! - Leases with the same TTL are renewed by one write. If that is refused, each is renewed alone at once, so a
-//!   refusal harms only the lease that causes it.
-//! - No write is larger than `transaction_bytes`. The put that would make a lease too large for its renewal fails.
+//! A *put* writes one key of a lease, and a *renewal* resets the TTL of all its keys. Both are sent to the
+//! store as a *write*, which is a transaction. The store's result for a write is its *answer*. The *local
+//! tree* is this process's copy of the store's keys.
+//!
+//! Start with `interface.rs` for the inputs and outputs, then read [`Ledger::step`]. `account.rs` contains
+//! the rules for a single lease.
+//!
+//! # Requirements on the store
+//!
+//! The driver must submit the writes in order, but may report their answers in any order. The store must
+//! support transactions, keep a local copy of the leased keys, and never apply a failed write after a later
+//! one. A mirror meets these requirements too. However, its copy does not show renewals, so the ledger takes
+//! the new modification index of a renewed key from the answer.
+//!
+//! # Invariants
+//!
+//! - Each lease has at most one put or renewal in flight. Its answers therefore cannot be reordered, and it
+//!   knows the modification index of each key. Writes are conditional on these indexes, so that a lease never
+//!   renews or replaces a key that it has lost.
+//! - A lease counts as held for nine tenths of its TTL, measured from just before it sent the last successful
+//!   write that renewed all its keys. The process therefore learns of a loss before a key expires.
+//! - A loss is final, even if the key later turns out to exist.
+//! - Leases with the same TTL are renewed in one write. If the store refuses that write, each lease retries
+//!   on its own immediately, so that the refusal harms only the lease that caused it.
+//! - No write is larger than `transaction_bytes`. A put fails if it would make the lease too large to renew.
 
 mod account;
 mod directories;
@@ -31,7 +47,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-pub use interface::{Answer, CallId, CallResult, Input, Kind, LeaseId, Now, Output, Status, Target, WriteId};
+pub use interface::{
+    CallId, CallResult, Input, LeaseId, LeaseKind, LeaseStatus, Now, Output, Target, WriteId, WriteResult,
+};
 pub use time::Time;
 
 use super::Loss;
@@ -41,44 +59,50 @@ use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::Transaction;
 use account::Account;
-use directories::Directories;
+use directories::LockDirectories;
 use operations::OVERHEAD_BYTES;
 use release::Release;
 use time::Timer;
 
-/// Maximum size of a renewal of several leases. A larger one would delay the writes behind it.
+/// Maximum size of a transaction that renews several leases together. A larger transaction would delay the
+/// writes that are queued behind it.
 const SHARED_RENEWAL_BYTES_MAX: usize = 128 << 10;
 
-/// Leases of one process in one store.
+/// The state machine that tracks all leases which this process holds in one store.
 #[derive(Debug)]
 pub struct Ledger {
+    /// The size of the largest transaction that the store accepts.
     transaction_bytes: usize,
     accounts: BTreeMap<LeaseId, Account>,
-    /// Leases among `accounts` whose keys are to be deleted.
+    /// The leases that were released, and whose keys are being deleted. Each is also still in `accounts`.
     releases: BTreeMap<LeaseId, Release>,
-    /// Writes without an answer.
-    writes: BTreeMap<WriteId, Purpose>,
+    /// The writes that were sent to the store and have not been answered yet.
+    writes: BTreeMap<WriteId, WritePurpose>,
     write_count: u64,
-    directories: Directories,
-    /// Never later than the next time at which a lease has something to do.
+    directories: LockDirectories,
+    /// When the next [`Input::Tick`] is due. It may fire early, but never after a lease needs attention.
     next_tick: Option<Timer>,
-    /// Cluster at the last step.
+    /// The cluster id seen in the previous step. A different id means that the store was restored or
+    /// recovered.
     cluster: Option<ClusterId>,
     is_closed: bool,
 }
 
+/// Why a write was sent, which determines how its answer is handled.
 #[derive(Debug)]
-enum Purpose {
-    /// A put or the renewals of these leases, each with the number of its operations.
+enum WritePurpose {
+    /// A put of one lease, or a renewal of one or more. Each lease is listed with the number of operations
+    /// that it contributed to the transaction.
     Update(Vec<(LeaseId, usize)>),
     DeleteKey(LeaseId, Key),
-    /// The deletion of a lock's directory, which was created at this index.
+    /// The deletion of a lock's directory. The index is the directory's creation index.
     DeleteDirectory(LeaseId, Key, Index),
 }
 
-/// Updates of leases that one write will carry.
+/// The renewals of several leases, collected to be sent as one transaction.
 #[derive(Default)]
-struct Batch {
+struct RenewalBatch {
+    /// Each lease, with the number of operations that it contributed to `transaction`.
     leases: Vec<(LeaseId, usize)>,
     transaction: Transaction,
     bytes: usize,
@@ -94,28 +118,32 @@ impl Ledger {
             releases: BTreeMap::new(),
             writes: BTreeMap::new(),
             write_count: 0,
-            directories: Directories::default(),
+            directories: LockDirectories::default(),
             next_tick: None,
             cluster: None,
             is_closed: false,
         }
     }
 
-    /// Handles one input, and adds what follows from it to `outputs`.
+    /// Handles one input, and appends the actions that the caller must carry out to `outputs`.
     ///
     /// # Panics
     ///
-    /// If the input names a lease that was not opened or is forgotten, or a write that has its answer.
+    /// If the input refers to a lease that was never opened or is already forgotten, or to a write that was
+    /// already answered.
     pub fn step(&mut self, now: &Now, input: Input, outputs: &mut Vec<Output>) {
-        if self.cluster.replace(now.cluster).is_some_and(|before| before != now.cluster) {
+        // A new cluster id means that the store was restored or recovered, so keys may have been rolled back.
+        let previous_cluster = self.cluster.replace(now.cluster);
+        if previous_cluster.is_some_and(|previous| previous != now.cluster) {
             for lease in self.accounts.keys().copied().collect::<Vec<_>>() {
                 self.account(lease).end_with_cluster();
                 self.advance(now, lease, outputs);
             }
         }
+
         let lease = match input {
             Input::Tick => return self.tick(now, outputs),
-            Input::Answer(write, answer) => return self.answer(now, write, answer, outputs),
+            Input::Answer(write, answer) => return self.handle_answer(now, write, answer, outputs),
             Input::Close => return self.close(now, outputs),
             Input::Open(lease, kind, ttl) => {
                 self.accounts.insert(lease, Account::new(kind, ttl));
@@ -150,53 +178,63 @@ impl Ledger {
         self.advance(now, lease, outputs);
     }
 
-    /// Time until the next [`Input::Tick`]. `None` if there is nothing to renew. Each step can shorten it.
+    /// Returns the time until the next [`Input::Tick`] is due, or `None` if nothing is scheduled. Call it
+    /// again after each step, because a step can bring the tick forward.
     #[must_use]
     pub fn time_left(&self, now: Time) -> Option<Duration> {
         self.next_tick.map(|timer| timer.left(now))
     }
 
-    /// State of `lease`. It is current after [`Input::Check`] at the same time.
+    /// Returns the status of `lease`. For an up-to-date result, first step the ledger with [`Input::Check`]
+    /// at the same time `now`.
     #[must_use]
-    pub fn status(&self, lease: LeaseId, now: Time) -> Status {
+    pub fn status(&self, lease: LeaseId, now: Time) -> LeaseStatus {
         self.accounts[&lease].status(now)
     }
 
-    /// Keys of `lease`, in order.
+    /// Returns the keys of `lease` in sorted order.
     pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &Key> {
         self.accounts[&lease].keys()
     }
 
-    /// Keys whose deletion is in progress. It is applied before any write that is submitted from now on.
+    /// Returns the keys whose deletion was submitted but not yet answered. The store applies these deletions
+    /// before any write that is submitted from now on.
     pub fn released_keys(&self) -> impl Iterator<Item = &Key> {
         self.writes.values().filter_map(|purpose| match purpose {
-            Purpose::DeleteKey(_, key) => Some(key),
-            Purpose::Update(_) | Purpose::DeleteDirectory(..) => None,
+            WritePurpose::DeleteKey(_, key) => Some(key),
+            WritePurpose::Update(_) | WritePurpose::DeleteDirectory(..) => None,
         })
     }
 
-    /// Whether nothing is left of any lease.
+    /// Returns true if the ledger tracks no leases and waits for no answers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.accounts.is_empty() && self.releases.is_empty() && self.writes.is_empty()
     }
 
-    /// Sends the renewals that are due. Other leases with the same TTL join them, and are due together from then on.
+    /// Sends the renewals and deletion retries that are due.
+    ///
+    /// When a lease is due, other leases with the same TTL are renewed early in the same write. From then on
+    /// they fall due together, which saves writes.
     fn tick(&mut self, now: &Now, outputs: &mut Vec<Output>) {
         let is_due = |account: &&Account| account.is_due(now.time) && account.can_share_renewal();
-        let due: BTreeSet<Duration> =
+        let due_ttls: BTreeSet<Duration> =
             self.accounts.values().filter(is_due).map(|account| account.ttl).collect();
         let limit = self.transaction_bytes.min(SHARED_RENEWAL_BYTES_MAX).saturating_sub(OVERHEAD_BYTES);
         let leases: Vec<LeaseId> = self.accounts.keys().copied().collect();
-        let mut batch = Batch::default();
+        let mut batch = RenewalBatch::default();
+
         for &lease in &leases {
-            self.delete_again(now, lease, outputs);
+            self.retry_deletions(now, lease, outputs);
             let account = self.account(lease);
-            if !(account.is_due(now.time) || account.can_share_renewal() && due.contains(&account.ttl)) {
+            let renews_early = account.can_share_renewal() && due_ttls.contains(&account.ttl);
+            if !account.is_due(now.time) && !renews_early {
                 continue;
             }
+
             account.observe(now);
-            let (is_shared, bytes) = (account.can_share_renewal(), account.renewal_bytes);
+            let is_shared = account.can_share_renewal();
+            let bytes = account.renewal_bytes;
             match account.renewal(now) {
                 Some(renewal) if is_shared => {
                     if batch.bytes + bytes > limit {
@@ -210,32 +248,52 @@ impl Ledger {
                 None => self.delete_keys(now, lease, outputs),
             }
         }
+
         self.send_batch(batch, outputs);
+
+        // Schedule the next tick from scratch. `advance` moves it to the earliest time that a lease needs.
         self.next_tick = None;
-        leases.into_iter().for_each(|lease| self.advance(now, lease, outputs));
+        for lease in leases {
+            self.advance(now, lease, outputs);
+        }
     }
 
-    fn answer(&mut self, now: &Now, write: WriteId, answer: Answer, outputs: &mut Vec<Output>) {
+    /// Handles the store's result for `write`.
+    fn handle_answer(&mut self, now: &Now, write: WriteId, answer: WriteResult, outputs: &mut Vec<Output>) {
         let (lease, is_key) = match self.writes.remove(&write).expect("each write has one answer") {
-            Purpose::Update(leases) => return self.updated(now, &leases, answer, outputs),
-            Purpose::DeleteKey(lease, _) => (lease, true),
-            Purpose::DeleteDirectory(lease, key, created) => {
+            WritePurpose::Update(leases) => return self.handle_update_answer(now, &leases, answer, outputs),
+            WritePurpose::DeleteKey(lease, _) => (lease, true),
+            WritePurpose::DeleteDirectory(lease, key, created) => {
                 if matches!(answer, Ok(_) | Err(Error::CompareFailed { .. })) {
                     self.directories.remove(&key, created);
                 }
                 (lease, false)
             }
         };
+
         let release = self.releases.get_mut(&lease).expect("a release outlasts its deletions");
-        release.answer(now.time, answer.as_ref().err());
-        // A key that is gone or has changed needs no deletion.
-        let error = answer.err().filter(|error| is_key && error.index().is_none());
-        release.error = release.error.take().or(error);
-        self.delete_again(now, lease, outputs);
+        release.record_answer(now.time, answer.as_ref().err());
+        // Remember the first failure to delete a key. An error that carries an index does not count: it means
+        // that the key is already gone or was changed, so there is nothing to delete.
+        if is_key
+            && let Err(error) = answer
+            && error.index().is_none()
+        {
+            release.error.get_or_insert(error);
+        }
+
+        self.retry_deletions(now, lease, outputs);
         self.advance(now, lease, outputs);
     }
 
-    fn updated(&mut self, now: &Now, leases: &[(LeaseId, usize)], answer: Answer, outputs: &mut Vec<Output>) {
+    /// Passes the result of a put or renewal to each of the `leases` that contributed operations to it.
+    fn handle_update_answer(
+        &mut self,
+        now: &Now,
+        leases: &[(LeaseId, usize)],
+        answer: WriteResult,
+        outputs: &mut Vec<Output>,
+    ) {
         match answer {
             Ok(changes) => {
                 let mut rest = &changes[..];
@@ -246,7 +304,8 @@ impl Ledger {
             }
             Err(error) => {
                 let was_shared = leases.len() > 1;
-                // Only a put has a call, and it shares its write with no other lease.
+                // At most one caller waits for this write, because only puts have callers, and a put is never
+                // batched with other leases.
                 let mut call = None;
                 for &(lease, _) in leases {
                     if let Error::Unavailable { cause, .. } = &error {
@@ -254,9 +313,13 @@ impl Ledger {
                     }
                     call = self.account(lease).fail(&error, was_shared, now);
                 }
-                outputs.extend(call.map(|call| Output::Done(call, Err(error))));
+                if let Some(call) = call {
+                    outputs.push(Output::Done(call, Err(error)));
+                }
             }
         }
+
+        // If a lease was released while the write was in flight, delete any key that the write has created.
         for &(lease, _) in leases {
             self.delete_keys(now, lease, outputs);
             self.advance(now, lease, outputs);
@@ -265,15 +328,18 @@ impl Ledger {
 
     fn close(&mut self, now: &Now, outputs: &mut Vec<Output>) {
         self.is_closed = true;
-        // Contenders go before the holders that they wait for.
+        // Release the newest leases first, so that a waiter for a lock is removed before the holder it waits
+        // for.
         for lease in self.accounts.keys().rev().copied().collect::<Vec<_>>() {
             self.release(now, lease, Loss::Closed, outputs);
             self.advance(now, lease, outputs);
         }
     }
 
-    /// Ends `lease` and deletes its keys, unless that was done before. The deletions do not wait for the write in
-    /// progress, so they precede all later writes of the process.
+    /// Ends `lease` and starts deleting its keys, unless it was already released.
+    ///
+    /// The deletions are sent immediately, even if the lease still has a write in flight, so that they
+    /// precede all later writes of this process.
     fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
         self.account(lease).end(loss);
         if !self.is_released(lease) {
@@ -284,7 +350,7 @@ impl Ledger {
         self.releases.get_mut(&lease).expect("the lease is released")
     }
 
-    /// Deletes the keys that `lease` has now, if it is released.
+    /// If `lease` was released, sends deletions for the keys that it still owns. Otherwise does nothing.
     fn delete_keys(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
         let (Some(release), Some(account)) = (self.releases.get_mut(&lease), self.accounts.get_mut(&lease))
         else {
@@ -292,19 +358,24 @@ impl Ledger {
         };
         let keys = account.deletions(now, &mut release.nodes).into_iter();
         let mut deletions: Vec<_> =
-            keys.map(|(key, write)| (Purpose::DeleteKey(lease, key), write)).collect();
-        let directories =
-            account.contender.take().map(|contender| self.directories.above(&contender, &now.root));
-        for directory in directories.unwrap_or_default() {
-            release.nodes.push(directory.without_children());
-            deletions.push(deletion(lease, directory));
+            keys.map(|(key, write)| (WritePurpose::DeleteKey(lease, key), write)).collect();
+
+        // If the lease belonged to a lock, also delete the directories that were created for that lock.
+        if let Some(contender) = account.contender.take() {
+            for directory in self.directories.above(&contender, &now.root) {
+                release.nodes.push(directory.without_children());
+                deletions.push(deletion(lease, directory));
+            }
         }
+
         release.deletions += deletions.len();
-        deletions.into_iter().for_each(|(purpose, write)| self.send(purpose, write, outputs));
+        for (purpose, write) in deletions {
+            self.send(purpose, write, outputs);
+        }
     }
 
-    /// Repeats the deletions of `lease`, if that is due.
-    fn delete_again(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
+    /// If deleting the keys of `lease` has failed and the retry is due, sends the deletions again.
+    fn retry_deletions(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
         let Some(release) = self.releases.get_mut(&lease) else { return };
         let nodes = release.take_due(now);
         release.deletions += nodes.len();
@@ -313,18 +384,23 @@ impl Ledger {
         }
     }
 
-    /// Does what follows from any change of `lease`: its next put, news, the end of its release, and its next tick.
+    /// Does the follow-up work after any change to `lease`: sends its next queued put, reports a loss or a
+    /// new key, schedules the next tick, and completes a release whose deletions are done.
     fn advance(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
         let limit = self.transaction_bytes;
         self.account(lease).check_time(now.time);
         if let Some(put) = self.account(lease).next_put(now, limit, outputs) {
             self.send_alone(lease, put, outputs);
         }
+
         let account = self.account(lease);
         if mem::take(&mut account.has_news) {
             outputs.push(Output::Changed(lease));
         }
-        let (is_writing, expects_key) = (account.is_writing(), account.expects_key());
+        let is_writing = account.is_writing();
+        let expects_key = account.expects_key();
+
+        // Bring the next tick forward if this lease needs attention before then.
         let time_left = account.time_left(now.time);
         let retry = self.releases.get(&lease).and_then(|release| release.time_left(now.time));
         if let Some(left) = time_left.into_iter().chain(retry).min()
@@ -332,8 +408,11 @@ impl Ledger {
         {
             self.next_tick = Some(Timer::new(now.time, left));
         }
-        if let Some(release) =
-            self.releases.get_mut(&lease).filter(|release| release.deletions == 0 && !is_writing)
+
+        // A release is complete once all writes of the lease are answered.
+        if let Some(release) = self.releases.get_mut(&lease)
+            && release.deletions == 0
+            && !is_writing
         {
             for call in release.calls.drain(..) {
                 outputs.push(Output::Done(call, release.error.take().map_or(Ok(None), Err)));
@@ -346,16 +425,16 @@ impl Ledger {
     }
 
     fn send_alone(&mut self, lease: LeaseId, update: Transaction, outputs: &mut Vec<Output>) {
-        self.send(Purpose::Update(vec![(lease, update.operations.len())]), update, outputs);
+        self.send(WritePurpose::Update(vec![(lease, update.operations.len())]), update, outputs);
     }
 
-    fn send_batch(&mut self, batch: Batch, outputs: &mut Vec<Output>) {
+    fn send_batch(&mut self, batch: RenewalBatch, outputs: &mut Vec<Output>) {
         if !batch.leases.is_empty() {
-            self.send(Purpose::Update(batch.leases), batch.transaction, outputs);
+            self.send(WritePurpose::Update(batch.leases), batch.transaction, outputs);
         }
     }
 
-    fn send(&mut self, purpose: Purpose, transaction: Transaction, outputs: &mut Vec<Output>) {
+    fn send(&mut self, purpose: WritePurpose, transaction: Transaction, outputs: &mut Vec<Output>) {
         self.write_count += 1;
         self.writes.insert(WriteId(self.write_count), purpose);
         outputs.push(Output::Write(WriteId(self.write_count), transaction));
@@ -370,16 +449,18 @@ impl Ledger {
     }
 }
 
-/// Returns the write that deletes `node` for `lease`.
-fn deletion(lease: LeaseId, node: &Node) -> (Purpose, Transaction) {
-    let purpose = match node.is_dir() {
-        true => Purpose::DeleteDirectory(lease, node.key().clone(), node.created()),
-        false => Purpose::DeleteKey(lease, node.key().clone()),
+/// Builds the transaction that deletes `node`, a key or lock directory of `lease`, along with its purpose.
+fn deletion(lease: LeaseId, node: &Node) -> (WritePurpose, Transaction) {
+    let purpose = if node.is_dir() {
+        WritePurpose::DeleteDirectory(lease, node.key().clone(), node.created())
+    } else {
+        WritePurpose::DeleteKey(lease, node.key().clone())
     };
     (purpose, operations::delete(node))
 }
 
-/// Whether two nodes differ by renewals at most.
+/// Returns true if both nodes are the same file with the same value. Its TTL may have been renewed in
+/// between.
 fn is_same_file(one: &Node, other: &Node) -> bool {
     one.key() == other.key() && one.created() == other.created() && one.value() == other.value()
 }

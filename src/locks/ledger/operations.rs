@@ -1,4 +1,6 @@
-//! Operations that leases write. All versions of the protocol between members know them.
+//! Builds the operations that write, renew and delete the keys of a lease.
+//!
+//! It uses only operations that cluster members of every version understand.
 
 use std::time::Duration;
 
@@ -19,20 +21,22 @@ pub(super) fn bytes(key: &Key) -> usize {
     key.len() + OVERHEAD_BYTES
 }
 
-/// Upper bound of the encoded size of [`put`], with a check and a later renewal of its key.
+/// Returns an upper bound of the bytes that a [`put`] adds to a transaction. It allows for three items: the
+/// write itself, a check of the key, and a renewal of the key.
 pub(super) fn put_bytes(target: &Target, value: &[u8]) -> usize {
     3 * (bytes(target.key()) + IN_ORDER_NAME_BYTES) + value.len()
 }
 
-/// Writes a new file. The first operation makes the change that watchers see.
+/// Returns the operations that write a new file with `ttl`. The first one makes the change that watchers see.
 pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation> {
-    let (value, ttl_ms) = (Value::new(value), Some(ttl_millis(ttl)));
+    let value = Value::new(value);
+    let ttl_ms = Some(ttl_millis(ttl));
     match target.clone() {
         Target::InOrder(directory) => {
             vec![Operation::CreateInOrder(CreateInOrder { directory, value, ttl_ms, dir: false })]
         }
         Target::Key(key) => {
-            // The renewal marks the key as leased: see `is_leased`.
+            // Renew the key right away, because `is_leased` recognizes a leased key by its renewed TTL.
             let renewal = refresh(&key, PutMode::Update, ttl);
             vec![
                 Operation::Put(Put { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false }),
@@ -42,28 +46,31 @@ pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation
     }
 }
 
-/// Renews the file `node`, unless it has changed.
+/// Returns an operation that resets the TTL of the file `node`. It fails if the file was modified since.
 pub(super) fn renew(node: &Node, ttl: Duration) -> Operation {
     refresh(node.key(), PutMode::Swap(Condition { value: None, index: Some(node.modified()) }), ttl)
 }
 
 fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
-    let (key, value) = (key.clone(), Value::default());
+    let key = key.clone();
+    let value = Value::default();
     Operation::Put(Put { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
 }
 
-/// Requires that `node` has not changed.
+/// Returns a check that fails if the stored key was modified after `node` was read.
 pub(super) fn unchanged(node: &Node) -> Check {
     Check { key: node.key().clone(), expect: Expect::Index(node.modified()) }
 }
 
-/// Deletes a file or an empty directory, unless it has changed.
+/// Returns a transaction that deletes a file or empty directory, unless it was modified after `node` was
+/// read.
 pub(super) fn delete(node: &Node) -> Transaction {
     let delete = Delete { key: node.key().clone(), dir: node.is_dir(), recursive: false, condition: None };
     Transaction { checks: vec![unchanged(node)], operations: vec![Operation::Delete(delete)] }
 }
 
-/// Deletes a file whose index is not known, if it has this value.
+/// Returns a transaction that deletes the file at `key` only if it contains `value`. Use it when the file's
+/// current modification index is not known.
 pub(super) fn delete_by_value(key: &Key, value: &[u8]) -> Transaction {
     let condition = Some(Condition { value: Some(Value::new(value)), index: None });
     let delete = Delete { key: key.clone(), dir: false, recursive: false, condition };

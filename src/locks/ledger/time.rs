@@ -1,26 +1,32 @@
-//! Time of a lease, by two clocks.
+//! Measures the age of a lease with both the monotonic clock and the wall clock.
+//!
+//! Either clock can understate how much time has passed, which would make an expired lease look valid. So the
+//! clock that has advanced further is the one that counts.
 
 use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
 
-/// Reading of both clocks of a machine.
+/// A moment in time, read from both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Time {
-    /// Monotonic clock, from any origin. It stops while the machine is suspended.
+    /// The monotonic clock, measured from an arbitrary starting point. It stops while the machine is
+    /// suspended.
     pub running: Duration,
     /// Wall clock. It can be set back.
     pub wall: Timestamp,
 }
 
 impl Time {
-    /// Time since `earlier`, by the clock that shows more.
+    /// Returns the time elapsed since `earlier`, according to whichever of the two clocks has advanced
+    /// further.
     pub(super) fn since(self, earlier: Self) -> Duration {
         self.running.saturating_sub(earlier.running).max(self.wall.since(earlier.wall))
     }
 }
 
-/// Period that is over when one of the clocks says so.
+/// A countdown that ends as soon as its period has elapsed on either the monotonic or the wall clock. The
+/// default timer has already ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Timer {
     start: Time,

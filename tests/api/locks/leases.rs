@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use spinney::internals::ledger::{CallId, Input, Kind, LeaseId, Ledger, Now, Output, Target, Time};
+use spinney::internals::ledger::{CallId, Input, LeaseId, LeaseKind, Ledger, Now, Output, Target, Time};
 use spinney::{Error, Key, Lock, Store, Timestamp};
 
 use super::TIMEOUT;
@@ -139,7 +139,7 @@ fn waiting_puts_do_not_time_out_one_after_the_other() {
         cluster: Default::default(),
     };
     let (mut ledger, lease, mut outputs) = (Ledger::new(1 << 20), LeaseId(0), Vec::new());
-    ledger.step(&now, Input::Open(lease, Kind::Registration, TTL), &mut outputs);
+    ledger.step(&now, Input::Open(lease, LeaseKind::Registration, TTL), &mut outputs);
     for call in (0..100).map(CallId) {
         let key = Target::Key(Key::parse("/web/1").unwrap());
         ledger.step(&now, Input::Put(lease, call, key, Vec::new()), &mut outputs);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use spinney::internals::codec::encode;
-use spinney::internals::ledger::{CallId, CallResult, Kind, LeaseId, Status};
+use spinney::internals::ledger::{CallId, CallResult, LeaseId, LeaseKind, LeaseStatus};
 use spinney::internals::tree::{Command, Transaction};
 use spinney::{Action, Change, Error, Key, Loss, Node};
 
@@ -47,7 +47,9 @@ impl World {
         let is_copy = previous.value() != OTHER_VALUE;
         let owner = self.leases.values().find(|lease| lease.keys.contains(change.key()));
         let is_allowed = match change.action {
-            Action::Set => owner.is_none_or(|lease| lease.kind == Kind::Keys) || (is_copy && self.is_stormy),
+            Action::Set => {
+                owner.is_none_or(|lease| lease.kind == LeaseKind::Keys) || (is_copy && self.is_stormy)
+            }
             Action::CompareAndDelete => is_copy,
             _ => is_copy && self.is_stormy,
         };
@@ -56,14 +58,14 @@ impl World {
 
     pub(super) fn check_leases(&mut self) {
         for id in self.leases.keys().copied().collect::<Vec<_>>() {
-            let Status { loss, remaining } = self.ledger.status(id, self.clocks);
+            let LeaseStatus { loss, remaining } = self.ledger.status(id, self.clocks);
             let lease = &self.leases[&id];
             match (&lease.loss, &loss) {
                 (None, Some(loss)) => self.check_loss(id, lease, loss),
                 (before, after) => assert_eq!(before, after, "a loss is final"),
             }
             assert!(!lease.is_released || (loss.is_some() && remaining.is_zero()));
-            if loss.is_none() && lease.kind != Kind::Registration && !lease.keys.is_empty() {
+            if loss.is_none() && lease.kind != LeaseKind::Registration && !lease.keys.is_empty() {
                 let tick = self.ledger.time_left(self.clocks);
                 assert!(tick.is_some_and(|tick| tick <= remaining), "no tick tells {id:?} of its expiry");
             }
@@ -80,7 +82,7 @@ impl World {
         let is_disturbed = lease.disturbed.is_some_and(|time| self.store.time().since(time) < lease.ttl);
         let has_reason = match loss {
             Loss::Expired => {
-                lease.kind != Kind::Registration && (self.is_stormy || lease.is_refused || is_disturbed)
+                lease.kind != LeaseKind::Registration && (self.is_stormy || lease.is_refused || is_disturbed)
             }
             Loss::Deleted { key, .. } => self.store.taken.contains(key),
             _ => lease.is_released,
@@ -97,7 +99,7 @@ impl World {
             };
             let ttl = node.ttl_at(self.store.time()).unwrap();
             assert!(ttl >= remaining + lease.ttl / 10, "{id:?} lasts for {remaining:?}, {key} for {ttl:?}");
-            if lease.kind != Kind::Contender {
+            if lease.kind != LeaseKind::Contender {
                 let is_expected = lease.puts.iter().any(|put| put.1 == *key && put.2 == node.value());
                 assert!(is_expected, "{key} has an old value");
                 assert!(node.modified() > node.created(), "a revert would take {key} for a plain key");
@@ -115,8 +117,9 @@ impl World {
 
     /// After a calm period, each registration has its key, or has left it to another client.
     pub(super) fn check_registrations(&self) {
-        let is_active =
-            |lease: &&Lease| lease.kind == Kind::Registration && lease.loss.is_none() && !lease.is_refused;
+        let is_active = |lease: &&Lease| {
+            lease.kind == LeaseKind::Registration && lease.loss.is_none() && !lease.is_refused
+        };
         for key in self.leases.values().filter(is_active).flat_map(|lease| &lease.keys) {
             assert!(self.store.get(key).is_some_and(|node| node.value() != OTHER_VALUE), "{key} is not back");
         }

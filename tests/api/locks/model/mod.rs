@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use spinney::internals::ledger::{CallId, Input, Kind, LeaseId, Ledger, Now, Output, Target, Time};
+use spinney::internals::ledger::{CallId, Input, LeaseId, LeaseKind, Ledger, Now, Output, Target, Time};
 use spinney::{ClusterId, Key, Loss, Timestamp};
 
 use crate::support::{Random, quick_and_long, seeds};
@@ -116,7 +116,7 @@ struct World {
 
 /// Knowledge of a lease's holder, and what others have done to the lease.
 struct Lease {
-    kind: Kind,
+    kind: LeaseKind,
     ttl: Duration,
     /// Keys whose put has succeeded.
     keys: BTreeSet<Key>,
@@ -236,8 +236,9 @@ impl World {
     fn open(&mut self) {
         self.count += 1;
         let (id, ttl) = (LeaseId(self.count), TTLS[usize::from(self.random.one_in(4))]);
-        let kind = [Kind::Keys, Kind::Contender, Kind::Registration][self.random.below(3) as usize];
-        let is_large = kind == Kind::Keys && self.random.one_in(6);
+        let kind =
+            [LeaseKind::Keys, LeaseKind::Contender, LeaseKind::Registration][self.random.below(3) as usize];
+        let is_large = kind == LeaseKind::Keys && self.random.one_in(6);
         let lease = Lease {
             kind,
             ttl,
@@ -252,7 +253,7 @@ impl World {
         };
         self.leases.insert(id, lease);
         self.step(Input::Open(id, kind, ttl));
-        if kind == Kind::Contender {
+        if kind == LeaseKind::Contender {
             let lock = format!("/locks/{}/{}", self.random.below(2), self.random.below(2));
             self.start_put(id, Target::InOrder(Key::parse(&lock).unwrap()), format!("contender {}", id.0));
         }
@@ -265,9 +266,9 @@ impl World {
     /// Starts up to three puts, which overlap.
     fn put(&mut self, id: LeaseId) {
         let keys = match self.leases[&id].kind {
-            Kind::Keys => 4,
-            Kind::Registration => 1,
-            Kind::Contender => return,
+            LeaseKind::Keys => 4,
+            LeaseKind::Registration => 1,
+            LeaseKind::Contender => return,
         };
         for _ in 0..=self.random.below(3) {
             let value = match self.random.below(20) {
@@ -348,7 +349,7 @@ impl World {
 
     fn refuse(&mut self, id: LeaseId) {
         let lease = self.leases.get_mut(&id).unwrap();
-        if lease.kind != Kind::Contender {
+        if lease.kind != LeaseKind::Contender {
             lease.is_refused = true;
             self.store.refuse(key_of(id, 0).parent().unwrap());
         }

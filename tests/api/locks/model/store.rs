@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spinney::internals::ledger::{Answer, WriteId};
+use spinney::internals::ledger::{WriteId, WriteResult};
 use spinney::internals::tree::{Command, Delete, Operation, Put, PutMode, Transaction, Tree, Value};
 use spinney::{Change, Error, Index, Key, Node, Timestamp};
 
@@ -22,7 +22,7 @@ pub(super) struct Store {
     /// Writes that were not applied yet.
     log: VecDeque<Write>,
     /// Answers on their way, each with the time of its write and the index that the view must have by then.
-    answers: Vec<(WriteId, Timestamp, Answer, Index)>,
+    answers: Vec<(WriteId, Timestamp, WriteResult, Index)>,
     /// Current view, and the states of the tree after it.
     views: VecDeque<(Node, Index)>,
     /// Directories in which puts and renewals are refused.
@@ -123,7 +123,7 @@ impl Store {
         changes
     }
 
-    pub(super) fn take_answer(&mut self, random: &mut Random) -> Option<(WriteId, Answer)> {
+    pub(super) fn take_answer(&mut self, random: &mut Random) -> Option<(WriteId, WriteResult)> {
         let nth = random.next().checked_rem(self.answers.len() as u64)?;
         let (id, _, answer, index) = self.answers.swap_remove(nth as usize);
         while self.views[0].1 < index {
@@ -180,7 +180,7 @@ impl Store {
         }
     }
 
-    fn run(&mut self, time: Timestamp, command: Command) -> Answer {
+    fn run(&mut self, time: Timestamp, command: Command) -> WriteResult {
         let mut effects = Vec::new();
         let own = self.tree.apply(time, command, &mut effects);
         if !effects.is_empty() {
